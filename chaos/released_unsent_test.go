@@ -19,10 +19,12 @@ import (
 // unsentProperty is the global property of Orthanc's database that holds the list of unsent jobs.
 const unsentProperty = "7946"
 
+const recordedRefusedJob = "a7e94b62-1d08-4f3a-8c25-6e5b0d4f7a22"
+
 // recordedUnsent is the list as db827ff stores it, with places for the ids of two studies.
 const recordedUnsent = `[` +
 	`{"job":"5d1c8a0e-6f3b-4c57-9a41-0b7e2f9d3c11","server":"archive","resources":[%q],"began":"2026-01-05T09:30:00.123456Z","failed":"2026-01-05T10:30:01.123456789+01:00","refused":false},` +
-	`{"job":"a7e94b62-1d08-4f3a-8c25-6e5b0d4f7a22","server":"archive","resources":[%q],"began":"2026-01-05T09:31:00.123456Z","failed":"2026-01-05T10:31:01.123456789+01:00","refused":true}]`
+	`{"job":"` + recordedRefusedJob + `","server":"archive","resources":[%q],"began":"2026-01-05T09:31:00.123456Z","failed":"2026-01-05T10:31:01.123456789+01:00","refused":true}]`
 
 // Two studies fail to arrive. The list must survive an upgrade, a rollback, and a time with
 // the oldest build, which does not know it. Each build that knows the list writes it anew,
@@ -34,7 +36,7 @@ func TestReleased_UnsentJobsSurviveUpgradeAndRollback(t *testing.T) {
 	w := newWorld(t, worldOptions{})
 	w.gate.Script(idptest.GateScript{Forbid: true, Drain: true})
 	unsent := []proctest.Study{makeStudy(1, 2), makeStudy(2, 1)}
-	w.leaveUnsent(t, tools, withList[0], unsent)
+	heldJob := w.leaveUnsent(t, tools, withList[0], unsent)
 
 	for _, released := range withList {
 		for _, build := range []compattest.Build{current, released} {
@@ -42,6 +44,11 @@ func TestReleased_UnsentJobsSurviveUpgradeAndRollback(t *testing.T) {
 			waitForUnsent(t, o, build, len(unsent))
 			refused := w.gate.Counts().Forbidden
 			resendAll(t, o)
+			if heldJob != "" { // The migration holds this job until it is selected.
+				_, err := o.Do(t.Context(), http.MethodPost, "/dicomweb-oauth/jobs/"+heldJob+"/resend", "", nil)
+				must(t, err)
+				heldJob = ""
+			}
 			eventually(t, func(context.Context) error {
 				if n := w.gate.Counts().Forbidden - refused; n < len(unsent) {
 					return fmt.Errorf("%s has resent %d studies, want %d", build.Name, n, len(unsent))
@@ -84,8 +91,8 @@ func (w *testWorld) orthancWith(t *testing.T, tools proctest.Tools, build compat
 
 // leaveUnsent leaves a stopped Orthanc whose database lists two studies as unsent. Before
 // version 1.18 the DICOMweb plugin does not say what a job sends, so no build can list a
-// failed job. The recorded list is then written into the database.
-func (w *testWorld) leaveUnsent(t *testing.T, tools proctest.Tools, build compattest.Build, studies []proctest.Study) {
+// failed job. The recorded list is then written into the database, and the result is its refused job.
+func (w *testWorld) leaveUnsent(t *testing.T, tools proctest.Tools, build compattest.Build, studies []proctest.Study) (refusedJob string) {
 	t.Helper()
 	o := w.orthancWith(t, tools, build)
 	var ids []any
@@ -102,7 +109,7 @@ func (w *testWorld) leaveUnsent(t *testing.T, tools proctest.Tools, build compat
 	if minor, err := strconv.Atoi(strings.TrimPrefix(dicomWeb.Version, "1.")); err != nil || minor >= 18 {
 		waitForUnsent(t, o, build, len(studies))
 		o.Stop()
-		return
+		return ""
 	}
 	o.Stop()
 	testenv.RequireCommand(t, "python3")
@@ -112,6 +119,7 @@ with sqlite3.connect(sys.argv[1]) as db: db.execute("INSERT OR REPLACE INTO Glob
 	if out, err := exec.CommandContext(t.Context(), "python3", "-c", store, database, unsentProperty, fmt.Sprintf(recordedUnsent, ids...)).CombinedOutput(); err != nil {
 		t.Fatalf("write the list into %s: %v\n%s", database, err, out)
 	}
+	return recordedRefusedJob
 }
 
 func resendAll(t *testing.T, o *proctest.Orthanc) {

@@ -1,5 +1,7 @@
 //go:build orthanc && cgo
 
+#include <string.h>
+
 #include "abi.h"
 #include "_cgo_export.h"
 
@@ -46,7 +48,11 @@ static OrthancPluginErrorCode onChangeLast(OrthancPluginChangeType change, Ortha
    for the changes that the plugin handles. */
 static OrthancPluginErrorCode onChange(OrthancPluginChangeType change, OrthancPluginResourceType type,
                                        const char *id) {
-  (void)type;
+  if (change == OrthancPluginChangeType_Deleted && type == OrthancPluginResourceType_Instance) {
+    oauthMarkOrthancThread();
+    oauthInstanceDeleted((char *)id);
+    return OrthancPluginErrorCode_Success;
+  }
   const char *state = change == OrthancPluginChangeType_JobSubmitted ? "Pending"
                       : change == OrthancPluginChangeType_JobSuccess ? "Success"
                       : change == OrthancPluginChangeType_JobFailure ? "Failure"
@@ -62,6 +68,27 @@ static OrthancPluginErrorCode onChange(OrthancPluginChangeType change, OrthancPl
     OrthancPluginRegisterOnChangeCallback(changeContext, onChangeLast);
   }
   return OrthancPluginErrorCode_Success;
+}
+
+/* This filter allows every request. It exists because Orthanc sends no event when a user cancels a
+   queued job, and shows the cancel of a running job only after its upload has ended. */
+static int32_t onHttpRequest(OrthancPluginHttpMethod method, const char *uri, const char *ip, uint32_t headersCount,
+                             const char *const *headersKeys, const char *const *headersValues,
+                             uint32_t argumentsCount, const char *const *argumentsKeys,
+                             const char *const *argumentsValues) {
+  (void)ip;
+  (void)headersCount;
+  (void)headersKeys;
+  (void)headersValues;
+  (void)argumentsCount;
+  (void)argumentsKeys;
+  (void)argumentsValues;
+  static const char jobs[] = "/jobs/";
+  if (method == OrthancPluginHttpMethod_Post && strncmp(uri, jobs, sizeof jobs - 1) == 0) {
+    oauthMarkOrthancThread();
+    oauthJobRequested((char *)uri);
+  }
+  return 1;
 }
 
 static void onMetrics(void) {
@@ -85,6 +112,7 @@ void oauthRegister(OrthancPluginContext *context) {
   OrthancPluginRegisterRestCallbackNoLock(context, "/dicomweb-oauth/.*", onRest);
   OrthancPluginRegisterRestCallbackNoLock(context, "/plugins/oauth/.*", onRest);
   OrthancPluginRegisterOnChangeCallback(context, onChange);
+  OrthancPluginRegisterIncomingHttpRequestFilter2(context, onHttpRequest);
   OrthancPluginRegisterRefreshMetricsCallback(context, onMetrics);
   oauthRegisterRelay(context);
   setDescription(context);

@@ -13,6 +13,7 @@ import (
 	"unsafe"
 
 	"orthanc-oauth/internal/app/node"
+	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
@@ -77,7 +78,17 @@ func oauthStopped() { withActivePlugin("stop", (*plugin).Stopped) }
 
 //export oauthJobChanged
 func oauthJobChanged(id, state *C.char) {
-	withActivePlugin("job", func(p *plugin) { p.JobChanged(C.GoString(id), C.GoString(state)) })
+	withActivePlugin("job", func(p *plugin) { p.JobChanged(C.GoString(id), resend.JobState(C.GoString(state))) })
+}
+
+//export oauthJobRequested
+func oauthJobRequested(uri *C.char) {
+	withActivePlugin("job", func(p *plugin) { p.JobRequested(C.GoString(uri)) })
+}
+
+//export oauthInstanceDeleted
+func oauthInstanceDeleted(id *C.char) {
+	withActivePlugin("deletion", func(p *plugin) { p.resend.InstanceDeleted(C.GoString(id)) })
 }
 
 //export oauthRefreshMetrics

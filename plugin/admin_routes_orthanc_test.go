@@ -300,8 +300,8 @@ func testClearRoute(l resendLab) {
 func (l resendLab) failUploads(route string) (jobs []string) {
 	l.t.Helper()
 	if a := l.post(adminRoot + "resend"); a.status != http.StatusOK {
-		l.expect(http.MethodPost, route, a.status, "needs version 1.18")
-		l.skipUnlessJobsListResources(l.t, tellsOfFailed)
+		l.expect(http.MethodPost, route, a.status, "does not report what a job sends")
+		l.skipUnlessJobsListResources(l.t, reportsRunningJobs)
 	}
 	jobs = []string{l.send(plainServer, l.study("a")), l.send(url.PathEscape(spacedServer), l.study("b"))}
 	l.awaitUnsent(2)

@@ -4,11 +4,11 @@ import (
 	"context"
 	"log/slog"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
@@ -24,6 +24,13 @@ const (
 // missingServerError is how the DICOMweb plugin's error begins. The server's name follows.
 const missingServerError = "Inexistent server: "
 
+// jobFollower is the part of resend.Engine that earlyJobs needs.
+type jobFollower interface {
+	IsConfigured(server string) bool
+	ReadJob(id string)
+	JobChanged(id string, state resend.JobState)
+}
+
 // earlyJobs resubmits STOW jobs that began before our servers were registered. Python runs its
 // start handler in a thread of its own, so no order of callbacks puts the registration first.
 //
@@ -34,7 +41,7 @@ type earlyJobs struct {
 	rest      restAPI
 	log       *slog.Logger
 	registrar *serverRegistrar
-	unsent    *unsent
+	engine    jobFollower
 	tasks     *taskgroup.Group
 
 	mu           sync.Mutex
@@ -42,8 +49,8 @@ type earlyJobs struct {
 	windowEndsAt time.Time       // It is zero until Orthanc's start has finished.
 }
 
-func newEarlyJobs(r restAPI, log *slog.Logger, registrar *serverRegistrar, unsent *unsent) *earlyJobs {
-	return &earlyJobs{rest: r, log: log, registrar: registrar, unsent: unsent, tasks: taskgroup.New(log), checked: map[string]bool{}}
+func newEarlyJobs(r restAPI, log *slog.Logger, registrar *serverRegistrar, engine jobFollower) *earlyJobs {
+	return &earlyJobs{rest: r, log: log, registrar: registrar, engine: engine, tasks: taskgroup.New(log), checked: map[string]bool{}}
 }
 
 // StartFinished records that Orthanc has started. Failed jobs are checked for another earlyWindow.
@@ -54,7 +61,7 @@ func (e *earlyJobs) StartFinished() {
 }
 
 // TakeFailure reports whether the failure of a job is handled here. In that case the job is either
-// resubmitted, or its failure is passed on to the list of unsent transfers. It does not block.
+// resubmitted, or its failure is passed on to the resend engine. It does not block.
 func (e *earlyJobs) TakeFailure(id string) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -64,7 +71,7 @@ func (e *earlyJobs) TakeFailure(id string) bool {
 	e.checked[id] = true
 	return e.tasks.Go("early job", func(ctx context.Context) {
 		if !e.resubmitIfServerWasMissing(ctx, id) {
-			e.unsent.Job(id, failure)
+			e.engine.JobChanged(id, resend.JobFailed)
 		}
 	})
 }
@@ -78,7 +85,7 @@ func (e *earlyJobs) Close(ctx context.Context) {
 // registered yet, as soon as that server exists. It reports whether it has resubmitted the job.
 func (e *earlyJobs) resubmitIfServerWasMissing(ctx context.Context, id string) bool {
 	server, missing := e.missingServer(id)
-	if !missing || !slices.Contains(e.unsent.ourServers(), server) {
+	if !missing || !e.engine.IsConfigured(server) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, earlyWindow)
@@ -88,9 +95,7 @@ func (e *earlyJobs) resubmitIfServerWasMissing(ctx context.Context, id string) b
 			return false
 		}
 	}
-	// A resubmitted job may no longer list its resources, so the list of unsent transfers has to
-	// read them now.
-	e.unsent.look(event{id: id, state: pending})
+	e.engine.ReadJob(id) // A resubmitted job may no longer list its resources.
 	// A user may have resubmitted or cancelled the job during the wait.
 	if _, still := e.missingServer(id); !still || ctx.Err() != nil {
 		return false
@@ -106,12 +111,13 @@ func (e *earlyJobs) resubmitIfServerWasMissing(ctx context.Context, id string) b
 // cancelled job it reports false, whatever else went wrong.
 func (e *earlyJobs) missingServer(id string) (server string, missing bool) {
 	var j struct {
-		Type, State string
-		ErrorCode   int
-		Content     struct{ FunctionErrorDetails string }
+		Type      string
+		State     resend.JobState
+		ErrorCode int
+		Content   struct{ FunctionErrorDetails string }
 	}
 	err := callJSON(e.rest, http.MethodGet, "/jobs/"+id, nil, &j)
-	if err != nil || j.Type != stowJob || j.State != failure || j.ErrorCode == cancelled {
+	if err != nil || j.Type != resend.StowJobType || j.State != resend.JobFailed || j.ErrorCode == resend.ErrorCodeCancelled {
 		return "", false
 	}
 	return strings.CutPrefix(j.Content.FunctionErrorDetails, missingServerError)

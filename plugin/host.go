@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"errors"
 	"log/slog"
+
+	"orthanc-oauth/internal/app/resend"
 )
 
 // errDetached is returned by calls into Orthanc after Finalize, when the plugin context pointer is
@@ -39,12 +41,10 @@ type orthancHost interface {
 	restAPI
 	logSink
 	processEnv
-	globalProperties
+	resend.Orthanc
 	Configuration() ([]byte, error)
 	Arguments() []string // Orthanc's command line, without the program name
 	SetGauge(name string, value float64)
-	Property() (string, error) // the stored list of unsent jobs, "" if there is none
-	SetProperty(text string) error
 }
 
 // callJSON calls Orthanc's REST API with a JSON body and decodes the JSON response. Both request

@@ -3,13 +3,13 @@ package main
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"log/slog"
 	"maps"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
+
+	"orthanc-oauth/internal/app/resend"
 )
 
 // fakeOrthanc imitates the observed behaviour of Orthanc with its DICOMweb plugin: servers are
@@ -24,12 +24,7 @@ type fakeOrthanc struct {
 	confErr         error
 	envErr          error
 	servers         map[string]dicomWebServer
-	jobs            string            // the response to GET /jobs
 	jobByID         map[string]string // the responses to GET /jobs/ID
-	sent            []string          // the URI and the resources of each submitted job
-	storedProperty  string            // the value of Property
-	deletedResource string            // a resource that no longer exists
-	onSubmit        func(id string)   // called before the response to a submitted job
 	gets            int
 	puts            int
 	lines           []string
@@ -39,10 +34,7 @@ type fakeOrthanc struct {
 	properties map[int]string
 	inDatabase bool // every change of the servers stores their list
 
-	version        string // of the DICOMweb plugin
-	removedServer  string // a server that a reload has removed
-	noDatabase     bool
-	propertyWrites int // number of calls of SetProperty
+	noDatabase bool
 }
 
 func newFakeOrthanc() *fakeOrthanc {
@@ -67,7 +59,7 @@ func (o *fakeOrthanc) Call(method, uri string, body []byte) ([]byte, error) {
 	case http.MethodPut:
 		return nil, o.Put(uri, body)
 	case http.MethodPost:
-		return o.Post(uri, body)
+		return nil, errUnknownResource
 	case http.MethodDelete:
 		return nil, o.Delete(uri)
 	}
@@ -78,20 +70,11 @@ func (o *fakeOrthanc) Get(uri string) ([]byte, error) {
 	o.blockIfHanging()
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if uri == "/jobs?expand" || uri == "/jobs" {
-		return []byte(o.jobs), nil
-	}
 	if id, ok := strings.CutPrefix(uri, "/jobs/"); ok {
 		if o.jobByID[id] == "" {
 			return nil, errUnknownResource
 		}
 		return []byte(o.jobByID[id]), nil
-	}
-	if strings.HasSuffix(uri, "/statistics") {
-		return []byte(`{"CountInstances": 1}`), nil
-	}
-	if uri == "/plugins/dicom-web" {
-		return json.Marshal(map[string]string{"Version": o.version})
 	}
 	o.gets++
 	if o.dicomWebMissing || uri != "/dicom-web/servers?expand" {
@@ -100,57 +83,16 @@ func (o *fakeOrthanc) Get(uri string) ([]byte, error) {
 	return json.Marshal(o.servers)
 }
 
-// unsendable is a resource that exists, but for which no job can be submitted.
-const unsendable = "unsendable"
-
-// Post submits jobs as the DICOMweb plugin does. Every resource exists except deletedResource.
-func (o *fakeOrthanc) Post(uri string, body []byte) ([]byte, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	var request struct{ Resources []string }
-	if err := json.Unmarshal(body, &request); err != nil {
-		return nil, err
+// Do describes an Orthanc without jobs. The tests of package resend cover the rest of these routes.
+func (o *fakeOrthanc) Do(request resend.Request) (resend.Response, error) {
+	o.blockIfHanging()
+	switch request.URI {
+	case "/system":
+		return resend.Response{Body: []byte("{}")}, nil
+	case "/jobs":
+		return resend.Response{Body: []byte("[]")}, nil
 	}
-	if uri == "/tools/bulk-content" {
-		existing := []map[string]string{}
-		for _, id := range request.Resources {
-			if id != o.deletedResource {
-				existing = append(existing, map[string]string{"ID": id})
-			}
-		}
-		return json.Marshal(existing)
-	}
-	if o.dicomWebMissing || slices.Contains(request.Resources, unsendable) {
-		return nil, errUnknownResource
-	}
-	o.sent = append(o.sent, uri+" "+strings.Join(request.Resources, ","))
-	id := fmt.Sprint("again-", len(o.sent))
-	if o.onSubmit != nil {
-		o.mu.Unlock()
-		o.onSubmit(id)
-		o.mu.Lock()
-	}
-	return json.Marshal(map[string]string{"ID": id})
-}
-
-func (o *fakeOrthanc) Property() (string, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.noDatabase {
-		return "", errNoDatabase
-	}
-	return o.storedProperty, nil
-}
-
-func (o *fakeOrthanc) SetProperty(text string) error {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.noDatabase {
-		return errNoDatabase
-	}
-	o.storedProperty = text
-	o.propertyWrites++
-	return nil
+	return resend.Response{}, resend.ErrNotFound
 }
 
 func (o *fakeOrthanc) GlobalProperty(id int) (string, error) {

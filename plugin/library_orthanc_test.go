@@ -401,7 +401,7 @@ func (p *orthancProcess) createStudy(t *testing.T, patient string) (instance, st
 	return made.ID, made.ParentStudy
 }
 
-// unsentCountIs returns a check that exactly n failed jobs are waiting to be resent.
+// unsentCountIs returns a check that exactly n studies are waiting to be resent.
 func (p *orthancProcess) unsentCountIs(t *testing.T, n int) func() error {
 	return func() error {
 		var status struct{ Data struct{ Unsent int } }
@@ -440,13 +440,13 @@ func testUnsent(t *testing.T, plugin string) {
 	p.skipUnlessJobsListResources(t, 18) // From 1.18 on, failed jobs list their resources.
 	single, _ := p.createStudy(t, "Q")
 	p.sendNewStudy(t, "my other pacs", "P", single)
-	eventually(t, p.unsentCountIs(t, 1))
+	eventually(t, p.unsentCountIs(t, 2))
 	logged := len(p.logText())
 	p.reset(t)
-	eventually(t, p.unsentCountIs(t, 1))
+	eventually(t, p.unsentCountIs(t, 2))
 	isFull.Store(false)
 	p.awaitRegistration(t, logged)
-	if a, err := p.call(t, http.MethodPost, "/dicomweb-oauth/resend", ""); err != nil || !strings.Contains(a.body, `"sent":1`) {
+	if a, err := p.call(t, http.MethodPost, "/dicomweb-oauth/resend", ""); err != nil || !strings.Contains(a.body, `"sent":2`) {
 		t.Errorf("%+v, %v", a, err)
 	}
 	eventually(t, p.unsentCountIs(t, 0))

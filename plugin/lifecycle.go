@@ -16,7 +16,7 @@ import (
 
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/node"
-	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/netx/httpserver"
 	"orthanc-oauth/internal/netx/netutil"
 	"orthanc-oauth/internal/util/safefile"
@@ -27,8 +27,7 @@ import (
 // to do. Leaving the cluster takes at most 2 s.
 const (
 	drainTimeout    = 800 * time.Millisecond  // for uploads in progress, before the other steps begin
-	removeTimeout   = 500 * time.Millisecond  // for deleting our DICOMweb servers, and a running job lookup
-	jobsTimeout     = time.Second             // for the STOW jobs to end
+	removeTimeout   = 500 * time.Millisecond  // for deleting our DICOMweb servers
 	closeTimeout    = 2200 * time.Millisecond // for everything after the drain
 	minFinalizeWait = 100 * time.Millisecond  // the shortest wait in Finalize, however late it is called
 )
@@ -44,8 +43,7 @@ type appNode interface {
 	Data() http.Handler
 	Servers() []config.Server
 	Gauges() map[string]float64
-	SetJobFinder(find func(transfers.Failure) (id string)) // must be called before Data is served
-	RejectedImagesSince(server string, since time.Time) bool
+	RecordJobFailure(resend.JobFailure)
 	Close(ctx context.Context) error
 }
 
@@ -65,17 +63,15 @@ func newNode(cfg node.Config) (appNode, error) {
 // keeps Orthanc from starting. An idle plugin has no node, listener or goroutine, and only its
 // ServeAdmin and Close methods are called.
 type plugin struct {
-	host       orthancHost
-	log        *slog.Logger
-	admin      http.Handler
-	node       appNode // nil if the plugin is idle
-	listener   net.Listener
-	server     *httpserver.Server
-	registrar  *serverRegistrar
-	jobs       *jobs
-	unsent     *unsent
-	earlyJobs  *earlyJobs
-	autoResend bool // resend unsent jobs without an operator's request
+	host      orthancHost
+	log       *slog.Logger
+	admin     http.Handler
+	node      appNode // nil if the plugin is idle
+	listener  net.Listener
+	server    *httpserver.Server
+	registrar *serverRegistrar
+	resend    *resend.Engine
+	earlyJobs *earlyJobs
 
 	credentials loopbackCredentials // protect the data path
 
@@ -104,20 +100,21 @@ func loadPlugin(h orthancHost, newNode func(node.Config) (appNode, error)) (*plu
 	level := new(slog.LevelVar)
 	level.Set(conf.LogLevel)
 	log := newLogger(h, level)
-	p := &plugin{host: h, log: log, tasks: taskgroup.New(log), stopRegistrar: make(chan struct{}), autoResend: conf.Resend}
+	p := &plugin{host: h, log: log, tasks: taskgroup.New(log), stopRegistrar: make(chan struct{})}
 	if conf.IdleReason != "" {
 		log.Warn("the plugin stays idle", "reason", conf.IdleReason)
 		p.admin = node.IdleHandler(conf.IdleReason)
 		return p, nil
 	}
-	p.credentials, p.jobs, p.unsent = newLoopbackCredentials(), &jobs{rest: h}, newUnsent(h, log)
+	p.credentials, p.resend = newLoopbackCredentials(), p.newResendEngine(text, conf)
 	p.node, err = newNode(node.Config{
-		Config: conf, Log: log, Unsent: p.unsent, WaitLimits: waitLimits(text),
+		Config: conf, Log: log, Resend: p.resend, WaitLimits: waitLimits(text),
 		Authorize:   p.credentials.authorize, // Orthanc has authenticated the callers of admin routes
 		HostProblem: func() (message, hint string) { return p.registrar.Problem() },
 		Reread:      func(files *safefile.DebouncedReader) (*config.Config, error) { return rereadConfig(configPaths, files) },
 		OnReload: func(conf *config.Config) {
 			level.Set(conf.LogLevel)
+			p.resend.SetServers(p.resendServers(conf.Orthanc.TakenOver))
 			p.registrar.SetServers(p.desiredServers(conf.Orthanc.TakenOver))
 		},
 	})
@@ -153,20 +150,13 @@ func (p *plugin) openDataPath(orthanc config.Orthanc) (err error) {
 	if p.listener, err = httpserver.Listen(p.tasks.Context(), "tcp4", loopbackIP+":0"); err != nil {
 		return fmt.Errorf("listen for DICOMweb requests of this Orthanc: %w", err)
 	}
-	p.node.SetJobFinder(p.jobs.Of)
+	p.resend.SetServers(p.resendServers(orthanc.TakenOver))
 	p.admin = p.node.Admin()
 	p.server = httpserver.New(httpserver.Config{
 		Handler: p.node.Data(), Limits: httpserver.DataLimits(), Context: p.tasks.Context(), Log: p.log,
 	})
 	p.registrar = newServerRegistrar(p.host, p.log, orthanc, p.desiredServers(orthanc.TakenOver))
-	p.earlyJobs = newEarlyJobs(p.host, p.log, p.registrar, p.unsent)
-	p.unsent.uri, p.unsent.final = p.registrar.uri, p.node.RejectedImagesSince
-	p.unsent.ourServers = func() (names []string) {
-		for _, s := range p.node.Servers() {
-			names = append(names, s.Name)
-		}
-		return names
-	}
+	p.earlyJobs = newEarlyJobs(p.host, p.log, p.registrar, p.resend)
 	return nil
 }
 
@@ -222,7 +212,7 @@ func (p *plugin) Started() {
 	})
 	p.registrarDone = make(chan struct{})
 	p.tasks.Go("registration", p.runRegistrar)
-	p.tasks.Go("unsent transfers", func(ctx context.Context) { p.unsent.Run(ctx, p.autoResend) })
+	p.resend.Start()
 	p.registrar.Sync()
 }
 
@@ -237,9 +227,9 @@ func (p *plugin) AllStarted() {
 
 // JobChanged handles Orthanc's event that a job was submitted or has ended. It returns at once,
 // because Orthanc holds a global lock during the call.
-func (p *plugin) JobChanged(id, state string) {
-	if state != failure || !p.earlyJobs.TakeFailure(id) {
-		p.unsent.Job(id, state)
+func (p *plugin) JobChanged(id string, state resend.JobState) {
+	if state != resend.JobFailed || !p.earlyJobs.TakeFailure(id) {
+		p.resend.JobChanged(id, state)
 	}
 }
 
@@ -275,16 +265,14 @@ func (p *plugin) Close() {
 	// have long finished. A short minimum wait avoids a false timeout.
 	ctx, cancel := context.WithTimeout(context.Background(), max(time.Until(p.closeDeadline), minFinalizeWait))
 	defer cancel()
-	if err := p.tasks.Close(ctx); err != nil {
+	if err := errors.Join(p.resend.Close(ctx), p.tasks.Close(ctx)); err != nil {
 		p.log.Warn("shutdown timed out, some tasks still running", "error", err)
 	}
 }
 
 // shutDown begins the shutdown and returns when the data path is closed.
 func (p *plugin) shutDown() {
-	drainDeadline := time.Now().Add(drainTimeout)
-	p.unsent.BeginStop(p.tasks) // This precedes the drain, during which jobs end without events.
-	p.drainJobs(drainDeadline)
+	p.drainJobs()
 	removeCtx, cancel := context.WithTimeout(context.Background(), removeTimeout)
 	defer cancel()
 	p.closeDeadline = time.Now().Add(closeTimeout)
@@ -296,7 +284,6 @@ func (p *plugin) shutDown() {
 		case <-removeCtx.Done():
 		}
 	}
-	p.jobs.End(removeCtx)
 	// Close the connections before cancelling the contexts. A handler that returns because its
 	// context was cancelled would end its response normally, and half a study would look like a
 	// whole one.
@@ -312,16 +299,23 @@ func (p *plugin) shutDown() {
 			p.log.Warn("shutdown timed out, token hand-over may be incomplete", "error", err)
 		}
 	})
-	jobsCtx, cancelJobsCtx := context.WithTimeout(context.Background(), jobsTimeout) // bounded for the same reason as above
-	defer cancelJobsCtx()
-	p.tasks.Go("jobs", func(context.Context) {
-		defer cancelJobsCtx()
-		if !p.restUnavailable.Load() {
-			p.unsent.End(jobsCtx)
-		}
-	})
 	p.tasks.Cancel()
-	<-jobsCtx.Done()
+	if !p.restUnavailable.Load() {
+		p.resend.Stop()
+	}
+}
+
+// drainJobs gives the STOW jobs to our servers a moment to finish.
+func (p *plugin) drainJobs() {
+	if p.earlyJobs == nil {
+		return // The data path was never opened.
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
+	defer cancel()
+	p.earlyJobs.Close(ctx)
+	if !p.restUnavailable.Load() {
+		p.resend.Drain(ctx)
+	}
 }
 
 // ServeAdmin serves one request for an admin route on Orthanc's own port.

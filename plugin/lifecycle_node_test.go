@@ -6,7 +6,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"strings"
 	"testing"
 )
 
@@ -79,37 +78,4 @@ func TestRealNode_StartsThoughTheGossipPortIsTaken(t *testing.T) {
 	p.Started()
 	p.Stopped()
 	p.Close()
-}
-
-// The list of failures must show an operator which job a failed upload belongs to.
-func TestRealNode_AFailureNamesItsJob(t *testing.T) {
-	requireNoLeak(t)
-	o := newFakeOrthanc()
-	o.conf = nodeConfig("http://127.0.0.1:1", "")
-	o.jobs = "[" + asJob("0af1", stowJob, "Running", "pacs", "") + "]"
-	p, err := loadPlugin(o, newNode)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer p.Close()
-	p.Started()
-	defer p.Stopped()
-	server := p.registrar.desired["pacs"]
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, server.URL+"studies", strings.NewReader("x"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	req.SetBasicAuth(server.Username, server.Password)
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
-	resp.Body.Close()
-	eventually(t, func() error {
-		failures := p.ServeAdmin(restRequest{method: http.MethodGet, path: "/dicomweb-oauth/failures"})
-		if !strings.Contains(string(failures.body), `"job_id":"0af1"`) {
-			return fmt.Errorf("%d %s", failures.status, failures.body)
-		}
-		return nil
-	})
 }

@@ -84,9 +84,8 @@ type serverRegistrar struct {
 }
 
 func newServerRegistrar(h orthancHost, log *slog.Logger, orthanc config.Orthanc, want map[string]dicomWebServer) *serverRegistrar {
-	uri := "/" + strings.Trim(orthanc.DicomWebRoot, "/") + "/servers"
 	r := &serverRegistrar{
-		rest: h, log: log, uri: strings.Replace(uri, "//", "/", 1), hasConfiguredServers: len(orthanc.DicomWebServers) > 0,
+		rest: h, log: log, uri: serversURI(orthanc), hasConfiguredServers: len(orthanc.DicomWebServers) > 0,
 		desired: want, warnedReplaced: map[string]bool{}, wake: make(chan struct{}, 1),
 	}
 	if orthanc.ServersInDatabase {
@@ -373,4 +372,9 @@ func (r *serverRegistrar) UnregisterAll() error {
 		err = r.database.Prune(found)
 	}
 	return errors.Join(append(errs, err)...)
+}
+
+// serversURI returns the route under which the DICOMweb plugin lists its servers.
+func serversURI(orthanc config.Orthanc) string {
+	return strings.Replace("/"+strings.Trim(orthanc.DicomWebRoot, "/")+"/servers", "//", "/", 1)
 }

@@ -17,6 +17,20 @@ import (
 	"testing"
 )
 
+// The states of Orthanc's jobs.
+const (
+	pending = "Pending"
+	running = "Running"
+	success = "Success"
+	failure = "Failure"
+)
+
+// From these minor versions on, the DICOMweb plugin reports the content of running and of queued jobs.
+const (
+	reportsRunningJobs = 18
+	reportsQueuedJobs  = 23
+)
+
 // switchableArchive is an identity provider and any number of archives, one for each first path
 // segment. It rejects uploads until it is told to accept them.
 type switchableArchive struct {
@@ -208,7 +222,12 @@ func (l resendLab) resend(route string, want ...string) {
 // It skips the test if the DICOMweb plugin is older than version 1.minor.
 func startResendLab(t *testing.T, library string, minor int, more map[string]any) resendLab {
 	t.Helper()
-	archive := newSwitchableArchive(t)
+	return startResendLabFor(t, newSwitchableArchive(t), library, minor, more)
+}
+
+// startResendLabFor is like startResendLab, for an archive that already exists.
+func startResendLabFor(t *testing.T, archive *switchableArchive, library string, minor int, more map[string]any) resendLab {
+	t.Helper()
 	settings := archive.settings(map[string]string{"pacs": "pacs"})
 	settings["ConcurrentJobs"] = 1
 	maps.Copy(settings, more)
@@ -228,7 +247,7 @@ func TestLibraryResend_NeverSendsACancelledJob(t *testing.T) {
 		})
 	}
 	// The job that fails last shows that the plugin has handled the events of all earlier jobs.
-	run("cancelled while running or queued", tellsOfFailed, func(l resendLab) {
+	run("cancelled while running or queued", reportsRunningJobs, func(l resendLab) {
 		release := l.archive.hold()
 		first := l.send("pacs", l.study("running"))
 		l.awaitJobs(1, running)
@@ -239,7 +258,7 @@ func TestLibraryResend_NeverSendsACancelledJob(t *testing.T) {
 		l.awaitUnsent(1)
 		l.resend(resendAll, "pacs:wanted")
 	})
-	run("cancelled after it was resent", tellsOfFailed, func(l resendLab) {
+	run("cancelled after it was resent", reportsRunningJobs, func(l resendLab) {
 		l.send("pacs", l.study("mistake"))
 		l.awaitUnsent(1)
 		release := l.archive.hold()
@@ -250,7 +269,7 @@ func TestLibraryResend_NeverSendsACancelledJob(t *testing.T) {
 		l.awaitUnsent(1)
 		l.resend(resendAll, "pacs:wanted")
 	})
-	run("cancelled, resubmitted and failed", tellsOfFailed, func(l resendLab) {
+	run("cancelled, resubmitted and failed", reportsRunningJobs, func(l resendLab) {
 		release := l.archive.hold()
 		job := l.send("pacs", l.study("wanted"))
 		l.awaitJobs(1, running)
@@ -262,7 +281,7 @@ func TestLibraryResend_NeverSendsACancelledJob(t *testing.T) {
 		l.awaitUnsent(2)
 		l.resend(resendAll, "pacs:other", "pacs:wanted")
 	})
-	run("cancelling a duplicate keeps the original", tellsOfFailed, func(l resendLab) {
+	run("cancelling a duplicate keeps the original", reportsRunningJobs, func(l resendLab) {
 		release := l.archive.hold()
 		study := l.study("wanted")
 		l.send("pacs", study)
@@ -281,8 +300,8 @@ func TestLibraryResend_RemembersCancelsAcrossARestart(t *testing.T) {
 			t.Parallel()
 			database := t.TempDir()
 			settings := map[string]any{"StorageDirectory": database, "IndexDirectory": database, "JobsHistorySize": 4}
-			l := startResendLab(t, library, tellsOfWaiting, settings)
-			l.archive.hold()
+			l := startResendLab(t, library, reportsQueuedJobs, settings)
+			release := l.archive.hold()
 			mistakes := []string{l.send("pacs", l.study("running"))}
 			l.awaitJobs(1, running)
 			l.send("pacs", l.study("wanted"))
@@ -294,7 +313,8 @@ func TestLibraryResend_RemembersCancelsAcrossARestart(t *testing.T) {
 			}
 			l.stopCleanly(t)
 
-			l = startResendLab(t, library, tellsOfWaiting, settings)
+			release()
+			l = startResendLabFor(t, l.archive, library, reportsQueuedJobs, settings)
 			l.awaitUnsent(1)
 			l.resend("/dicomweb-oauth/resend", "pacs:wanted")
 		})

@@ -7,6 +7,7 @@ import "C"
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -17,6 +18,8 @@ import (
 	"sync/atomic"
 	"time"
 	"unsafe"
+
+	"orthanc-oauth/internal/app/resend"
 )
 
 // detachTimeout bounds how long Finalize waits for running calls into Orthanc. By then the plugin
@@ -171,16 +174,42 @@ func (o *orthancSDK) Call(method, uri string, body []byte) (response []byte, err
 	return response, err
 }
 
-// unsentJobsProperty is the number of the global property that holds the list of unsent jobs.
-// Orthanc reserves the numbers below 1024.
-const unsentJobsProperty = 7946
+// Do implements resend.Orthanc. Unlike Call, it passes headers in both directions.
+func (o *orthancSDK) Do(request resend.Request) (response resend.Response, err error) {
+	uri, body := C.CString(request.URI), C.CBytes(request.Body)
+	defer C.free(unsafe.Pointer(uri))
+	defer C.free(body)
+	key, value, headerCount := C.CString("if-match"), C.CString(request.IfMatch), C.uint32_t(min(len(request.IfMatch), 1))
+	defer C.free(unsafe.Pointer(key))
+	defer C.free(unsafe.Pointer(value))
+	err = o.withContext(func(context *C.OrthancPluginContext) error {
+		var content, header C.OrthancPluginMemoryBuffer
+		var status C.uint16_t
+		code := C.OrthancPluginCallRestApi(context, &content, &header, &status, sdkMethods[request.Method], uri,
+			headerCount, &key, &value, body, C.uint32_t(len(request.Body)), 1)
+		defer C.OrthancPluginFreeMemoryBuffer(context, &content)
+		defer C.OrthancPluginFreeMemoryBuffer(context, &header)
+		switch {
+		case code == C.OrthancPluginErrorCode_UnknownResource, code == C.OrthancPluginErrorCode_InexistentItem, status == http.StatusNotFound:
+			return resend.ErrNotFound
+		case code == C.OrthancPluginErrorCode_Revision, status == http.StatusConflict:
+			return resend.ErrConflict
+		case code != C.OrthancPluginErrorCode_Success:
+			return errorFromCode(context, code)
+		case status >= http.StatusMultipleChoices:
+			return fmt.Errorf("orthanc responded with status %d", int(status))
+		}
+		var fields struct{ ETag string }
+		_ = json.Unmarshal(unsafe.Slice((*byte)(header.data), header.size), &fields) // Most responses have no ETag.
+		response = resend.Response{ETag: fields.ETag, Body: bytes.Clone(unsafe.Slice((*byte)(content.data), content.size))}
+		return nil
+	})
+	return response, err
+}
 
-// Property implements orthancHost.
-func (o *orthancSDK) Property() (string, error) { return o.GlobalProperty(unsentJobsProperty) }
-
-// SetProperty implements orthancHost.
-func (o *orthancSDK) SetProperty(text string) error {
-	return o.SetGlobalProperty(unsentJobsProperty, text)
+var sdkMethods = map[string]C.OrthancPluginHttpMethod{
+	http.MethodGet: C.OrthancPluginHttpMethod_Get, http.MethodPost: C.OrthancPluginHttpMethod_Post,
+	http.MethodPut: C.OrthancPluginHttpMethod_Put, http.MethodDelete: C.OrthancPluginHttpMethod_Delete,
 }
 
 // GlobalProperty implements globalProperties.

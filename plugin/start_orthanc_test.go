@@ -236,7 +236,7 @@ func testPython(t *testing.T, library, synchronous string, plugins []string) {
 	p := s.start(t, map[string]any{"PythonScript": script}, plugins...)
 	s.archive.awaitReceived(t, 1, "start")
 	eventually(t, func() error {
-		var jobs []job
+		var jobs []struct{ State string }
 		if err := p.Get(t.Context(), "/jobs?expand", &jobs); err != nil || len(jobs) != 1 || jobs[0].State != success {
 			return fmt.Errorf("jobs: %+v, %w", jobs, err)
 		}

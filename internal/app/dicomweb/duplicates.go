@@ -21,7 +21,7 @@ func CountDuplicatesAsStored(resp *http.Response) []byte {
 	result := new(StoreResult)
 	result.Feed(body)
 	var dataset map[string]map[string]json.RawMessage // the DICOM JSON model (PS3.18, F.2)
-	if len(body) < maxRewrittenResponse && result.onlyDuplicatesFailed() && json.Unmarshal(body, &dataset) == nil {
+	if len(body) < maxRewrittenResponse && result.OnlyDuplicatesFailed() && json.Unmarshal(body, &dataset) == nil {
 		var stored, duplicates []map[string]json.RawMessage
 		errStored, errDuplicates := json.Unmarshal(dataset[tagStoredInstances]["Value"], &stored), json.Unmarshal(dataset[tagFailedInstances]["Value"], &duplicates)
 		for _, instance := range duplicates {

@@ -10,16 +10,21 @@ import (
 // stored, and 202 can also mean that everything was stored but modified. A response may list
 // thousands of instances by UID, and the parser keeps none of them.
 type StoreResult struct {
-	Stored        int
-	Failed        int // failed instances, plus failures that name no instance
-	nonDuplicates int // the part of Failed that is not due to a duplicate
-	Reason        int // the first reason that is not "duplicate", if there is one (PS3.18, table I.2-2); 0 if none was given
-	Unconfirmed   int // instances that were sent but not listed; set by Reconcile
+	// OnItem, if not nil, is called for each instance that the response names by its UID.
+	OnItem func(StoreItem)
+
+	Stored      int
+	Failed      int // failed instances, plus failures that name no instance
+	Duplicates  int // the part of Failed that the archive already had
+	Reason      int // the first reason that is not "duplicate", if there is one (PS3.18, table I.2-2); 0 if none was given
+	Unconfirmed int // instances that were sent but not listed; set by Reconcile
 
 	decompressor  *streamDecompressor // nil for an uncompressed response
 	inFailureList bool                // the current sequence lists failures
 	itemHasUID    bool                // the current item names an instance
 	itemReason    int                 // the failure reason of the current item
+	itemUID       []byte              // the UID of the current item, if OnItem is set
+	expectsUID    bool                // the current attribute holds that UID
 	expectsReason bool                // the next number is the failure reason
 
 	// The response is JSON or XML (PS3.18, F.2.2; PS3.19, A.1). Both nest in the same way: depth 1
@@ -35,6 +40,16 @@ type StoreResult struct {
 	markup     byte // the first byte after "<"; 0 outside of XML tags
 	previous   byte // the previous byte of the current XML tag
 }
+
+// StoreItem is what a STOW-RS response says about one instance.
+type StoreItem struct {
+	UID    string
+	Failed bool
+	Reason int // 0 if none was given
+}
+
+// maxUIDLength is twice the limit of the standard, to leave room for padding and white space.
+const maxUIDLength = 128
 
 // tagLength is the length of a DICOM tag, such as "00081197".
 const tagLength = 8
@@ -54,18 +69,21 @@ const (
 	ReasonDuplicateAzure = 0xB00E // Azure's conformance statement: 45070
 )
 
+// IsDuplicate reports whether a failure reason means that the archive already has the instance.
+func IsDuplicate(reason int) bool { return reason == ReasonDuplicate || reason == ReasonDuplicateAzure }
+
 // NewStoreResult returns a parser for a response with the given Content-Encoding. It returns nil if
 // the encoding is not supported.
 func NewStoreResult(contentEncoding string) *StoreResult {
-	v := new(StoreResult)
+	r := new(StoreResult)
 	switch strings.ToLower(contentEncoding) {
 	case "", "identity":
 	case "gzip", "x-gzip", "deflate":
-		v.decompressor = newStreamDecompressor(v)
+		r.decompressor = newStreamDecompressor(r)
 	default:
 		return nil
 	}
-	return v
+	return r
 }
 
 // Feed parses the next piece of the response body, as it was received.
@@ -95,6 +113,8 @@ func (r *StoreResult) Write(piece []byte) (int, error) {
 			r.closeLevel()
 		case r.expectsReason:
 			r.scanReasonDigit(b)
+		case r.isXML && b > ' ':
+			r.scanUID(b)
 		}
 	}
 	return len(piece), nil
@@ -127,7 +147,11 @@ func (r *StoreResult) scanQuoted(b byte) {
 		if r.textLength == tagLength {
 			r.handleTag(string(r.text[:]))
 		}
+		r.endJSONString()
 		return
+	}
+	if !r.isXML {
+		r.scanUID(b)
 	}
 	if r.textLength < tagLength {
 		r.text[r.textLength] = b
@@ -136,12 +160,34 @@ func (r *StoreResult) scanQuoted(b byte) {
 	r.escaped = b == '\\' && !r.escaped && !r.isXML
 }
 
+// scanUID handles a byte of text inside an attribute of an item.
+func (r *StoreResult) scanUID(b byte) {
+	if r.expectsUID && r.depth > 3 && len(r.itemUID) < maxUIDLength {
+		r.itemUID = append(r.itemUID, b)
+	}
+}
+
+// endJSONString keeps the string that scanUID has collected if it is the UID, and not one of the
+// other strings of its attribute.
+func (r *StoreResult) endJSONString() {
+	if r.isXML || !r.expectsUID || r.depth <= 3 {
+		return
+	}
+	switch string(r.itemUID) {
+	case "vr", "UI", "Value":
+		r.itemUID = r.itemUID[:0]
+	default:
+		r.expectsUID = false
+	}
+}
+
 func (r *StoreResult) handleTag(name string) {
 	switch r.depth {
 	case 1:
 		r.inFailureList = name == tagFailedInstances || strings.EqualFold(name, tagOtherFailures)
 	case 3:
 		r.itemHasUID = r.itemHasUID || name == tagReferencedInstance
+		r.expectsUID = name == tagReferencedInstance && r.OnItem != nil
 		r.expectsReason = name == tagFailureReason
 	}
 }
@@ -161,27 +207,31 @@ func (r *StoreResult) closeLevel() {
 	if r.depth == 3 {
 		r.countItem()
 		r.itemHasUID, r.itemReason, r.expectsReason = false, 0, false
+		r.itemUID, r.expectsUID = r.itemUID[:0], false
 	}
 	r.depth = max(0, r.depth-1)
 }
 
 func (r *StoreResult) countItem() {
+	if uid := strings.TrimSpace(strings.TrimSuffix(string(r.itemUID), `\u0000`)); uid != "" {
+		r.OnItem(StoreItem{UID: uid, Failed: r.inFailureList || r.itemReason != 0, Reason: r.itemReason})
+	}
 	switch {
 	case !r.itemHasUID && r.itemReason == 0: // An empty item; in XML, Orthanc adds one after each real item.
 	case !r.inFailureList && r.itemReason == 0:
 		r.Stored++
 	default:
-		r.Failed++
-		if r.nonDuplicates == 0 {
+		if r.Failed == r.Duplicates {
 			r.Reason = r.itemReason
 		}
-		if r.itemReason != ReasonDuplicate && r.itemReason != ReasonDuplicateAzure {
-			r.nonDuplicates++
+		r.Failed++
+		if IsDuplicate(r.itemReason) {
+			r.Duplicates++
 		}
 	}
 }
 
-// Finish ends the parsing. It returns v, or nil if v is nil or the response could not be
+// Finish ends the parsing. It returns v, or nil if r is nil or the response could not be
 // decompressed completely.
 func (r *StoreResult) Finish() *StoreResult {
 	if r != nil && r.decompressor != nil && !r.decompressor.finish() {
@@ -192,14 +242,16 @@ func (r *StoreResult) Finish() *StoreResult {
 
 // Reconcile compares the counts with the number of instances that were sent, and sets Unconfirmed.
 func (r *StoreResult) Reconcile(sent int) {
+	others := r.Failed - r.Duplicates
 	r.Failed = min(r.Failed, max(0, sent-r.Stored)) // An archive may list one instance several times.
+	r.Duplicates = max(0, r.Failed-others)
 	r.Unconfirmed = max(0, sent-r.Stored-r.Failed)
 }
 
-// onlyDuplicatesFailed reports whether there are failures, and all of them are instances that the
+// OnlyDuplicatesFailed reports whether there are failures, and all of them are instances that the
 // archive already had.
-func (r *StoreResult) onlyDuplicatesFailed() bool {
-	return r != nil && r.Failed > 0 && r.nonDuplicates == 0 && r.Unconfirmed == 0
+func (r *StoreResult) OnlyDuplicatesFailed() bool {
+	return r != nil && r.Failed > 0 && r.Failed == r.Duplicates && r.Unconfirmed == 0
 }
 
 // IsFailure reports whether a response with a successful status lists failures or does not confirm

@@ -8,6 +8,7 @@ import (
 	"io"
 	"maps"
 	"math/rand/v2"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -136,7 +137,7 @@ func parseInPieces(coding, text string, size int) *StoreResult {
 func TestStoreResult_CountsInstancesInRealResponses(t *testing.T) {
 	for name, c := range sampleResponses {
 		check := func(variant string, v *StoreResult) {
-			if v == nil || v.Stored != c.stored || v.Failed != c.failed || v.Reason != c.reason || v.onlyDuplicatesFailed() != c.hadAll {
+			if v == nil || v.Stored != c.stored || v.Failed != c.failed || v.Reason != c.reason || v.OnlyDuplicatesFailed() != c.hadAll {
 				t.Errorf("%s, %s: %+v", name, variant, v)
 			}
 		}
@@ -175,7 +176,7 @@ func TestStoreResult_CountsNoMoreInstancesThanWereSent(t *testing.T) {
 	if v.Reconcile(3); v.Stored != 2 || v.Failed != 1 || v.Unconfirmed != 0 {
 		t.Errorf("%+v", v)
 	}
-	if v.Reconcile(4); v.Unconfirmed != 1 || v.onlyDuplicatesFailed() {
+	if v.Reconcile(4); v.Unconfirmed != 1 || v.OnlyDuplicatesFailed() {
 		t.Errorf("%+v", v)
 	}
 }
@@ -200,7 +201,7 @@ func TestStoreResult_SurvivesMalformedInput(t *testing.T) {
 			}
 		}
 		once, pieces := parseInPieces("", string(text), len(text)), parseInPieces("", string(text), 1+rng.IntN(9))
-		if *once != *pieces || once.Stored < 0 || once.Failed < once.nonDuplicates || once.Reason > 10<<16 {
+		if !reflect.DeepEqual(once, pieces) || once.Stored < 0 || once.Failed < once.Duplicates || once.Reason > 10<<16 {
 			t.Fatalf("%s\n%+v\n%+v", text, once, pieces)
 		}
 		for _, coding := range contentEncodings {

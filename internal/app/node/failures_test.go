@@ -7,10 +7,8 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/testkit/idptest"
@@ -161,23 +159,5 @@ func TestFailures_ListIsEmptyAfterASuccess(t *testing.T) {
 	}
 	if all, text := getFailures(t, n, ""); len(all.Failures) != 0 || !strings.Contains(text, `"failures":[]`) {
 		t.Error(text)
-	}
-}
-
-// Rejected images are not resent automatically, so Refuses must return false in case of doubt.
-func TestRefuses_RequiresAllRecentUploadFailuresToBeAboutImages(t *testing.T) {
-	t.Parallel()
-	for requests, want := range map[string]bool{"POST 400": true, "POST 400,GET 507": true, "GET 400": false, "POST 507,POST 400": false} {
-		n := failureCase{archive: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			status, _ := strconv.Atoi(r.URL.RawQuery)
-			respondWith(status, "").ServeHTTP(w, r)
-		})}.startNode(t)
-		for request := range strings.SplitSeq(requests, ",") {
-			method, status, _ := strings.Cut(request, " ")
-			n.Data().ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), method, "/pacs/studies?"+status, strings.NewReader("a study")))
-		}
-		if got := n.RejectedImagesSince("pacs", time.Time{}); got != want || n.RejectedImagesSince("pacs", time.Now()) {
-			t.Errorf("%s: %v, and since then %v", requests, got, n.RejectedImagesSince("pacs", time.Now()))
-		}
 	}
 }

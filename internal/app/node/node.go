@@ -20,7 +20,7 @@ import (
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/proxy"
-	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/netx/netutil"
 	"orthanc-oauth/internal/util/gctune"
 	"orthanc-oauth/internal/util/safefile"
@@ -69,14 +69,8 @@ type Config struct {
 	// node, and how to fix it. It returns "" if there is no problem.
 	HostProblem func() (what, do string)
 
-	// Unsent, if not nil, gives access to the host's undelivered transfers.
-	Unsent UnsentJobs
-}
-
-// UnsentJobs is the host's list of transfer jobs whose images have not been delivered.
-type UnsentJobs interface {
-	Waiting() (jobs []string)
-	Resend(server, job string) (sent int, err error) // "" selects all servers or all jobs
+	// Resend keeps track of the uploads that did not arrive. It is nil outside of Orthanc.
+	Resend *resend.Engine
 }
 
 // Node is one running instance, either on its own or as a member of a fleet.
@@ -172,6 +166,7 @@ func (n *Node) buildComponents(conf *config.Config) (err error) {
 		ReplayBytes:      conf.Proxy.ReplayBytes,
 		ReplayTotalBytes: conf.Proxy.ReplayTotalBytes,
 		WaitLimits:       n.cfg.WaitLimits,
+		Uploads:          n.uploadObserver(),
 		Version:          Version,
 		Metrics:          metrics,
 		Log:              n.cfg.Log,
@@ -210,10 +205,6 @@ func (n *Node) Data() http.Handler { return n.proxy }
 
 // Admin returns the handler of the admin routes, /dicomweb-oauth/....
 func (n *Node) Admin() http.Handler { return n.admin }
-
-// SetJobFinder sets the function that maps a failed transfer to the ID of its Orthanc job, or to "" if
-// the job is unknown. SetJobFinder must be called before Data serves requests.
-func (n *Node) SetJobFinder(find func(transfers.Failure) (id string)) { n.proxy.SetJobFinder(find) }
 
 // Servers returns the DICOMweb servers as they are configured.
 func (n *Node) Servers() []config.Server { return slices.Clone(n.currentState().conf.Servers) }

@@ -26,7 +26,7 @@ func (n *Node) newAdminHandler(conf *config.Config, metrics *reply.Metrics) http
 		Metrics:    metrics,
 		Log:        n.cfg.Log,
 	}
-	if n.cfg.Unsent != nil {
+	if n.cfg.Resend != nil {
 		routes.Resend = n.resendJobs
 		// Only in the plugin do admin requests and transfers use the same pool of threads.
 		routes.MaxWaiters = n.cfg.WaitLimits.MaxWaiters

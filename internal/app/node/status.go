@@ -22,14 +22,6 @@ func (n *Node) transferStatus(servers []admin.ServerStatus) *admin.SendingSummar
 	return admin.SummarizeSending(servers)
 }
 
-// unsentJobs returns the IDs of the failed Orthanc jobs whose images are still undelivered.
-func (n *Node) unsentJobs() []string {
-	if n.cfg.Unsent == nil {
-		return nil
-	}
-	return n.cfg.Unsent.Waiting()
-}
-
 func (n *Node) status(ctx context.Context) admin.Status {
 	s, _ := n.statusWithServers(ctx)
 	return s
@@ -44,7 +36,7 @@ func (n *Node) statusWithServers(ctx context.Context) (s admin.Status, servers [
 		ServersConfigured: len(state.servers) + len(state.conf.Disabled),
 		Backend:           n.backend.status(),
 		Members:           len(n.backend.members()),
-		Unsent:            len(n.unsentJobs()),
+		Unsent:            n.unsentCount(),
 		UptimeSeconds:     int64((n.backend.Clock().Now() - time.Duration(n.startedAt.Load())) / time.Second),
 	}
 	degrade := func(health admin.Health, reason string) {
@@ -138,7 +130,7 @@ func (n *Node) serverStatus(context.Context) []admin.ServerStatus {
 			NoToken:          record.NoToken,
 		}
 		if record.LastFailure != nil {
-			record.LastFailure.Unsent = slices.Contains(jobs, record.LastFailure.Job)
+			record.LastFailure.Unsent = jobs[record.LastFailure.Job]
 		}
 		if claims, ok := doctor.ReadClaims(s.source.Held().Reveal()); ok {
 			out[i].Claims = &claims
@@ -181,25 +173,9 @@ func (n *Node) listFailures(server string) (admin.Failures, error) {
 	}
 	jobs := n.unsentJobs()
 	for i := range recent {
-		recent[i].Unsent = slices.Contains(jobs, recent[i].Job)
+		recent[i].Unsent = jobs[recent[i].Job]
 	}
 	return admin.Failures{Failures: append([]transfers.Failure{}, recent...), Total: total}, nil
-}
-
-func (n *Node) resendJobs(server, job string) (int, error) {
-	if _, err := n.findServer(server); server != "" && err != nil {
-		return 0, err
-	}
-	return n.cfg.Unsent.Resend(server, job)
-}
-
-// RejectedImagesSince reports whether uploads to a server have failed since the given time, and all of them
-// because of the images that they contained. The archive would reject those images again. All
-// failures must agree, because they cannot be matched to individual jobs.
-func (n *Node) RejectedImagesSince(server string, since time.Time) bool {
-	recent, _, _ := n.proxy.Failures(server)
-	recent = slices.DeleteFunc(recent, func(f transfers.Failure) bool { return f.Operation != "STOW" || f.Time.Before(since) })
-	return len(recent) > 0 && !slices.ContainsFunc(recent, func(f transfers.Failure) bool { return !f.StudySpecific })
 }
 
 func (n *Node) findServer(name string) (*serverState, error) {

@@ -33,6 +33,9 @@ type Problem struct {
 	Transient     bool     // the next request is expected to succeed
 	Err           error    // the underlying error; it contains no secrets
 
+	// AlreadyPresent says that an upload failed only for instances that the archive already has.
+	AlreadyPresent bool
+
 	// Text from an archive may name a patient. Only the caller may therefore see RemoteError,
 	// CallerOnlyHint and RedirectTarget. Logs, lists and support bundles get the other fields.
 	RemoteError    provider.Words // the error response of the archive, or of the identity provider (then also in Err)

@@ -101,6 +101,9 @@ func (u *upstreamRequest) waitDeadline(outageAt time.Time) time.Time {
 	r := &u.retry
 	if r.deadline.IsZero() {
 		r.deadline = time.Now().Add(maxBusyWait)
+		if job := u.transfer.job; job != nil && job.WillBeResent {
+			r.deadline = time.Now().Add(shortBusyWait)
+		}
 		if until := u.transfer.callerDeadline; !until.IsZero() {
 			r.deadline = earlierTime(r.deadline, until.Add(-timeoutMargin))
 		}
@@ -141,7 +144,8 @@ func (u *upstreamRequest) waitPriority() waitPriority {
 
 // waitForRetry sleeps for the time that the archive has requested, and then queues until it is
 // released. It returns early at the deadline, or if the transfer loses its slot. The transfer then
-// makes a last attempt, which gets the caller a current response from the archive.
+// makes a last attempt, which gets the caller a current response from the archive. The upload of
+// a job that is cancelled during the wait is aborted instead.
 func (u *upstreamRequest) waitForRetry(w *queuedTransfer, requested time.Duration, deadline time.Time) {
 	u.transfer.watchdog.stop()
 	defer u.transfer.watchdog.reset()
@@ -150,6 +154,10 @@ func (u *upstreamRequest) waitForRetry(w *queuedTransfer, requested time.Duratio
 	defer u.overload.stop()
 	ctx, cancel := context.WithDeadline(r.slot.ctx, deadline)
 	defer cancel()
+	if job := u.transfer.job; job != nil {
+		defer context.AfterFunc(job.Wanted, cancel)()
+		defer job.abortIfCancelled()
+	}
 	notBefore := time.Now().Add(time.Duration(r.refusals) * retrySpacing)
 	if !taskgroup.Sleep(ctx, requested) {
 		return

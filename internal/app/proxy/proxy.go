@@ -39,6 +39,7 @@ type Config struct {
 	IdleTimeout      time.Duration // how long a transfer may stall, unless Upstream.IdleTimeout is set; default 5 min
 
 	WaitLimits WaitLimits
+	Uploads    UploadObserver // nil outside of Orthanc
 
 	Version string // shown in the envelope of error responses
 	Metrics *Metrics
@@ -71,7 +72,6 @@ type Proxy struct {
 	pool      *bufferPool
 	budget    *replayBudget
 	waits     *waitLimiter
-	findJob   func(transfers.Failure) (id string) // nil outside of Orthanc
 	denials   httpauth.DenialLog
 
 	requests *taskgroup.Group // tracks running requests, so that Close can cancel them

@@ -2,7 +2,6 @@ package proxy
 
 import (
 	"cmp"
-	"context"
 	"net/http"
 	"slices"
 	"strconv"
@@ -43,7 +42,6 @@ func (p *Proxy) report(rec *reply.Recorder, r *http.Request, t *transfer, took t
 			attrs = append(attrs, "error", failure.Detail)
 		}
 		p.cfg.Log.Warn("request failed", append(attrs, "hint", failure.Advice)...)
-		p.findJobInBackground(t.up, failure)
 	}
 	m.transfers.WithLabelValues(t.server, t.result).Inc()
 	if t.remoteStatus != 0 {
@@ -72,12 +70,15 @@ func (t *transfer) recordOutcome(r *http.Request, status int, took time.Duration
 	if sent, known := t.instancesSent(); known && t.storeResult != nil && t.result == "ok" {
 		t.storeResult.Reconcile(sent)
 	}
-	if f == nil {
-		if status < http.StatusBadRequest && !t.storeResult.IsFailure(status) {
-			t.up.tracker.RecordSuccess(t.storeResult != nil)
-			return failure, false
-		}
+	if f == nil && (status >= http.StatusBadRequest || t.storeResult.IsFailure(status)) {
 		f = t.explainErrorResponse(r, status)
+	}
+	if t.job != nil {
+		defer t.finishJobUpload(f) // The failure must be in the log before its job is.
+	}
+	if f == nil {
+		t.up.tracker.RecordSuccess(t.storeResult != nil)
+		return failure, false
 	}
 	failure = transfers.Failure{
 		Server: t.server, Operation: t.operation, RequestID: t.id.String(),
@@ -113,23 +114,6 @@ func (t *transfer) exceededLimit(r *http.Request) string {
 	}
 	return t.up.ExplainLimit(r.Method, t.target, max(r.ContentLength, t.bytesSent.Load()))
 }
-
-// findJobInBackground looks up the Orthanc job of a failure and adds it to the failure log.
-func (p *Proxy) findJobInBackground(up *upstream, failure transfers.Failure) {
-	if p.findJob == nil {
-		return
-	}
-	p.requests.Go("job of a failure", func(context.Context) {
-		if id := p.findJob(failure); id != "" {
-			up.tracker.SetJob(failure, id)
-		}
-	})
-}
-
-// SetJobFinder sets the function that returns the ID of the Orthanc job behind a failed transfer, or ""
-// if it is unknown. The function runs in the background and may block. SetJobFinder must be called
-// before the first request is served.
-func (p *Proxy) SetJobFinder(find func(transfers.Failure) (id string)) { p.findJob = find }
 
 // Record returns the current record of a server. For an unknown server, the record is empty.
 func (p *Proxy) Record(name string) transfers.Record {

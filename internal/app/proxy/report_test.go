@@ -91,26 +91,6 @@ func TestHealth_OnlyAStoredUploadClearsAFailedUpload(t *testing.T) {
 	upload(false)
 }
 
-// The caller's response does not wait for the job lookup.
-func TestFailures_GetTheirJobLater(t *testing.T) {
-	r := newFixture(t, respondWith(http.StatusInternalServerError))
-	answered := make(chan struct{})
-	r.proxy.SetJobFinder(func(f transfers.Failure) string {
-		<-answered
-		return "job of " + f.Operation
-	})
-	r.get("/pacs/studies")
-	r.get("/pacs/studies/1.2.3")
-	close(answered)
-	eventually(t, func() error {
-		last, _, _ := r.proxy.Failures("pacs")
-		if len(last) != 2 || last[0].Job != "job of WADO" || last[1].Job != "job of QIDO" {
-			return fmt.Errorf("%+v", last)
-		}
-		return nil
-	})
-}
-
 func TestFailures_IncludeTheArchivesTextOnlyIfPrivate(t *testing.T) {
 	const patient = "no study 1.2.840.7 of Erika Mustermann here"
 	for name, answer := range map[string]http.HandlerFunc{

@@ -54,6 +54,7 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request, t *transfer) {
 	if f := p.authorize(w, r); f != nil {
 		if r.Header.Get("Authorization") != "" { // A request without credentials only asks for the challenge.
 			p.denials.Record(p.cfg.Log, r, f.SafeMessage())
+			p.noteDeniedJobUpload(r)
 		}
 		p.respondWithProblem(w, t, f)
 		return
@@ -100,7 +101,11 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request, t *transfer) {
 		t.callerDeadline = time.Now().Add(limit)
 		defer time.AfterFunc(limit, func() { cancel(errServerTimeout) }).Stop()
 	}
-	p.forward(ctx, w, r, t)
+	if f := p.beginJobUpload(r, t, cancel); f != nil {
+		p.respondWithProblem(w, t, f)
+	} else {
+		p.forward(ctx, w, r, t)
+	}
 	stopWatchingCancel()
 	t.drainUpload(w, r.Body)
 }

@@ -51,11 +51,14 @@ func (u *upstream) send(ctx context.Context, r *http.Request, t *transfer, inter
 	}
 	if isUpload {
 		var prefix []byte
-		if x.retry.mayBeStored {
+		if x.retry.mayBeStored || t.job != nil && t.job.MayBeStored {
 			prefix = dicomweb.CountDuplicatesAsStored(resp)
 			t.errorText.Feed(prefix)
 		}
 		if t.storeResult = dicomweb.NewStoreResult(resp.Header.Get("Content-Encoding")); t.storeResult != nil {
+			if t.job != nil {
+				t.storeResult.OnItem = t.job.recordInstance
+			}
 			t.storeResult.Feed(prefix)
 		}
 	}
@@ -138,6 +141,9 @@ func (u *upstreamRequest) handleRejection(ctx context.Context, resp *http.Respon
 		u.transfer.countReplay("refused")
 	case errors.Is(out.Cause, tokens.ErrUnrepeatable):
 		u.transfer.countReplay("impossible")
+		if job := u.transfer.job; job != nil {
+			job.tokenRejected = true
+		}
 		f.Transient = true
 		f.Message += "; the upload was too far along to be sent again, the next one uses another token"
 	case errors.Is(out.Cause, tokens.ErrPaced), errors.Is(out.Cause, tokens.ErrAccepted):

@@ -102,3 +102,14 @@ var problemsByFailureReason = []struct {
 	{0x0122, 0x0122, studyProblem("it does not support the SOP class", "allow the SOP class at the archive, or do not send such instances")},
 	{0x0124, 0x0124, archiveProblem("the client may not store it", "give the client the permission at the archive")},
 }
+
+// ReasonIsAboutInstance reports whether a failure reason is about the instance itself, so that
+// sending it again would fail in the same way. That is assumed for unknown reasons.
+func ReasonIsAboutInstance(reason int) bool {
+	for _, r := range problemsByFailureReason {
+		if r.from <= reason && reason <= r.to {
+			return r.explanation.StudySpecific
+		}
+	}
+	return true
+}

@@ -34,8 +34,6 @@ type Failure struct {
 	Detail      string `json:"detail,omitempty"` // the logged error, including the identity provider's message
 	ArchiveText string `json:"said,omitempty"`   // the archive's text, which may name a patient; see proxy.Config.Private
 
-	StudySpecific bool `json:"-"` // the images caused the failure, so the next study may succeed
-
 	ErrorCode    string `json:"error_code,omitempty"`    // empty if the archive's own response was forwarded
 	HTTPStatus   int    `json:"http_status"`             // the status that the caller received
 	RemoteStatus int    `json:"remote_status,omitempty"` // the status that the archive sent
@@ -76,12 +74,12 @@ func (f *failureLog) countStoredUpload() {
 	f.uploads.advanceTo(time.Now()).Sent[23]++
 }
 
-// setJob sets the job ID of a failure, if the failure is still in the log.
-func (f *failureLog) setJob(failure Failure, job string) {
+// setJob sets the job ID of the failed requests that are still in the log and have none yet.
+func (f *failureLog) setJob(requests []string, job string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for i := range f.ring {
-		if f.ring[i].RequestID == failure.RequestID && f.ring[i].Time.Equal(failure.Time) {
+		if f.ring[i].Job == "" && slices.Contains(requests, f.ring[i].RequestID) {
 			f.ring[i].Job = job
 		}
 	}

@@ -99,7 +99,11 @@ func (h *archiveHealth) recordFailure(f *problem.Problem, upload bool) {
 	if f.Side != problem.SideArchive {
 		return
 	}
-	if h.noToken = nil; upload {
+	if h.noToken = nil; f.AlreadyPresent { // The archive works, and has everything.
+		h.uploadStreak, h.failedUploads = failureStreak{}, 0
+		return
+	}
+	if upload {
 		h.failedUploads++
 	}
 	transient := f.Transient && f.RemoteStatus >= http.StatusBadRequest // A login page is not transient: the next token gets it too.

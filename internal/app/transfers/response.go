@@ -83,6 +83,11 @@ func (r Response) bestExplanation() *problem.Problem {
 // not nil, it is used instead of the explanation of the failure reason.
 func explainStoreResult(v *dicomweb.StoreResult, detail *problem.Problem) *problem.Problem {
 	sent := v.Stored + v.Failed + v.Unconfirmed
+	if v.OnlyDuplicatesFailed() {
+		t := studyProblem(fmt.Sprintf("%d of the %d instances of an upload are already present in the archive, which keeps its own version", v.Failed, sent), hintDuplicate)
+		t.AlreadyPresent = true
+		return t
+	}
 	if v.Failed == 0 {
 		confirmed := "none"
 		if v.Stored > 0 {

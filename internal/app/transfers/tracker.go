@@ -56,7 +56,7 @@ func (t *Tracker) RecordFailure(failure Failure, p *problem.Problem) Failure {
 	}
 	failure.Time = time.Now().UTC()
 	failure.Cause, failure.Advice = truncateText(p.Reason()), truncateText(p.AdviceLine())
-	failure.ErrorCode, failure.Side, failure.StudySpecific = p.Code, p.Side, p.StudySpecific
+	failure.ErrorCode, failure.Side = p.Code, p.Side
 	failure.Detail = truncateText(p.Detail())
 	t.failures.add(failure)
 	return failure
@@ -65,8 +65,15 @@ func (t *Tracker) RecordFailure(failure Failure, p *problem.Problem) Failure {
 // RecordProbeFailure records a failed probe. It affects the health, but is not a failed transfer.
 func (t *Tracker) RecordProbeFailure(p *problem.Problem) { t.health.recordFailure(p, false) }
 
-// SetJob sets the Orthanc job of a failure that RecordFailure has returned.
-func (t *Tracker) SetJob(failure Failure, id string) { t.failures.setJob(failure, truncateText(id)) }
+// SetJob sets the Orthanc job of the failed uploads with these request IDs.
+func (t *Tracker) SetJob(requests []string, id string) { t.failures.setJob(requests, truncateText(id)) }
+
+// RecordJobFailure records a job that Orthanc has failed although none of its uploads did. It
+// affects neither the health nor the statistics of the uploads.
+func (t *Tracker) RecordJobFailure(failure Failure) {
+	failure.Time, failure.Operation, failure.Side = time.Now().UTC(), dicomweb.OpStore, problem.SideCaller
+	t.failures.add(failure)
+}
 
 // HasStored reports whether the archive has stored at least one upload at its current URL.
 func (t *Tracker) HasStored() bool { return t.health.hasStored() }

@@ -1,0 +1,266 @@
+package resend
+
+import (
+	"regexp"
+	"slices"
+	"time"
+)
+
+// Hold is the reason why instances are not sent automatically.
+type Hold string
+
+// The reasons for a hold. The first five are part of a label, so they must not change.
+const (
+	HoldRefused    Hold = "refused"   // The archive refused the images. A plain resend includes them.
+	HoldOwnHeaders Hold = "headers"   // The job had its own HttpHeaders, which are not stored.
+	HoldPaused     Hold = "paused"    // The job was paused when Orthanc stopped.
+	HoldCancelled  Hold = "cancelled" // The job was probably cancelled, but Orthanc did not confirm that.
+	HoldMigrated   Hold = "migrated"  // The list of version 1.0.0 does not say whether to send them.
+
+	// These two follow from the configuration, and end if it is changed back.
+	HoldURLChanged    Hold = "url_changed"
+	HoldServerRemoved Hold = "server_removed"
+)
+
+// These values complete the states of a group.
+const (
+	notHeld  Hold = ""
+	holdLost Hold = "lost"
+)
+
+// labelPattern matches the labels of the backlog. It captures the hold and the destination's hash.
+var labelPattern = regexp.MustCompile(`^(?:unsent|held-(refused|headers|paused|cancelled|migrated))-([0-9a-f]{16})$`)
+
+// groupKey identifies a group.
+type groupKey struct {
+	hash  string // of the destination
+	hold  Hold
+	study string // Orthanc's id. It is empty if instances were deleted before their study was known.
+}
+
+// label returns the label on the instances of the group. That of a lost group is never written.
+func (k groupKey) label() string {
+	if k.hold == notHeld {
+		return "unsent-" + k.hash
+	}
+	return "held-" + string(k.hold) + "-" + k.hash
+}
+
+// groupDetails is the description of a group that is stored in the journal and in the study's metadata.
+type groupDetails struct {
+	To            destination `json:"to"`
+	Since         time.Time   `json:"since"`
+	Cause         string      `json:"cause,omitempty"`
+	Attempts      int         `json:"attempts,omitempty"`
+	AttemptedAt   time.Time   `json:"attempted_at,omitzero"`
+	NextAttemptAt time.Time   `json:"next_attempt_at,omitzero"`
+	// UnknownJobs counts the jobs of a lost group whose instances are not known.
+	UnknownJobs int `json:"unknown_jobs,omitempty"`
+}
+
+// group holds the unsent instances of one study that have the same destination and state.
+type group struct {
+	groupKey
+	groupDetails
+	items map[string]*item // by Orthanc's instance id
+
+	// owned is true if this Orthanc has recorded or sent the group, and so keeps it in its
+	// journal. Other groups are known only from their labels.
+	owned         bool
+	batches       int       // The number of open resend jobs.
+	queued        bool      // The group is in Engine.requested.
+	blockedUntil  time.Time // Another Orthanc has the lease until then.
+	detailsQueued bool      // A write of the study's metadata is in backlog.writes.
+}
+
+// itemDetails is the description of an item that is stored in the journal.
+type itemDetails struct {
+	Job         string `json:"job,omitempty"`  // The last job that failed to deliver the instance.
+	File        string `json:"file,omitempty"` // See instanceInfo.FileUUID.
+	Labelled    bool   `json:"labelled,omitempty"`
+	MayBeStored bool   `json:"may_be_stored,omitempty"` // An upload ended without a clear result.
+}
+
+// item is one instance in a group.
+type item struct {
+	itemDetails
+	instance string
+	group    *group
+
+	request requestKind
+	batch   *batch // It is nil unless a resend job is sending the instance.
+	sentAt  time.Time
+}
+
+// labelRef names one label on one instance.
+type labelRef struct{ label, instance string }
+
+func (it *item) labelRef() labelRef { return labelRef{it.group.label(), it.instance} }
+
+// sharedWrite is a change that has yet to reach the shared database: either a label or the
+// metadata of a group. The value to write is taken from the backlog when its turn comes.
+type sharedWrite struct {
+	label labelRef
+	group groupKey
+}
+
+// backlog holds the unsent instances. It records each change in the journal and queues the
+// matching changes of labels. Engine.mu guards it.
+type backlog struct {
+	journal   *journal
+	useLabels bool
+
+	groups     map[groupKey]*group
+	byInstance map[string][]*item
+	// staleLabels have yet to be removed. Until then they must not bring their items back.
+	staleLabels map[labelRef]bool
+	// writes is in order, so that an instance that changes its state always has at least one label.
+	writes []sharedWrite
+}
+
+func newBacklog(j *journal) *backlog {
+	return &backlog{journal: j, groups: map[groupKey]*group{}, byInstance: map[string][]*item{}, staleLabels: map[labelRef]bool{}}
+}
+
+// ensureGroup returns a group, and creates it if necessary. The caller must not leave it empty.
+func (b *backlog) ensureGroup(to destination, hold Hold, study string) *group {
+	key := groupKey{to.Hash, hold, study}
+	if b.groups[key] == nil {
+		b.groups[key] = &group{groupKey: key, groupDetails: groupDetails{To: to, Since: time.Now()}, items: map[string]*item{}}
+	}
+	return b.groups[key]
+}
+
+func (b *backlog) contains(it *item) bool { return it.group.items[it.instance] == it }
+
+func (b *backlog) find(ref labelRef) *item {
+	for _, it := range b.byInstance[ref.instance] {
+		if it.group.label() == ref.label {
+			return it
+		}
+	}
+	return nil
+}
+
+// itemsOf returns the items of one instance for one destination. The caller may remove them.
+func (b *backlog) itemsOf(hash, instance string) []*item {
+	return slices.DeleteFunc(slices.Clone(b.byInstance[instance]), func(it *item) bool { return it.group.hash != hash })
+}
+
+// saveGroup stores the changed details of a group, and makes this Orthanc its owner.
+func (b *backlog) saveGroup(g *group) {
+	b.own(g)
+	b.journal.put(groupRecordKey(g.groupKey), g.groupDetails)
+	if !g.detailsQueued {
+		b.queueDetails(g)
+	}
+}
+
+func (b *backlog) own(g *group) {
+	if g.owned {
+		return
+	}
+	g.owned = true
+	b.journal.put(groupRecordKey(g.groupKey), g.groupDetails)
+	for _, it := range g.items {
+		b.saveItem(it)
+	}
+}
+
+func (b *backlog) queueDetails(g *group) {
+	if b.useLabels && g.hold != holdLost {
+		g.detailsQueued = true
+		b.writes = append(b.writes, sharedWrite{group: g.groupKey})
+	}
+}
+
+// add puts an instance into a group, or replaces its details.
+func (b *backlog) add(g *group, instance string, details itemDetails) *item {
+	it := g.items[instance]
+	if it == nil {
+		it = &item{instance: instance, group: g}
+		g.items[instance] = it
+		b.byInstance[instance] = append(b.byInstance[instance], it)
+	}
+	it.itemDetails = details
+	b.saveItem(it)
+	if ref := it.labelRef(); b.useLabels && g.hold != holdLost && !it.Labelled {
+		b.clearStaleLabel(ref)
+		b.writes = append(b.writes, sharedWrite{label: ref})
+	}
+	return it
+}
+
+func (b *backlog) saveItem(it *item) {
+	if it.group.owned {
+		b.journal.put(itemRecordKey(it), it.itemDetails)
+	}
+}
+
+// remove takes an item out of the backlog of all Orthancs.
+func (b *backlog) remove(it *item) {
+	if !b.contains(it) {
+		return
+	}
+	if it.group.hold != holdLost {
+		b.markStaleLabel(it.labelRef())
+	}
+	b.forget(it)
+	if len(it.group.items) == 0 {
+		b.queueDetails(it.group)
+	}
+}
+
+// forget takes an item out of this Orthanc's backlog only, because its label is already gone.
+func (b *backlog) forget(it *item) {
+	g := it.group
+	delete(g.items, it.instance)
+	b.byInstance[it.instance] = slices.DeleteFunc(b.byInstance[it.instance], func(other *item) bool { return other == it })
+	if len(b.byInstance[it.instance]) == 0 {
+		delete(b.byInstance, it.instance)
+	}
+	b.journal.remove(itemRecordKey(it))
+	b.removeIfEmpty(g)
+}
+
+func (b *backlog) removeIfEmpty(g *group) {
+	if len(g.items) == 0 && g.UnknownJobs == 0 && b.groups[g.groupKey] == g {
+		delete(b.groups, g.groupKey)
+		b.journal.remove(groupRecordKey(g.groupKey))
+	}
+}
+
+// move gives items of one group another destination or state, and returns the new items.
+func (b *backlog) move(items []*item, to destination, hold Hold, cause string) []*item {
+	source := items[0].group
+	target := b.ensureGroup(to, hold, source.study)
+	if target == source {
+		return items
+	}
+	if source.Since.Before(target.Since) {
+		target.Since = source.Since
+	}
+	target.Cause, target.Attempts = cause, max(target.Attempts, source.Attempts)
+	b.saveGroup(target)
+	moved := make([]*item, len(items))
+	for i, it := range items {
+		details := itemDetails{Job: it.Job, File: it.File, MayBeStored: it.MayBeStored && to.Hash == source.hash}
+		moved[i] = b.add(target, it.instance, details)
+		moved[i].sentAt = it.sentAt
+		b.remove(it)
+	}
+	return moved
+}
+
+func (b *backlog) markStaleLabel(ref labelRef) {
+	if b.useLabels {
+		b.staleLabels[ref] = true
+		b.journal.put(staleLabelRecordKey(ref), true)
+		b.writes = append(b.writes, sharedWrite{label: ref})
+	}
+}
+
+func (b *backlog) clearStaleLabel(ref labelRef) {
+	delete(b.staleLabels, ref)
+	b.journal.remove(staleLabelRecordKey(ref))
+}

@@ -1,0 +1,118 @@
+package resend
+
+import (
+	"errors"
+	"fmt"
+)
+
+// These are minor versions of Orthanc's DICOMweb plugin.
+const (
+	// firstReportingRunningJobs names the server and the instances of a job once it has started.
+	firstReportingRunningJobs = 18
+	// firstReportingQueuedJobs names them as soon as the job is submitted.
+	firstReportingQueuedJobs = 23
+)
+
+// Capabilities says which parts of resending work with this Orthanc.
+type Capabilities struct {
+	Known           bool // The other fields are valid. This is false until Orthanc has started.
+	OrthancVersion  string
+	DICOMwebVersion string
+
+	Automatic        bool // "Resend" is true.
+	TracksFailedJobs bool // Failed jobs enter the backlog. Otherwise they are only counted.
+	TracksQueuedJobs bool // Jobs that are still queued at a restart enter the backlog too.
+	Labels           bool // The backlog is stored as labels on the instances.
+	SharedDatabase   bool // A database plugin is in use, which other Orthancs may share.
+	ReadOnly         bool // Nothing can be stored, so a restart loses the backlog.
+	NoJobHistory     bool // JobsHistorySize is 0.
+}
+
+// Limitation is something that does not work with this Orthanc.
+type Limitation struct {
+	Text   string
+	Advice string
+}
+
+// Limitations lists what does not work, the most serious first.
+func (c Capabilities) Limitations() []Limitation {
+	if !c.Known {
+		return nil
+	}
+	const upgrade = "upgrade to version 1.23 or newer of the DICOMweb plugin, with Orthanc 1.12 or newer"
+	var list []Limitation
+	switch {
+	case !c.TracksFailedJobs:
+		list = append(list, Limitation{
+			fmt.Sprintf("failed uploads are counted but cannot be resent, because version %s of the DICOMweb plugin does not report what a job sends", c.DICOMwebVersion),
+			"send the studies again from Orthanc, or " + upgrade,
+		})
+	case !c.TracksQueuedJobs:
+		list = append(list, Limitation{
+			fmt.Sprintf("jobs that are still queued when Orthanc stops cannot be resent, because version %s of the DICOMweb plugin reports what a job sends only once it runs", c.DICOMwebVersion),
+			"let the job queue drain before a restart, or " + upgrade,
+		})
+	}
+	switch {
+	case !c.TracksFailedJobs:
+	case c.ReadOnly:
+		list = append(list, Limitation{"unsent studies are forgotten at a restart, because Orthanc is ReadOnly", "resend before you restart Orthanc"})
+	case c.SharedDatabase && !c.Labels:
+		list = append(list, Limitation{
+			"other Orthancs on this database cannot take over unsent studies, because the database does not support labels",
+			"give each Orthanc its own fixed DatabaseServerIdentifier, or upgrade Orthanc and its database plugin",
+		})
+	}
+	if c.TracksFailedJobs && c.NoJobHistory {
+		list = append(list, Limitation{"jobs that fail at once may be missed, because JobsHistorySize is 0", "set JobsHistorySize to 10 or more"})
+	}
+	return list
+}
+
+// resendsEveryFailure reports whether a failed upload is certain to be resent automatically.
+func (c Capabilities) resendsEveryFailure() bool {
+	return c.Automatic && c.TracksFailedJobs && !c.ReadOnly && !c.NoJobHistory
+}
+
+// usesLeases reports whether other Orthancs may see this one's backlog and send it.
+func (c Capabilities) usesLeases() bool { return c.Labels && c.SharedDatabase }
+
+// Capabilities returns what works with this Orthanc.
+func (e *Engine) Capabilities() Capabilities {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.caps
+}
+
+// detectCapabilities asks Orthanc for its versions, unless they are already known.
+func (e *Engine) detectCapabilities() error {
+	if e.Capabilities().Known {
+		return nil
+	}
+	var system struct {
+		Version               string
+		HasLabels, ReadOnly   bool
+		DatabaseBackendPlugin string
+	}
+	if err := e.client.get("/system", &system); err != nil {
+		return err
+	}
+	var dicomWeb struct{ Version string }
+	if err := e.client.get("/plugins/dicom-web", &dicomWeb); err != nil && !errors.Is(err, ErrNotFound) {
+		return err
+	}
+	var minor int
+	if _, err := fmt.Sscanf(dicomWeb.Version, "1.%d", &minor); err != nil {
+		minor = firstReportingQueuedJobs // A build from source calls itself "mainline".
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.caps = Capabilities{
+		Known: true, OrthancVersion: system.Version, DICOMwebVersion: dicomWeb.Version,
+		Automatic: e.cfg.Automatic, NoJobHistory: e.cfg.NoJobHistory,
+		TracksFailedJobs: minor >= firstReportingRunningJobs, TracksQueuedJobs: minor >= firstReportingQueuedJobs,
+		Labels: system.HasLabels && !system.ReadOnly, SharedDatabase: system.DatabaseBackendPlugin != "", ReadOnly: system.ReadOnly,
+	}
+	e.backlog.useLabels = e.caps.Labels
+	return nil
+}

@@ -1,0 +1,20 @@
+// Package resend makes sure that every instance which Orthanc was asked to upload either arrives
+// at its archive or is reported to the operator.
+//
+// A STOW job says which instances were meant for which server (jobs.go). The proxy reports which
+// instances the archive confirmed (uploads.go). When the job ends, the difference goes into the
+// backlog (settle.go, backlog.go), grouped by archive and study. A group is in one of three states:
+//
+//	waiting  The instances can be sent again, automatically or on request (send.go).
+//	held     Sending might be wrong, so a person has to decide.
+//	lost     Orthanc no longer has the instances. The group stays until it is acknowledged.
+//
+// The backlog lives in memory and is stored twice in Orthanc's database. The journal is private to
+// this Orthanc and also holds its open jobs, so that a crash loses nothing (journal.go). A label on
+// each instance shows the backlog to all Orthancs that share the database (labels.go), and a lease
+// on the study keeps two of them from sending it at the same time (lease.go).
+//
+// An Engine runs three goroutines. The job tracker only reads jobs, because Orthanc forgets a job
+// soon after it ends. The worker makes all calls that can be slow. The third writes the journal.
+// No goroutine holds Engine.mu while it calls Orthanc.
+package resend

@@ -1,0 +1,196 @@
+package resend
+
+import (
+	"encoding/json"
+	"slices"
+	"sync"
+)
+
+// journalPageSize is the size at which a page takes no further records. Orthanc can only replace
+// a whole property, so small pages keep the cost of a change independent of the size of the backlog.
+const journalPageSize = 8 << 10
+
+// journal is a key-value store in Orthanc's global properties. Changes take effect in memory, and
+// flush writes the pages that they have touched.
+type journal struct {
+	changed chan struct{} // It receives a value after a change.
+
+	mu       sync.Mutex
+	pages    []*journalPage
+	pageOf   map[string]*journalPage
+	filling  *journalPage    // New records go to this page while it has room.
+	removals map[string]bool // These records are still in their pages; see flush.
+
+	flushing sync.Mutex // It is held during flush and guards the following fields.
+	slot     *journalSlot
+	closed   bool
+}
+
+// journalPage is the content of one global property.
+type journalPage struct {
+	records map[string]json.RawMessage
+	size    int
+	dirty   bool
+}
+
+func newJournal(slot *journalSlot) *journal {
+	return &journal{changed: make(chan struct{}, 1), pageOf: map[string]*journalPage{}, removals: map[string]bool{}, slot: slot}
+}
+
+func (j *journal) put(key string, value any) {
+	text := encodeJSON(value)
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	delete(j.removals, key)
+	page := j.pageOf[key]
+	if page == nil {
+		page = j.pageWithRoomLocked(len(key) + len(text))
+		page.size += len(key)
+		j.pageOf[key] = page
+	}
+	page.size += len(text) - len(page.records[key])
+	page.records[key], page.dirty = text, true
+	notify(j.changed)
+}
+
+func (j *journal) remove(key string) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.pageOf[key] != nil {
+		j.removals[key] = true
+		notify(j.changed)
+	}
+}
+
+func (j *journal) pageWithRoomLocked(size int) *journalPage {
+	hasRoom := func(page *journalPage) bool { return page.size == 0 || page.size+size <= journalPageSize }
+	if j.filling != nil && hasRoom(j.filling) {
+		return j.filling
+	}
+	if i := slices.IndexFunc(j.pages, func(page *journalPage) bool { return page.size <= journalPageSize/2 && hasRoom(page) }); i >= 0 {
+		j.filling = j.pages[i]
+	} else {
+		j.filling = &journalPage{records: map[string]json.RawMessage{}}
+		j.pages = append(j.pages, j.filling)
+	}
+	return j.filling
+}
+
+// flush stores all changes. It stores new records before it removes old ones, so a crash between
+// two pages cannot lose instances that have moved from one record to another.
+func (j *journal) flush(shared bool) error {
+	j.flushing.Lock()
+	defer j.flushing.Unlock()
+	j.mu.Lock()
+	removals := make([]string, 0, len(j.removals))
+	for key := range j.removals {
+		removals = append(removals, key)
+	}
+	dirty := slices.ContainsFunc(j.pages, func(page *journalPage) bool { return page.dirty })
+	inUse := len(j.pageOf) > 0
+	j.mu.Unlock()
+	heartbeat := shared && inUse && j.slot.needsHeartbeat()
+	if j.closed || !dirty && len(removals) == 0 && !heartbeat {
+		return nil
+	}
+	isNew, err := j.slot.acquire(shared)
+	if err != nil {
+		return err
+	}
+	if isNew {
+		j.markAllDirty()
+	}
+	if err := j.writeDirtyPages(heartbeat); err != nil {
+		return err
+	}
+	j.applyRemovals(removals)
+	return j.writeDirtyPages(false)
+}
+
+func (j *journal) markAllDirty() {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for _, page := range j.pages {
+		page.dirty = true
+	}
+}
+
+func (j *journal) applyRemovals(keys []string) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for _, key := range keys {
+		if !j.removals[key] {
+			continue // The record was put again.
+		}
+		page := j.pageOf[key]
+		page.size -= len(key) + len(page.records[key])
+		page.dirty = true
+		delete(page.records, key)
+		delete(j.pageOf, key)
+		delete(j.removals, key)
+	}
+}
+
+func (j *journal) writeDirtyPages(heartbeat bool) error {
+	j.mu.Lock()
+	pages := slices.Clone(j.pages)
+	j.mu.Unlock()
+	for index, page := range pages {
+		text, dirty := j.takeChanges(page)
+		if !dirty {
+			continue
+		}
+		if err := j.slot.writePage(index, text); err != nil {
+			j.mu.Lock()
+			page.dirty = true
+			j.mu.Unlock()
+			return err
+		}
+	}
+	if heartbeat || len(pages) != j.slot.header.Pages {
+		return j.slot.writeHeader(len(pages), false)
+	}
+	return nil
+}
+
+// takeChanges returns the text of a page that has changed, and marks the page as clean.
+func (j *journal) takeChanges(page *journalPage) (text string, dirty bool) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	dirty, page.dirty = page.dirty, false
+	if dirty && len(page.records) > 0 {
+		text = string(encodeJSON(page.records))
+	}
+	return text, dirty
+}
+
+// close stores all changes and hands the journal over to the next process.
+func (j *journal) close(shared bool) error {
+	if err := j.flush(shared); err != nil {
+		return err
+	}
+	j.flushing.Lock()
+	defer j.flushing.Unlock()
+	j.mu.Lock()
+	empty := len(j.pageOf) == 0
+	j.mu.Unlock()
+	j.closed = true
+	return j.slot.release(empty)
+}
+
+// notify wakes the goroutine that waits on a channel with a buffer of one.
+func notify(wake chan struct{}) {
+	select {
+	case wake <- struct{}{}:
+	default:
+	}
+}
+
+// discardChanges takes the place of flush if the database cannot be written.
+func (j *journal) discardChanges() {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.pages, j.filling = nil, nil
+	clear(j.pageOf)
+	clear(j.removals)
+}

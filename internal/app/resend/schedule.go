@@ -1,0 +1,122 @@
+package resend
+
+import (
+	"cmp"
+	"time"
+)
+
+const (
+	// retryDelay is the time from a failure to the automatic resend. It leaves room for scripts
+	// that retry by themselves.
+	retryDelay = 5 * time.Minute
+	// maxStudyDelay bounds the delay of a study that keeps failing while others arrive.
+	maxStudyDelay = time.Hour
+	// startDelay is the time from Orthanc's start to the first automatic resend.
+	startDelay = 15 * time.Second
+
+	// While an archive is down, it is probed with one job after a pause that doubles within these bounds.
+	minBackoff = 15 * time.Second
+	maxBackoff = 4 * time.Minute
+	// The backoff begins after this many resend jobs in a row have failed. It begins later if
+	// the archive responds, because the studies themselves may be at fault.
+	failuresUntilBackoff          = 2
+	ambiguousFailuresUntilBackoff = 20
+
+	// slowBatchAfter is when a resend job no longer keeps the next one from starting.
+	slowBatchAfter = time.Minute
+)
+
+// scheduleRetryLocked sets the next attempt after a resend job has failed. StillWaiting is false
+// if none of the job's instances will be tried again. Failure is nil if the job made no upload.
+func (e *Engine) scheduleRetryLocked(g *group, stillWaiting bool, failure *UploadResult) {
+	now, archive := time.Now(), e.archiveLocked(g.hash)
+	// A study is at fault if it fails twice although the archive has accepted others in between.
+	studyAtFault := g.Attempts > 0 && archive.confirmedAt.After(g.AttemptedAt)
+	delay := retryDelay
+	if studyAtFault {
+		delay = min(max(2*g.NextAttemptAt.Sub(g.AttemptedAt), retryDelay), maxStudyDelay)
+	}
+	g.Attempts++
+	if stillWaiting {
+		g.AttemptedAt, g.NextAttemptAt = now, now.Add(delay)
+	}
+	e.backlog.saveGroup(g)
+	if studyAtFault || !stillWaiting {
+		return
+	}
+	threshold := ambiguousFailuresUntilBackoff
+	if failure == nil || failure.Unavailable {
+		threshold = failuresUntilBackoff
+	}
+	if archive.failedResends++; archive.failedResends >= threshold {
+		archive.backoff = min(max(2*archive.backoff, minBackoff), maxBackoff)
+		archive.backoffUntil = now.Add(archive.backoff)
+	}
+}
+
+// nextAttemptLocked returns the earliest time at which this Orthanc sends a group automatically.
+func (e *Engine) nextAttemptLocked(g *group) time.Time {
+	next := g.NextAttemptAt
+	if !g.owned && e.caps.usesLeases() {
+		next = next.Add(takeoverDelay)
+	}
+	for _, notBefore := range []time.Time{e.archiveLocked(g.hash).backoffUntil, e.startedAt.Add(startDelay), g.blockedUntil} {
+		if notBefore.After(next) {
+			next = notBefore
+		}
+	}
+	return next
+}
+
+// hasRoomLocked reports whether another automatic job may send to a destination. Resending takes
+// at most half of Orthanc's job workers, and only one until the archive has confirmed an upload.
+// One more job is allowed if the others are slow, so that a study that hangs delays no other.
+func (e *Engine) hasRoomLocked(hash string) bool {
+	limit := 1
+	if archive := e.archiveLocked(hash); archive.confirmedAt.After(archive.failedAt) {
+		limit = max(1, e.cfg.ConcurrentJobs/2)
+	}
+	open, slow := 0, 0
+	for _, b := range e.batches {
+		if b.group.hash == hash && (b.job == nil || !b.job.Paused) {
+			open++
+			if time.Since(b.createdAt) > slowBatchAfter {
+				slow = 1
+			}
+		}
+	}
+	return open < limit+slow
+}
+
+// nextDueGroupLocked returns the group to send automatically, or nil. The group with the fewest
+// attempts goes first, so that studies which always fail let the others pass.
+func (e *Engine) nextDueGroupLocked() *group {
+	if !e.cfg.Automatic {
+		return nil
+	}
+	hasRoom := map[string]bool{}
+	for hash := range e.servers.byHash {
+		hasRoom[hash] = e.hasRoomLocked(hash)
+	}
+	now := time.Now()
+	var best *group
+	for _, g := range e.backlog.groups {
+		if g.hold != notHeld || !hasRoom[g.hash] || now.Before(g.NextAttemptAt) {
+			continue
+		}
+		isBetter := best == nil || cmp.Or(cmp.Compare(g.Attempts, best.Attempts), g.NextAttemptAt.Compare(best.NextAttemptAt)) < 0
+		if isBetter && !now.Before(e.nextAttemptLocked(g)) && e.hasIdleItemLocked(g) {
+			best = g
+		}
+	}
+	return best
+}
+
+func (e *Engine) hasIdleItemLocked(g *group) bool {
+	for _, it := range g.items {
+		if !e.isBeingSentLocked(it) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,131 @@
+package resend
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Server is a configured OAuth server.
+type Server struct {
+	Name    string
+	URL     string
+	Aliases []string // Orthanc also knows the server under these names.
+}
+
+// destination identifies the archive that instances were meant for. A server that gets another
+// name or Url is another destination, so its backlog is not sent there without a decision.
+type destination struct {
+	Hash   string `json:"hash"`
+	Server string `json:"server,omitempty"` // Server and URL are empty if only a label is known.
+	URL    string `json:"url,omitempty"`
+}
+
+// destinationHashBytes keeps a label within Orthanc's limit of 64 characters.
+const destinationHashBytes = 8
+
+// newDestination ignores differences in the spelling of an address.
+func newDestination(server, address string) destination {
+	if parsed, err := url.Parse(address); err == nil {
+		parsed.Host = strings.ToLower(parsed.Host)
+		address = strings.TrimRight(parsed.String(), "/")
+	}
+	sum := sha256.Sum256([]byte(server + "\n" + address))
+	return destination{Hash: hex.EncodeToString(sum[:destinationHashBytes]), Server: server, URL: address}
+}
+
+// serverSet is the configuration of the servers from some time on.
+type serverSet struct {
+	since  time.Time
+	byName map[string]destination // It includes the aliases.
+	byHash map[string]destination
+}
+
+// maxServerSets bounds the configurations that are remembered for jobs that predate a reload.
+const maxServerSets = 16
+
+// SetServers replaces the configured servers. It must be called before Start and after each reload.
+func (e *Engine) SetServers(servers []Server) {
+	set := serverSet{since: time.Now(), byName: map[string]destination{}, byHash: map[string]destination{}}
+	for _, server := range servers {
+		to := newDestination(server.Name, server.URL)
+		set.byHash[to.Hash] = to
+		for _, name := range append([]string{server.Name}, server.Aliases...) {
+			set.byName[name] = to
+		}
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.serverSets = append(e.serverSets, set)
+	if len(e.serverSets) > maxServerSets {
+		e.serverSets = slices.Delete(e.serverSets, 0, 1)
+	}
+	e.servers = set
+}
+
+// IsConfigured reports whether a name belongs to one of the servers.
+func (e *Engine) IsConfigured(name string) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	_, found := e.servers.byName[name]
+	return found
+}
+
+// destinationAtLocked returns the archive that a name stood for when a job was submitted.
+func (e *Engine) destinationAtLocked(name string, submittedAt time.Time) (destination, bool) {
+	for _, set := range slices.Backward(e.serverSets) {
+		if to, found := set.byName[name]; found && !set.since.After(submittedAt) {
+			return to, true
+		}
+	}
+	to, found := e.servers.byName[name]
+	return to, found
+}
+
+func (s serverSet) has(to destination) bool {
+	_, found := s.byHash[to.Hash]
+	return found
+}
+
+// successorOf returns the configured server that has replaced a destination: the server with the
+// same name, or else the only server with the same Url.
+func (s serverSet) successorOf(old destination) (destination, bool) {
+	if to, found := s.byHash[old.Hash]; found {
+		return to, true
+	}
+	if to, found := s.byName[old.Server]; found {
+		return to, true
+	}
+	var sameURL []destination
+	for _, to := range s.byHash {
+		if to.URL == old.URL {
+			sameURL = append(sameURL, to)
+		}
+	}
+	if len(sameURL) != 1 {
+		return destination{}, false
+	}
+	return sameURL[0], true
+}
+
+// archiveState is what the engine has learned about one destination since Orthanc started.
+type archiveState struct {
+	confirmedAt time.Time // The archive last confirmed a whole upload at this time.
+	failedAt    time.Time // An upload last failed at this time.
+	ownHeaders  bool      // A job has sent its own HttpHeaders.
+	untracked   int       // The number of failed jobs whose instances are unknown.
+
+	failedResends int // The number of resend jobs that have failed since confirmedAt.
+	backoff       time.Duration
+	backoffUntil  time.Time
+}
+
+func (e *Engine) archiveLocked(hash string) *archiveState {
+	if e.archives[hash] == nil {
+		e.archives[hash] = &archiveState{}
+	}
+	return e.archives[hash]
+}

@@ -1,0 +1,476 @@
+package resend
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+)
+
+// JobFailure describes a job that failed, or that succeeded although one of its uploads failed.
+type JobFailure struct {
+	Job    string
+	Server string
+	// Requests are the ids of the job's failed uploads. If there are none, the proxy saw nothing
+	// wrong, and Cause and Advice explain the failure.
+	Requests      []string
+	Cause, Advice string
+}
+
+// These are the causes that do not come from the proxy.
+const (
+	causeNoUpload   = "the job failed before it reached the archive"
+	causeUnreadable = "the job failed because Orthanc could not read the archive's response"
+	causeStopped    = "Orthanc stopped before the job had finished"
+	causePaused     = "the job was paused when Orthanc stopped"
+	causeVanished   = "the job ended without a result, probably because it was cancelled"
+	causeCancelled  = "a job that was resending this study was cancelled"
+	causeOwnHeaders = "the job may have had its own HttpHeaders, which a resend would omit"
+	causeDeleted    = "the instances were deleted, modified or recycled in Orthanc before the archive confirmed them"
+	causeUnknownJob = "Orthanc forgot a job before it reported what the job sends; that needs version 1.23 of the DICOMweb plugin"
+)
+
+// settleJobs enters the results of the jobs that have ended into the backlog.
+func (e *Engine) settleJobs(ctx context.Context) error {
+	for skipped := 0; ctx.Err() == nil; {
+		e.mu.Lock()
+		if skipped >= len(e.endedJobs) {
+			e.mu.Unlock()
+			break
+		}
+		j := e.endedJobs[skipped]
+		e.mu.Unlock()
+		settled, err := e.settleJob(j)
+		if err != nil {
+			return err
+		}
+		if !settled {
+			skipped++
+		}
+	}
+	return nil
+}
+
+// settleJob reports false if the job has to wait for the result of its upload.
+func (e *Engine) settleJob(j *job) (settled bool, err error) {
+	var firstUID string
+	if j.end != endCancelled && !j.Resend && !j.restored {
+		if firstUID, err = e.client.firstUID(j.Instances); err != nil {
+			return false, err
+		}
+	}
+	e.mu.Lock()
+	s := settlement{Engine: e, job: j, evidence: e.gatherEvidenceLocked(j, firstUID), archive: e.archiveLocked(j.To.Hash)}
+	incomplete := s.evidence.isIncomplete(j)
+	s.allConfirmed = s.confirmsAll()
+	e.mu.Unlock()
+	if incomplete && j.end != endCancelled {
+		return false, nil
+	}
+	if !s.allConfirmed && j.end != endCancelled {
+		if err := s.locate(); err != nil {
+			return false, err
+		}
+	}
+	e.mu.Lock()
+	failure := s.apply()
+	e.releaseJobLocked(j)
+	if i := slices.Index(e.endedJobs, j); i == 0 {
+		e.endedJobs = e.endedJobs[1:]
+	} else {
+		e.endedJobs = slices.Delete(e.endedJobs, i, i+1)
+	}
+	e.mu.Unlock()
+	if failure != nil {
+		e.cfg.JobFailed(*failure)
+	}
+	return true, nil
+}
+
+// settlement enters the result of one job into the backlog. Its methods need Engine.mu, except locate.
+type settlement struct {
+	*Engine
+	job          *job
+	evidence     evidence
+	archive      *archiveState
+	allConfirmed bool
+
+	instances      map[string]*instanceInfo // It lacks the instances that were deleted.
+	deletedStudies []string
+}
+
+// confirmsAll reports whether the whole job has arrived. A job's success alone does not prove
+// that: Orthanc ignores the failure of an upload if the job is paused or resubmitted afterwards.
+func (s *settlement) confirmsAll() bool {
+	j := s.job
+	if j.end == endSucceeded && s.archive.failedAt.Before(j.SubmittedAt) && s.evidence.failure() == nil {
+		return true
+	}
+	return (j.end == endSucceeded || j.batch != nil) && s.evidence.confirmsCount(len(j.Instances))
+}
+
+// locate finds out which of the job's instances and studies Orthanc still has.
+func (s *settlement) locate() (err error) {
+	if s.instances, err = s.client.locateInstances(s.job.Instances); err != nil || len(s.instances) == len(s.job.Instances) {
+		return err
+	}
+	for _, study := range s.job.Studies {
+		if err := s.client.get("/studies/"+study, nil); errors.Is(err, ErrNotFound) {
+			s.deletedStudies = append(s.deletedStudies, study)
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// apply changes the backlog, and returns the failure to report, if any.
+func (s *settlement) apply() *JobFailure {
+	j := s.job
+	if j.batch != nil {
+		defer s.finishBatchLocked(j.batch)
+	}
+	if !j.isIdentified() {
+		return s.applyUnidentified()
+	}
+	if j.end == endCancelled {
+		s.applyCancel()
+		return nil
+	}
+	if j.uploads = s.evidence.only(); j.uploads != nil {
+		j.uploads.claimed = true
+	}
+	unconfirmed := map[string]Outcome{}
+	for _, id := range j.Instances {
+		if outcome := s.outcomeOf(id); outcome.isConfirmed() {
+			s.confirm(id, outcome)
+		} else if !j.confirmed[id] {
+			unconfirmed[id] = outcome
+		}
+	}
+	if j.Resend {
+		s.updateResentItems(unconfirmed)
+	} else {
+		s.recordUnconfirmed(unconfirmed)
+	}
+	return s.failureReport()
+}
+
+func (s *settlement) outcomeOf(id string) Outcome {
+	switch info := s.instances[id]; {
+	case s.allConfirmed:
+		return OutcomeStored
+	case info == nil:
+		return OutcomeFailed
+	default:
+		return s.evidence.outcome(s.job, info.MainDicomTags.SOPInstanceUID)
+	}
+}
+
+// confirm takes an instance that has arrived out of the backlog. Own headers may select another
+// tenant of the archive, so uploads with and without them do not stand in for each other.
+func (s *settlement) confirm(id string, outcome Outcome) {
+	hash := s.job.To.Hash
+	if s.job.uploads != nil {
+		hash = s.job.uploads.to.Hash // The Url may have changed while the job was queued.
+	}
+	ownHeaders := s.evidence.hasOwnHeaders(s.job, s.archive)
+	for _, it := range s.backlog.itemsOf(hash, id) {
+		if (it.group.hold == HoldOwnHeaders) == ownHeaders {
+			s.progress.countConfirmed(it, outcome)
+			s.backlog.remove(it)
+		}
+	}
+	for _, other := range s.deliveries[delivery{hash, id}] {
+		if other != s.job && !s.archive.ownHeaders {
+			if other.confirmed == nil {
+				other.confirmed = map[string]bool{}
+			}
+			other.confirmed[id] = true
+		}
+	}
+}
+
+// cause says why the job has not delivered all of its instances.
+func (s *settlement) cause() string {
+	switch failure := s.evidence.failure(); {
+	case s.job.end == endVanished:
+		return causeVanished
+	case s.job.end == endPaused:
+		return causePaused
+	case s.job.end == endInterrupted:
+		return causeStopped
+	case failure != nil:
+		return failure.Cause
+	case s.evidence.matched:
+		return causeUnreadable
+	case s.stopping:
+		return causeStopped
+	}
+	return causeNoUpload
+}
+
+// holdFor returns the state of an instance that the job has not delivered.
+func (s *settlement) holdFor(outcome Outcome) (hold Hold, cause string) {
+	switch {
+	case s.job.end == endVanished:
+		hold = HoldCancelled
+	case s.evidence.hasOwnHeaders(s.job, s.archive):
+		return HoldOwnHeaders, s.cause() + "; " + causeOwnHeaders
+	case s.job.end == endPaused:
+		hold = HoldPaused
+	case outcome == OutcomeRefused, outcome == OutcomeOmitted && s.job.Resend: // An omitted instance gets one more try.
+		hold = HoldRefused
+	}
+	return hold, s.cause()
+}
+
+// recordUnconfirmed adds the instances that a user's job has not delivered.
+func (s *settlement) recordUnconfirmed(unconfirmed map[string]Outcome) {
+	j, touched := s.job, map[*group]bool{}
+	var deleted []string
+	for id, outcome := range unconfirmed {
+		info := s.instances[id]
+		if info == nil {
+			deleted = append(deleted, id)
+			continue
+		}
+		hold, cause := s.holdFor(outcome)
+		existing := s.backlog.itemsOf(j.To.Hash, id)
+		if (hold == HoldCancelled || hold == HoldPaused) && slices.ContainsFunc(existing, isReplaceable) {
+			continue // The instance stays as an earlier job has left it.
+		}
+		g := s.backlog.ensureGroup(j.To, hold, info.study)
+		if !touched[g] {
+			touched[g] = true
+			g.Cause, g.NextAttemptAt = cause, time.Now().Add(retryDelay)
+			s.backlog.saveGroup(g)
+		}
+		mayBeStored := outcome.mayBeStored() || slices.ContainsFunc(existing, func(it *item) bool { return it.MayBeStored && it.File == info.FileUUID })
+		added := s.backlog.add(g, id, itemDetails{Job: j.id, File: info.FileUUID, MayBeStored: mayBeStored})
+		for _, it := range existing {
+			if it != added && (it.group.hold == holdLost || it.Job == j.id || hold != HoldOwnHeaders && isReplaceable(it)) {
+				s.backlog.remove(it)
+			}
+		}
+		if hold == notHeld && s.deservesImmediateRetry() {
+			s.requestLocked(added, requestImmediate)
+		}
+	}
+	for g := range touched {
+		s.logHeld(g)
+	}
+	if j.end != endVanished { // A user who cancels a job and deletes its study has lost nothing.
+		s.recordDeleted(deleted)
+	}
+}
+
+// isReplaceable reports whether the result of a later job without own headers replaces an item.
+func isReplaceable(it *item) bool {
+	return it.group.hold != HoldOwnHeaders && it.group.hold != holdLost
+}
+
+// deservesImmediateRetry reports whether the job failed only because its token was rejected after
+// the proxy could no longer repeat the upload.
+func (s *settlement) deservesImmediateRetry() bool {
+	j := s.job
+	if !s.cfg.Automatic || j.uploads == nil || j.batch != nil && j.batch.request == requestImmediate {
+		return false
+	}
+	return j.uploads.failure != nil && j.uploads.failure.TokenRejected
+}
+
+// recordDeleted reports instances as lost that were deleted before their job was settled. Their
+// study is known only if they are in the backlog, or if the job names it.
+func (s *settlement) recordDeleted(ids []string) {
+	var known []*item
+	ids = slices.DeleteFunc(ids, func(id string) bool {
+		existing := s.backlog.itemsOf(s.job.To.Hash, id)
+		known = append(known, existing...)
+		return len(existing) > 0
+	})
+	s.markLostLocked(known)
+	if len(ids) == 0 {
+		return
+	}
+	studies := s.deletedStudies
+	if len(studies) == 0 && len(s.job.Studies) == 1 {
+		studies = s.job.Studies
+	}
+	if len(studies) == 0 {
+		studies = []string{""}
+	}
+	g := s.lostGroupLocked(s.job.To, studies[0], causeDeleted)
+	for _, id := range ids {
+		s.backlog.add(g, id, itemDetails{Job: s.job.id})
+	}
+	s.logLost(g, len(ids))
+	for _, study := range studies[1:] { // The job does not say which instances belong to which study.
+		s.recordUnknownJobLocked(s.job.To, study, causeDeleted)
+	}
+}
+
+// updateResentItems records that a resend job has not delivered items of the backlog. Items that
+// were dropped in the meantime do not come back.
+func (s *settlement) updateResentItems(unconfirmed map[string]Outcome) {
+	j := s.job
+	byHold := map[Hold][]*item{}
+	var g *group
+	for id, outcome := range unconfirmed {
+		it := s.backlog.find(labelRef{groupKey{hash: j.To.Hash}.label(), id})
+		if it == nil {
+			continue
+		}
+		s.progress.countFailed(it)
+		g, it.Job, it.MayBeStored = it.group, j.id, it.MayBeStored || outcome.mayBeStored()
+		s.backlog.saveItem(it)
+		hold, _ := s.holdFor(outcome)
+		if s.instances[id] == nil {
+			hold = holdLost
+		}
+		byHold[hold] = append(byHold[hold], it)
+	}
+	if g != nil && j.ranToEnd() {
+		g.Cause = s.cause()
+		s.scheduleRetryLocked(g, len(byHold[notHeld]) > 0, s.evidence.failure())
+	}
+	for hold, items := range byHold {
+		switch hold {
+		case holdLost:
+			s.markLostLocked(items)
+		case notHeld:
+			if s.deservesImmediateRetry() {
+				j.batch.retry = items
+			}
+		default:
+			s.logHeld(s.backlog.move(items, j.To, hold, s.cause())[0].group)
+		}
+	}
+}
+
+// applyCancel drops what a cancelled job has put into the backlog or was resending. The results
+// of other jobs for the same instances stay.
+func (s *settlement) applyCancel() {
+	j := s.job
+	var resent *group
+	for _, id := range j.Instances {
+		for _, it := range s.backlog.itemsOf(j.To.Hash, id) {
+			if j.Resend && it.group.hold == notHeld {
+				resent = it.group
+				s.backlog.remove(it)
+			} else if it.Job == j.id {
+				s.backlog.remove(it)
+			}
+		}
+	}
+	if resent == nil {
+		return
+	}
+	s.log.Info("a resend job was cancelled, so its instances are dropped", "server", j.To.Server, "job", j.id)
+	var rest []*item
+	for _, it := range resent.items {
+		if it.batch == nil {
+			rest = append(rest, it)
+		}
+	}
+	if len(rest) > 0 {
+		s.logHeld(s.backlog.move(rest, j.To, HoldCancelled, causeCancelled)[0].group)
+	}
+}
+
+// applyUnidentified deals with a job whose server and instances Orthanc has never reported.
+func (s *settlement) applyUnidentified() *JobFailure {
+	j, candidates := s.job, s.evidence.candidates
+	if j.end == endInterrupted || j.end == endPaused {
+		if s.caps.TracksFailedJobs {
+			s.recordUnknownJobLocked(destination{}, "", causeUnknownJob)
+		}
+		return nil
+	}
+	if len(candidates) == 0 {
+		return nil // The job has probably sent to a server without OAuth.
+	}
+	// Jobs end in the order of their uploads, give or take half a second.
+	uploads := slices.MinFunc(candidates, func(a, b *jobUploads) int { return a.endedAt.Compare(b.endedAt) })
+	j.uploads, uploads.claimed = uploads, true
+	if uploads.failure != nil && s.caps.TracksFailedJobs {
+		s.recordUnknownJobLocked(uploads.to, "", causeUnknownJob)
+	} else if uploads.failure != nil {
+		s.archiveLocked(uploads.to.Hash).untracked++
+	}
+	failure := s.failureReport()
+	if failure != nil {
+		failure.Server = uploads.to.Server
+	}
+	return failure
+}
+
+// failureReport returns nil if nothing has failed, or if several failed uploads fit the job.
+func (s *settlement) failureReport() *JobFailure {
+	j, candidates := s.job, s.evidence.candidates
+	report := &JobFailure{Job: j.id, Server: j.To.Server}
+	switch failed := s.evidence.failure() != nil; {
+	case !j.ranToEnd():
+		return nil
+	case failed && len(candidates) == 1 && (s.evidence.matched || j.end == endFailed):
+		report.Requests = slices.Clone(candidates[0].failedRequests)
+	case failed, j.end == endSucceeded, s.stopping:
+		return nil
+	case len(candidates) > 0 && (s.evidence.matched || !j.isIdentified() || s.confirmedSome()):
+		report.Cause = causeUnreadable
+		report.Advice = "have the archive respond with one uncompressed application/dicom+json object"
+	default:
+		report.Cause, report.Advice = causeNoUpload, "see the job's error in Orthanc's log"
+	}
+	return report
+}
+
+func (s *settlement) confirmedSome() bool {
+	return slices.ContainsFunc(s.job.Instances, func(id string) bool { return s.outcomeOf(id).isConfirmed() })
+}
+
+func (e *Engine) logHeld(g *group) {
+	if g.hold != notHeld {
+		e.log.Warn("a study is held until you resend or drop it",
+			"server", g.To.Server, "study", g.study, "cause", g.Cause, "hint", "see orthanc-oauth unsent")
+	}
+}
+
+func (e *Engine) logLost(g *group, instances int) {
+	e.log.Warn("unsent instances are lost", "server", g.To.Server, "study", cmp.Or(g.study, "unknown"),
+		"instances", instances, "cause", g.Cause, "hint", "see orthanc-oauth unsent")
+}
+
+func (e *Engine) lostGroupLocked(to destination, study, cause string) *group {
+	g := e.backlog.ensureGroup(to, holdLost, study)
+	g.Cause = cause
+	e.backlog.saveGroup(g)
+	return g
+}
+
+// recordUnknownJobLocked reports the loss of a job whose instances are not known.
+func (e *Engine) recordUnknownJobLocked(to destination, study, cause string) {
+	g := e.lostGroupLocked(to, study, cause)
+	g.UnknownJobs++
+	e.backlog.saveGroup(g)
+	if g.UnknownJobs == 1 {
+		e.log.Warn("an unsent job is lost", "server", cmp.Or(to.Server, "unknown"), "study", cmp.Or(study, "unknown"),
+			"cause", cause, "hint", "see orthanc-oauth unsent")
+	}
+}
+
+// markLostLocked reports items whose instances have been deleted.
+func (e *Engine) markLostLocked(items []*item) {
+	byGroup := map[*group][]*item{}
+	for _, it := range items {
+		if it.group.hold == HoldCancelled {
+			e.backlog.remove(it) // The user has cancelled the job and deleted the study.
+		} else if it.group.hold != holdLost {
+			byGroup[it.group] = append(byGroup[it.group], it)
+		}
+	}
+	for g, items := range byGroup {
+		e.logLost(e.backlog.move(items, g.To, holdLost, causeDeleted)[0].group, len(items))
+	}
+}

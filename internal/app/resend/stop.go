@@ -1,0 +1,183 @@
+package resend
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"orthanc-oauth/internal/util/taskgroup"
+)
+
+// Orthanc delivers no job events while it stops, so the engine polls. Each phase is bounded from
+// outside, because a call into Orthanc 1.10 can block until the stop callback has returned.
+const (
+	stopPollInterval = 20 * time.Millisecond
+	// endJobsTimeout bounds the wait for running jobs, which notice a failure within half a second.
+	endJobsTimeout = time.Second
+	// settleTimeout bounds the settling of the jobs that ran. The journal keeps all other jobs.
+	settleTimeout = 500 * time.Millisecond
+	// handOverTimeout replaces settleTimeout with a shared database. This Orthanc may never
+	// return, so it turns all of its jobs into labels.
+	handOverTimeout = 7 * time.Second
+	// closeJournalTimeout bounds the last write of the journal.
+	closeJournalTimeout = time.Second
+)
+
+// Drain begins Orthanc's stop. It ends all resending, and waits until no job that may send to a
+// configured server is queued or running, or until ctx ends. A job that a script's stop handler
+// has submitted can thus still be delivered.
+func (e *Engine) Drain(ctx context.Context) {
+	defer func() {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		e.stopping = true
+	}()
+	e.runUntil(ctx, "drain", func(ctx context.Context) {
+		_ = e.detectCapabilities() // They are normally known, and only affect what is recorded.
+		e.handleEvents(ctx)
+		e.beginStop()
+		for e.discoverJobs(ctx); e.pollOpenJobs(ctx, false); e.discoverJobs(ctx) {
+			if !taskgroup.Sleep(ctx, stopPollInterval) {
+				return
+			}
+		}
+	})
+}
+
+// Stop ends the jobs and stores the backlog. It follows Drain, after the proxy has cut its
+// connections. Orthanc crashes if a STOW job outlives its stop, so queued jobs are cancelled.
+func (e *Engine) Stop() {
+	e.runFor(endJobsTimeout, "end jobs", func(ctx context.Context) {
+		e.discoverJobs(ctx)
+		for e.pollOpenJobs(ctx, true) && taskgroup.Sleep(ctx, stopPollInterval) {
+		}
+	})
+	e.settleAtStop()
+	caps := e.Capabilities()
+	if caps.Known && !caps.ReadOnly {
+		e.runFor(closeJournalTimeout, "close journal", func(context.Context) {
+			if err := cmp.Or(e.journal.close(caps.SharedDatabase), e.exportLegacyList()); err != nil {
+				e.log.Warn("some unsent transfers may be forgotten", "error", err)
+			}
+		})
+	}
+	e.tasks.Cancel()
+}
+
+// runUntil runs a task in a goroutine, and waits until it has returned or ctx has ended.
+func (e *Engine) runUntil(ctx context.Context, name string, task func(context.Context)) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if e.tasks.Go(name, func(context.Context) { defer cancel(); task(ctx) }) {
+		<-ctx.Done()
+	}
+}
+
+func (e *Engine) runFor(timeout time.Duration, name string, task func(context.Context)) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	e.runUntil(ctx, name, task)
+}
+
+// beginStop notes which open jobs Orthanc has already forgotten. Those were cancelled by users,
+// whereas jobs that disappear from now on were pushed out of the history by the stop itself.
+func (e *Engine) beginStop() {
+	open := e.openJobIDs() // This comes first, so that Orthanc's list cannot predate one of the jobs.
+	var known []string
+	err := e.client.get("/jobs", &known)
+	slices.Sort(known)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, id := range open {
+		_, found := slices.BinarySearch(known, id)
+		if j := e.jobs[id]; j != nil && err == nil && !found && !e.stopping {
+			j.MissingSince = time.Now()
+			e.saveJobLocked(j)
+		}
+	}
+	e.stopping = true
+}
+
+func (e *Engine) openJobIDs() []string {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	ids := make([]string, 0, len(e.jobs))
+	for position := e.jobQueue.Front(); position != nil; position = position.Next() {
+		ids = append(ids, position.Value.(*job).id)
+	}
+	return ids
+}
+
+// discoverJobs follows the jobs whose events Orthanc has not delivered.
+func (e *Engine) discoverJobs(ctx context.Context) {
+	var ids []string
+	_ = e.client.get("/jobs", &ids) // Without the list, only the known jobs can be handled.
+	for _, id := range ids {
+		e.mu.Lock()
+		known, since := e.jobs[id] != nil || e.recentJobs[id] != nil, e.startedAt
+		if e.lastEventAt.After(since) {
+			since = e.lastEventAt
+		}
+		e.mu.Unlock()
+		if known || ctx.Err() != nil {
+			continue
+		}
+		status, err := e.client.job(id)
+		if err == nil && status != nil && (!status.hasEnded() || parseTime(status.CompletionTime).After(since)) {
+			e.checkJob(id, "")
+		}
+	}
+}
+
+// pollOpenJobs reads all open jobs, and reports whether any is queued or running. With
+// cancelQueued it cancels the queued jobs, and ignores those that may send to other servers.
+func (e *Engine) pollOpenJobs(ctx context.Context, cancelQueued bool) (busy bool) {
+	for _, id := range e.openJobIDs() {
+		if ctx.Err() != nil {
+			return true
+		}
+		state := e.checkJob(id, "")
+		e.mu.Lock()
+		j := e.jobs[id]
+		relevant := j != nil && (j.isIdentified() || !cancelQueued)
+		cancel := relevant && cancelQueued && state == JobPending
+		if cancel {
+			j.cancelledByStop = !j.CancelRequested
+		}
+		e.mu.Unlock()
+		if cancel {
+			_ = e.client.cancelJob(id) // The next poll shows whether the job had started.
+		}
+		busy = busy || relevant && (state == JobPending || state == JobRunning)
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, b := range e.batches {
+		busy = busy || b.job == nil // The worker is about to submit one more job.
+	}
+	return busy
+}
+
+// settleAtStop enters the remaining jobs into the backlog, as far as time allows. Jobs that ran go
+// first, because the confirmations of their uploads are only in memory.
+func (e *Engine) settleAtStop() {
+	hasRun := func(j *job) bool { return j.Started || j.ranToEnd() }
+	e.mu.Lock()
+	for e.jobQueue.Len() > 0 {
+		j := e.jobQueue.Front().Value.(*job)
+		e.endJobLocked(j, j.endAtStop(), time.Now())
+	}
+	ran := slices.DeleteFunc(slices.Clone(e.endedJobs), func(j *job) bool { return !hasRun(j) })
+	e.endedJobs = append(ran, slices.DeleteFunc(e.endedJobs, hasRun)...)
+	caps, idle := e.caps, len(e.backlog.writes) == 0 && !slices.ContainsFunc(e.endedJobs, (*job).isIdentified)
+	e.mu.Unlock()
+	switch {
+	case idle:
+	case !caps.usesLeases():
+		e.awaitRounds(context.Background(), settleTimeout, func() bool { return !slices.ContainsFunc(e.endedJobs, hasRun) })
+	case !e.awaitRounds(context.Background(), handOverTimeout, func() bool { return len(e.endedJobs)+len(e.backlog.writes) == 0 }):
+		e.log.Warn("not all unsent studies could be handed over to the other Orthancs",
+			"hint", "start an Orthanc with this DatabaseServerIdentifier again, which then lists the rest")
+	}
+}

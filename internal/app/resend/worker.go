@@ -1,0 +1,140 @@
+package resend
+
+import (
+	"context"
+	"time"
+)
+
+const (
+	// roundInterval is the longest pause between two rounds of the worker.
+	roundInterval = 500 * time.Millisecond
+	// stepBudget is how long a step may work before the next step gets its turn.
+	stepBudget = 200 * time.Millisecond
+)
+
+// workerStep is one kind of work. It returns when its context ends, and leaves the rest for later.
+type workerStep struct {
+	run      func(context.Context) error
+	interval time.Duration // If it is zero, the step runs in each round.
+
+	dueAt   time.Time
+	failing bool
+}
+
+// work runs rounds of all steps until ctx ends. A step that fails does not hold up the others.
+func (e *Engine) work(ctx context.Context) {
+	steps := []*workerStep{
+		{run: e.load},
+		{run: e.adoptSharedJournals, interval: heartbeatInterval},
+		{run: e.settleJobs},
+		{run: e.refreshLabels},
+		{run: e.importLabels},
+		{run: e.verifySuspects},
+		{run: e.submitBatches},
+		{run: e.renewLeases, interval: leaseDuration / 3},
+		{run: e.applySharedWrites},
+		{run: e.pruneUploads, interval: time.Minute},
+	}
+	ticker := time.NewTicker(roundInterval)
+	defer ticker.Stop()
+	for ctx.Err() == nil {
+		e.mu.Lock()
+		round := e.nextRound
+		e.nextRound = make(chan struct{})
+		e.mu.Unlock()
+		for _, step := range steps {
+			e.runStep(ctx, step)
+		}
+		close(round)
+		select {
+		case <-ctx.Done():
+		case <-e.wakeWorker:
+		case <-ticker.C:
+		}
+	}
+}
+
+func (e *Engine) runStep(ctx context.Context, step *workerStep) {
+	if ctx.Err() != nil || time.Now().Before(step.dueAt) {
+		return
+	}
+	budget, cancel := context.WithTimeout(ctx, stepBudget)
+	defer cancel()
+	err := step.run(budget)
+	step.dueAt = time.Now().Add(step.interval)
+	if err != nil {
+		step.dueAt = time.Now().Add(errorPause)
+		if !step.failing && ctx.Err() == nil {
+			e.log.Warn("cannot update the unsent studies, retrying", "error", err)
+		}
+	} else if budget.Err() != nil {
+		notify(e.wakeWorker)
+	}
+	step.failing = err != nil
+}
+
+// load reads the stored backlog once.
+func (e *Engine) load(context.Context) error {
+	e.mu.Lock()
+	loaded := e.loaded
+	e.mu.Unlock()
+	if loaded {
+		return nil
+	}
+	if !e.Capabilities().ReadOnly {
+		if err := e.adoptJournals(); err != nil {
+			return err
+		}
+	}
+	if err := e.importLegacyList(); err != nil {
+		return err
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.loaded = true
+	return nil
+}
+
+// adoptSharedJournals looks for Orthancs with the same DatabaseServerIdentifier that have ended.
+func (e *Engine) adoptSharedJournals(context.Context) error {
+	e.mu.Lock()
+	needed := e.loaded && e.caps.SharedDatabase && !e.caps.ReadOnly && !e.stopping
+	e.mu.Unlock()
+	if !needed {
+		return nil
+	}
+	return e.adoptJournals()
+}
+
+func (e *Engine) pruneUploads(context.Context) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.pruneUploadsLocked()
+	return nil
+}
+
+// awaitRounds lets the worker run at least one round, and more until done returns true or the
+// timeout is over. Done is called with e.mu held.
+func (e *Engine) awaitRounds(ctx context.Context, timeout time.Duration, done func() bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	for first := true; ; first = false {
+		e.mu.Lock()
+		if !first && done() {
+			e.mu.Unlock()
+			return true
+		}
+		round := e.nextRound
+		e.mu.Unlock()
+		if first {
+			notify(e.wakeWorker)
+		}
+		select {
+		case <-round:
+		case <-ctx.Done():
+			return false
+		case <-e.tasks.Context().Done():
+			return false
+		}
+	}
+}
