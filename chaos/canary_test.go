@@ -94,6 +94,7 @@ var adminRoutes = []struct{ method, path string }{
 	{http.MethodPost, "/dicomweb-oauth/servers/" + archive + "/test"},
 	{http.MethodPost, "/dicomweb-oauth/servers/" + archive + "/token"},
 	{http.MethodPost, "/dicomweb-oauth/servers/" + archive + "/invalidate"},
+	{http.MethodPost, "/dicomweb-oauth/servers/" + archive + "/renew"},
 	{http.MethodPost, "/dicomweb-oauth/servers/nobody/test"}, // 404
 	{http.MethodPost, "/dicomweb-oauth/cache/clear"},
 }

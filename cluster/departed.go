@@ -11,7 +11,13 @@ import (
 // can be joined again.
 type departedMembers struct {
 	mu       sync.Mutex
-	lastSeen map[netip.AddrPort]time.Time
+	lastSeen map[netip.AddrPort]departure
+}
+
+// departure records which member left an address, and when.
+type departure struct {
+	name string
+	at   time.Time
 }
 
 const (
@@ -22,17 +28,17 @@ const (
 
 // add records the address of a departed member. Beyond maxDeparted, the oldest addresses are
 // dropped.
-func (d *departedMembers) add(addr netip.AddrPort) {
+func (d *departedMembers) add(addr netip.AddrPort, name string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.lastSeen == nil {
-		d.lastSeen = make(map[netip.AddrPort]time.Time)
+		d.lastSeen = make(map[netip.AddrPort]departure)
 	}
-	d.lastSeen[addr] = time.Now()
+	d.lastSeen[addr] = departure{name, time.Now()}
 	for len(d.lastSeen) > maxDeparted {
 		var oldest netip.AddrPort
-		for addr, at := range d.lastSeen {
-			if !oldest.IsValid() || at.Before(d.lastSeen[oldest]) {
+		for addr, last := range d.lastSeen {
+			if !oldest.IsValid() || last.at.Before(d.lastSeen[oldest].at) {
 				oldest = addr
 			}
 		}
@@ -45,8 +51,8 @@ func (d *departedMembers) add(addr netip.AddrPort) {
 func (d *departedMembers) addrsToRetry() (addrs []netip.AddrPort) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for addr, at := range d.lastSeen {
-		switch age := time.Since(at); {
+	for addr, last := range d.lastSeen {
+		switch age := time.Since(last.at); {
 		case age > departedRetention:
 			delete(d.lastSeen, addr)
 		case age < departedRetryAlways || rand.IntN(6) == 0: //nolint:gosec // The randomness only spreads load.
@@ -64,9 +70,9 @@ func (d *departedMembers) lostStatus(members []Member) (list []LostStatus) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for addr, at := range d.lastSeen {
+	for addr, last := range d.lastSeen {
 		if !here[addr] {
-			list = append(list, LostStatus{addr.String(), int(time.Since(at).Seconds())})
+			list = append(list, LostStatus{Addr: addr.String(), Since: int(time.Since(last.at).Seconds()), Name: last.name})
 		}
 	}
 	return list

@@ -142,7 +142,8 @@ func (events *eventDelegate) NotifyLeave(node *memberlist.Node) {
 	if events.stopped.Load() {
 		return
 	}
-	events.departed.add(nodeAddr(node))
+	m, _ := memberFromNode(node) // Even with invalid metadata, the address is set.
+	events.departed.add(m.Addr, m.Name)
 	events.table.reconciling.Lock()
 	defer events.table.reconciling.Unlock()
 	events.verifyIfContradicted(node.Name, func(Member) bool { return false })

@@ -39,6 +39,7 @@ type MemberStatus struct {
 type LostStatus struct {
 	Addr  string `json:"addr"`
 	Since int    `json:"since_seconds"`
+	Name  string `json:"name,omitempty"` // the member's display name
 }
 
 // Status returns the current state of the cluster.

@@ -44,6 +44,7 @@ func routeCases() map[string]func(resendLab) {
 		"GET /dicomweb-oauth/metrics":                    func(l resendLab) { l.expectGet(adminRoot+"metrics", 200, "orthanc_oauth_build_info{") },
 		"GET /plugins/oauth/metrics":                     func(l resendLab) { l.expectGet("/plugins/oauth/metrics", 200, "orthanc_oauth_build_info{") },
 		"GET /dicomweb-oauth/doctor":                     func(l resendLab) { l.expectGet(adminRoot+"doctor", 200, `"findings"`) },
+		"GET /dicomweb-oauth/bundle":                     func(l resendLab) { l.expectGet(adminRoot+"bundle", 200, "\x1f\x8b\x08") },
 		"GET /dicomweb-oauth/failures":                   func(l resendLab) { l.expectFailures("", spacedServer, plainServer) },
 		"GET /dicomweb-oauth/failures?last":              testFailuresLast,
 		"GET /dicomweb-oauth/failures?server":            testFailuresServer,
@@ -53,7 +54,8 @@ func routeCases() map[string]func(resendLab) {
 		"GET /dicomweb-oauth/ui/icon.svg":                func(l resendLab) { l.expectGet(adminRoot+"ui/icon.svg", 200, "<svg") },
 		"POST /dicomweb-oauth/servers/{name}/test":       func(l resendLab) { l.expectServerRoute("test", `"accepted":true`) },
 		"POST /dicomweb-oauth/servers/{name}/token":      func(l resendLab) { l.expectServerRoute("token", `"has_token":true`) },
-		"POST /dicomweb-oauth/servers/{name}/invalidate": testInvalidateRoute,
+		"POST /dicomweb-oauth/servers/{name}/invalidate": func(l resendLab) { testNewTokenRoute(l, "invalidate") },
+		"POST /dicomweb-oauth/servers/{name}/renew":      func(l resendLab) { testNewTokenRoute(l, "renew") },
 		"POST /dicomweb-oauth/cache/clear":               testClearRoute,
 		"POST /dicomweb-oauth/reload":                    testReloadRoute,
 		"POST /dicomweb-oauth/resend":                    testResendAll,
@@ -276,11 +278,11 @@ func (l resendLab) acquireTokens() {
 	}
 }
 
-func testInvalidateRoute(l resendLab) {
+func testNewTokenRoute(l resendLab, action string) {
 	l.acquireTokens()
 	want := l.tokens()
-	l.expectUnknown("servers", "invalidate")
-	l.expect(http.MethodPost, serverRoute(spacedServer, "invalidate"), 200, `"has_token":true`)
+	l.expectUnknown("servers", action)
+	l.expect(http.MethodPost, serverRoute(spacedServer, action), 200, `"has_token":true`)
 	want[spacedServer] = tokenState{spacedServer, true, want[spacedServer].Acquisitions + 1}
 	if got := l.tokens(); !maps.Equal(got, want) {
 		l.t.Errorf("tokens: %+v, want %+v", got, want)

@@ -67,6 +67,7 @@ func startInstanceWithText(t *testing.T, health admin.Health, text string) *http
 		Test:       func(context.Context, string) (admin.TestResult, error) { return result, nil },
 		Probe:      func(context.Context, string) proxy.ProbeResult { return archive },
 		Invalidate: func(context.Context, string) (admin.TestResult, error) { return result, nil },
+		Renew:      func(context.Context, string) (admin.TestResult, error) { return result, nil },
 		ClearCache: func(context.Context) error { return nil },
 		Reload: func(context.Context) (admin.ReloadResult, error) {
 			return compattest.FilledWith[admin.ReloadResult](text), nil
@@ -85,6 +86,7 @@ var adminRoutes = []string{
 	"GET live", "GET status", "GET servers", "GET cluster", "GET failures", "GET failures?server=x", "GET failures?last=1", "GET doctor",
 	"GET configuration", "GET metrics", "GET ui/", "GET ../plugins/oauth/status", "GET ../plugins/oauth/metrics",
 	"POST servers/x/test", "POST servers/x/token", "POST servers/x/invalidate", "POST cache/clear", "POST reload", "POST nothing",
+	"POST servers/x/renew", "GET bundle",
 }
 
 // requestRoute calls one of adminRoutes with the admin token and returns the response.

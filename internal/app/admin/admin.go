@@ -46,6 +46,7 @@ type Config struct {
 	Test       func(ctx context.Context, name string) (TestResult, error) // obtains a token
 	Probe      func(ctx context.Context, name string) proxy.ProbeResult   // tries the token on the archive; may be nil
 	Invalidate func(ctx context.Context, name string) (TestResult, error) // discards the token and obtains another
+	Renew      func(ctx context.Context, name string) (TestResult, error) // keeps the token unless it obtains another
 	ClearCache func(ctx context.Context) error
 	Reload     func(ctx context.Context) (ReloadResult, error) // its error is a *problem.Problem
 	Resend     func(server, job string) (int, error)           // resends failed transfers; "" selects all servers or all jobs

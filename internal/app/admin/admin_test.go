@@ -73,6 +73,7 @@ func newTestHandler(t *testing.T, change func(*Config)) http.Handler {
 		Failures:   fakeFailures,
 		Test:       act,
 		Invalidate: act,
+		Renew:      act,
 		ClearCache: func(context.Context) error { return nil },
 		Gatherer:   reg,
 		Metrics:    metrics,
@@ -154,7 +155,7 @@ func TestAdmin_UnhealthyIs503AndLiveStays200(t *testing.T) {
 
 func TestAdmin_TestAndInvalidate(t *testing.T) {
 	h := newTestHandler(t, nil)
-	for _, act := range []string{"test", "invalidate"} {
+	for _, act := range []string{"test", "renew", "invalidate"} {
 		w := serveRequest(t, h, http.MethodPost, "/dicomweb-oauth/servers/my%20pacs/"+act, "")
 		wantEqual(t, act, w.Code, 200)
 		wantEqual[any](t, act, dataOf(t, w)["expires_in"], 3600.0)

@@ -83,6 +83,7 @@ func (a *adminHandler) buildRoutes() map[string]route {
 		ErrorHandling:      promhttp.ContinueOnError,
 	}).ServeHTTP))
 	add(cfg.Doctor != nil, "doctor", remote(action(http.MethodGet, "doctor", a.serveDoctor)))
+	add(cfg.Doctor != nil, "bundle", remote(action(http.MethodGet, "bundle", a.serveBundle)))
 	add(cfg.ClearCache != nil, "cache/clear", action(http.MethodPost, "clear", a.serveClearCache))
 	add(cfg.Reload != nil, "reload", action(http.MethodPost, "reload", a.serveReload))
 	add(cfg.Resend != nil, "resend", action(http.MethodPost, "resend", a.serveResend))
@@ -91,6 +92,7 @@ func (a *adminHandler) buildRoutes() map[string]route {
 	add(cfg.Test != nil, "servers/*/test", remote(action(http.MethodPost, "test", a.tokenActionHandler(a.testTokenAndArchive))))
 	add(cfg.Test != nil, "servers/*/token", remote(action(http.MethodPost, "token", a.tokenActionHandler(cfg.Test))))
 	add(cfg.Invalidate != nil, "servers/*/invalidate", remote(action(http.MethodPost, "invalidate", a.tokenActionHandler(cfg.Invalidate))))
+	add(cfg.Renew != nil, "servers/*/renew", remote(action(http.MethodPost, "renew", a.tokenActionHandler(cfg.Renew))))
 	add(cfg.Servers != nil, "ui", readOnly("ui", relativeRedirect("ui/index.html")))
 	add(cfg.Servers != nil, "ui/ui/index.html", readOnly("ui", relativeRedirect("../index.html")))
 	for _, file := range webui.Files() {

@@ -38,6 +38,8 @@ type Status struct {
 	UptimeSeconds     int64           `json:"uptime_seconds"`
 	Sending           *SendingSummary `json:"sending,omitempty"` // whether images are being sent; nil if the plugin is idle
 	Session           bool            `json:"session,omitempty"` // the caller has a browser session; set by the route
+
+	Instance string `json:"instance,omitempty"` // the name of this instance
 }
 
 // BackendStatus describes the state of the shared token cache.
@@ -97,8 +99,8 @@ type TokenUsage struct {
 	PerMonth       int    `json:"budget_per_month,omitempty"`
 }
 
-// TestResult is the data of POST /dicomweb-oauth/servers/{name}/test, and of the token and
-// invalidate routes.
+// TestResult is the data of POST /dicomweb-oauth/servers/{name}/test, and of the token, renew
+// and invalidate routes.
 type TestResult struct {
 	Server        string `json:"server"`
 	Status        string `json:"status"` // "success", or "failure" if a token was obtained but the archive fails
@@ -195,6 +197,8 @@ type ClusterStatus struct {
 	KeyFingerprints []string       `json:"key_fingerprints"` // of the key ring; the first key signs
 	Leaders         []LeaderStatus `json:"leaders"`
 	Refused         int64          `json:"refused_connections"` // unauthenticated connections since the start
+
+	Offline []OfflineMember `json:"offline,omitempty"` // the most recent first
 }
 
 // MemberStatus describes a member of the fleet as this instance sees it.
@@ -209,6 +213,13 @@ type MemberStatus struct {
 	Page            string       `json:"page,omitempty"`    // the URL of its web page, if other machines can reach it
 	RTTMillis       float64      `json:"rtt_ms,omitempty"`
 	KeyFingerprints []string     `json:"key_fingerprints,omitempty"`
+}
+
+// OfflineMember is an instance that has stopped or become unreachable in the past day.
+type OfflineMember struct {
+	Name    string `json:"name"`
+	Address string `json:"address"`
+	Since   string `json:"since"` // RFC 3339
 }
 
 // LeaderStatus names the instance that requests the tokens for a server.

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"time"
 
 	"orthanc-oauth/backend"
 	"orthanc-oauth/backend/gossip"
@@ -149,6 +150,7 @@ func (b *gossipBackend) clusterStatus(sources []*tokens.Source) admin.ClusterSta
 		Joined:          st.Joined,
 		LastJoinError:   st.JoinError,
 		KeyFingerprints: st.Fingerprints,
+		Offline:         offlineMembers(st, time.Now()),
 	}
 	for _, m := range st.Members {
 		sending, uiURL := parseMemberSummary(m)

@@ -14,14 +14,20 @@ import (
 // newAuditLog returns the node's security log. A standalone node logs inline, so that it does not
 // write to the file of a running instance.
 func newAuditLog(cfg Config) *audit.Log {
-	conf := audit.Config{To: cfg.Config.SecurityLog, Instance: cfg.Config.Gossip.Name, Log: cfg.Log}
+	conf := audit.Config{To: cfg.Config.SecurityLog, Instance: instanceName(cfg.Config), Log: cfg.Log}
 	if cfg.Standalone {
 		conf.To = audit.Inline
 	}
-	if conf.Instance == "" {
-		conf.Instance, _ = os.Hostname() // events are still useful without the name
-	}
 	return audit.New(conf)
+}
+
+// instanceName returns the name of this instance in the security log and the status.
+func instanceName(conf *config.Config) string {
+	if conf.Gossip.Name != "" {
+		return conf.Gossip.Name
+	}
+	host, _ := os.Hostname() // The log and the status are still useful without a name.
+	return host
 }
 
 // logNewWarnings logs the configuration warnings that are not in previous.

@@ -17,6 +17,7 @@ func (n *Node) newAdminHandler(conf *config.Config, metrics *reply.Metrics) http
 		Test:       n.testToken,
 		Probe:      n.proxy.Probe,
 		Invalidate: n.invalidateToken,
+		Renew:      n.renewToken,
 		ClearCache: n.tokens.Clear,
 		Cluster:    func(context.Context) admin.ClusterStatus { return n.backend.clusterStatus(n.tokens.Sources()) },
 		Failures:   n.listFailures,

@@ -32,6 +32,7 @@ func (n *Node) statusWithServers(ctx context.Context) (s admin.Status, servers [
 	state := n.currentState()
 	s = admin.Status{
 		Status:            admin.Healthy,
+		Instance:          instanceName(state.conf),
 		TokenManagers:     len(state.servers),
 		ServersConfigured: len(state.servers) + len(state.conf.Disabled),
 		Backend:           n.backend.status(),

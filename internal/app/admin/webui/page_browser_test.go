@@ -213,12 +213,12 @@ func TestPage_ButtonsWorkByKeyboard(t *testing.T) {
 	s.servers[0].Name = "a/b c?d%2F"
 	origin, at := serveScene(t, s)
 	b.loadPage(at, desktop)
-	for act, wantText := range map[string]string{"test": "Token yes, archive yes", "invalidate": "New token obtained"} {
+	for act, wantText := range map[string]string{"test": "Token yes, archive yes", "renew": "New token obtained"} {
 		run(b, chromedp.Evaluate[chromedp.Void]("document.querySelector('button[data-act="+act+"]').focus()"))
 		run(b, chromedp.KeyEvent(" "))
 		b.waitUntil("document.querySelector('[data-is=result]').textContent === " + jsString(wantText))
 	}
-	for act, name := range map[string]*string{"test": s.tested.Load(), "invalidate": s.invalidated.Load()} {
+	for act, name := range map[string]*string{"test": s.tested.Load(), "renew": s.renewed.Load()} {
 		if name == nil || *name != s.servers[0].Name {
 			t.Errorf("%s: %v", act, name)
 		}

@@ -25,9 +25,9 @@ type nodeScene struct {
 	cluster  admin.ClusterStatus
 	failures []transfers.Failure
 
-	tested, invalidated atomic.Pointer[string]
-	resent              atomic.Pointer[string] // the ID of the resent job
-	statusRequests      atomic.Int64
+	tested, renewed atomic.Pointer[string]
+	resent          atomic.Pointer[string] // the ID of the resent job
+	statusRequests  atomic.Int64
 }
 
 func (s *nodeScene) config() admin.Config {
@@ -54,9 +54,9 @@ func (s *nodeScene) config() admin.Config {
 			s.resent.Store(&job)
 			return 1, nil
 		},
-		Test:       act(&s.tested),
-		Invalidate: act(&s.invalidated),
-		Probe:      func(context.Context, string) proxy.ProbeResult { return proxy.ProbeResult{Accepted: true} },
+		Test:  act(&s.tested),
+		Renew: act(&s.renewed),
+		Probe: func(context.Context, string) proxy.ProbeResult { return proxy.ProbeResult{Accepted: true} },
 	}
 }
 

@@ -1,0 +1,51 @@
+package node
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"orthanc-oauth/cluster"
+	"orthanc-oauth/internal/app/admin"
+)
+
+func TestOfflineMembers_NamesAPeerThatHasStopped(t *testing.T) {
+	t.Parallel()
+	w, secret := newTestEnv(t), secretFile(t, oldSecret)
+	a, _ := startNode(t, w.configSection(secret, gossipSettings("orthanc-1")))
+	b, _ := startNode(t, w.configSection(secret, gossipSettings("orthanc-2", a.backend.(*gossipBackend).Cluster.Addr().String())))
+	awaitSharedKey(t, []*Node{a, b})
+	if got := b.status(t.Context()).Instance; got != "orthanc-2" {
+		t.Errorf("the status names the instance %q", got)
+	}
+	if err := b.Close(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, func() error {
+		if st := a.backend.clusterStatus(nil); len(st.Members) != 1 || len(st.Offline) != 1 || st.Offline[0].Name != "orthanc-2" {
+			return fmt.Errorf("cluster: %+v", st)
+		}
+		return nil
+	})
+}
+
+func TestOfflineMembers_LeavesOutInstancesThatMoved(t *testing.T) {
+	t.Parallel()
+	got := offlineMembers(cluster.Status{
+		Members: []cluster.MemberStatus{{Name: "pod-0", Addr: "10.0.0.9:7946"}, {Name: "host", Addr: "10.0.1.1:7946"}},
+		Lost: []cluster.LostStatus{
+			{Name: "pod-0", Addr: "10.0.0.1:7946", Since: 10},
+			{Name: "pod-1", Addr: "10.0.0.2:7946", Since: 7200},
+			{Name: "pod-1", Addr: "10.0.0.3:7946", Since: 3600},
+			{Name: "host", Addr: "10.0.1.1:7947", Since: 60},
+		},
+	}, time.Date(2030, 1, 2, 12, 0, 0, 0, time.UTC))
+	want := []admin.OfflineMember{
+		{Name: "host", Address: "10.0.1.1:7947", Since: "2030-01-02T11:59:00Z"},
+		{Name: "pod-1", Address: "10.0.0.3:7946", Since: "2030-01-02T11:00:00Z"},
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}

@@ -1,0 +1,21 @@
+package node
+
+import (
+	"context"
+
+	"orthanc-oauth/internal/app/admin"
+)
+
+// renewToken obtains a new token for a server. If that fails, the current token stays in use.
+func (n *Node) renewToken(ctx context.Context, name string) (admin.TestResult, error) {
+	s, err := n.findServer(name)
+	if err != nil {
+		return admin.TestResult{}, err
+	}
+	t, repeated, err := s.source.Renew(ctx)
+	result := s.testResult(t)
+	if repeated {
+		result.Note = "the identity provider returned the same token again, so it stays in use"
+	}
+	return result, err
+}

@@ -1,0 +1,44 @@
+package tokens
+
+import (
+	"context"
+	"math"
+
+	"orthanc-oauth/internal/util/requestid"
+)
+
+// Renew replaces the current token throughout the fleet before it is due. It is meant for
+// operators. Unlike Invalidate it deletes nothing, so if the provider issues no token, every
+// instance keeps using the current one. The result repeated is true if the provider issued the same
+// token again. Errors are *Error values.
+func (s *Source) Renew(ctx context.Context) (t Token, repeated bool, err error) {
+	ctx = requestid.Ensure(ctx)
+	c := s.manager.readyCredential(s)
+	// This process may not have cached the fleet's token yet, and would take it for a new one.
+	if e, err := s.manager.backend.Get(ctx, c.key); err == nil {
+		_, _ = s.adoptEntry(c, e, false) // obtainToken replaces an unusable entry.
+	}
+	old := Token{s.cached.Load()}
+	g, err := s.obtainToken(ctx, old.g, operatorWant)
+	switch {
+	case err == nil:
+		return Token{g}, g.stamp.ID == old.ID(), nil
+	case ctx.Err() != nil:
+		return Token{}, false, newError(s.name, err)
+	case !s.Held().Valid():
+		return Token{}, false, s.recordFailure(ctx, err, noToken)
+	}
+	s.markDue(old.g)
+	return Token{}, false, s.recordFailure(ctx, err, refreshFailing)
+}
+
+// markDue makes g due for renewal if it is still the cached token. Its next use then retries a
+// failed renewal in the background. Otherwise Status would report a brief failure of the provider
+// for the rest of the token's lifetime.
+func (s *Source) markDue(g *grantedToken) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if g != nil && s.cached.Load() == g {
+		s.setCachedLocked(g.withSchedule(math.MinInt64, g.usableUntil))
+	}
+}
