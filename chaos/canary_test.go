@@ -20,8 +20,8 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// canarySecrets and outputSinks mirror the types of package canary, so that test helpers can be
-// their methods.
+// canarySecrets and outputSinks mirror canary.Secrets and canary.Sinks. They are separate types so
+// that this package can add methods to them.
 type (
 	canarySecrets map[string]string
 	outputSinks   map[string][]byte
@@ -153,8 +153,8 @@ func (c canarySecrets) addTokens(idp *idptest.IdP) {
 	}
 }
 
-// provokeErrors causes the failures that put details into error messages. It calls send to make
-// requests and collect to gather the nodes' responses.
+// provokeErrors causes failures whose error messages contain details and could therefore leak a
+// secret. It calls send to make requests, and collect to gather the nodes' responses.
 func (w *testWorld) provokeErrors(t *testing.T, collect func(when string), send func()) {
 	t.Helper()
 	collect("at rest")
@@ -198,7 +198,7 @@ func TestCanaries_OrthancsThatGossip(t *testing.T) {
 	for _, n := range nodes {
 		must(t, n.Stow(t.Context(), archive, makeStudy(1, 2)))
 	}
-	w.assertTokenRequests(t, 1) // one request proves that the token was sent between the nodes
+	w.assertTokenRequests(t, 1) // Only one token request shows that the token did cross the recorded connection between the nodes.
 	secrets := canarySecrets{
 		"client secret": w.client.Secrets[0], "SecretKey": w.gossipKey, "password of Orthanc's user": w.password,
 	}
@@ -228,9 +228,9 @@ func TestCanaries_OrthancsThatGossip(t *testing.T) {
 
 var passwordInDatabase = regexp.MustCompile(`"Password"\s*:\s*"([^"]+)"`)
 
-// dataPathPassword extracts the password of the loopback proxy from Orthanc's database. That is the
-// only place where it may be stored, and only because ServersInDatabase is set (configuration.md,
-// Settings of Orthanc).
+// dataPathPassword extracts the password of the loopback proxy from Orthanc's database. The
+// database is the only place where this password may be stored. Orthanc stores it there only
+// because the test sets ServersInDatabase (configuration.md, Settings of Orthanc).
 func dataPathPassword(t *testing.T, dir string) (password string) {
 	t.Helper()
 	eventually(t, func(context.Context) error {

@@ -67,12 +67,12 @@ var configMistakes = []configMistake{
 		wantText: []string{"archive", "Name", "two servers"},
 	},
 	{
-		name:     "url that is none",
+		name:     "url without a scheme",
 		change:   func(_ *testing.T, _ *testWorld, s map[string]any) { serverOf(s)["Url"] = "pacs.hospital.example" },
 		wantText: []string{`"archive"`, "Url", "pacs.hospital.example", "absolute"}, withOrthanc: true,
 	},
 	{
-		name: "token endpoint in the clear",
+		name: "token endpoint without TLS",
 		change: func(_ *testing.T, _ *testWorld, s map[string]any) {
 			serverOf(s)["TokenEndpoint"] = "http://idp.hospital.example/token"
 		},

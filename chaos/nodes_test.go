@@ -20,9 +20,9 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// dataPathUser returns the account for the data path of all sidecars. Its hash has a low cost,
-// because about a hundred sidecars each verify it, which at the usual cost takes longer than the
-// tests themselves.
+// dataPathUser returns the account for the data path of all sidecars. Its bcrypt hash has a low
+// cost. About a hundred sidecars each verify the hash, and at the usual cost that would take longer
+// than the tests themselves.
 var dataPathUser = sync.OnceValue(func() (u struct{ name, password, line string }) {
 	u.name, u.password = "modality", "canary-user-"+randomWord()
 	hash, err := bcrypt.GenerateFromPassword([]byte(u.password), 5)
@@ -136,13 +136,13 @@ type statusView struct {
 }
 
 func getStatus(ctx context.Context, admin proctest.Client) (statusView, error) {
-	a, err := doRequest(ctx, admin, http.MethodGet, "/dicomweb-oauth/status")
+	response, err := doRequest(ctx, admin, http.MethodGet, "/dicomweb-oauth/status")
 	if err != nil {
 		return statusView{}, err
 	}
 	var v struct{ Data statusView }
-	err = json.Unmarshal(a.body, &v)
-	v.Data.Code = a.status
+	err = json.Unmarshal(response.body, &v)
+	v.Data.Code = response.status
 	return v.Data, err
 }
 
@@ -208,7 +208,7 @@ type errorEnvelope struct {
 func (r httpResponse) parseError() (f errorEnvelope) {
 	var v struct{ Data *errorEnvelope }
 	v.Data = &f
-	_ = json.Unmarshal(r.body, &v) // without an envelope the result is empty, which no test expects
+	_ = json.Unmarshal(r.body, &v) // A body without an envelope yields an empty result, which fails the caller's assertion.
 	return f
 }
 
@@ -244,9 +244,9 @@ func queryStudies(ctx context.Context, s *proctest.Sidecar, server string) (http
 
 // checkQuery returns an error unless a query through a sidecar succeeds.
 func checkQuery(ctx context.Context, s *proctest.Sidecar, server string) error {
-	a, err := queryStudies(ctx, s, server)
-	if err == nil && a.status != http.StatusOK {
-		err = fmt.Errorf("%s: %v", s.Name, a)
+	response, err := queryStudies(ctx, s, server)
+	if err == nil && response.status != http.StatusOK {
+		err = fmt.Errorf("%s: %v", s.Name, response)
 	}
 	return err
 }
@@ -284,12 +284,12 @@ func keepSendingTo(t *testing.T, server string, nodes ...*proctest.Sidecar) *bac
 	tr := &backgroundTraffic{stop: func() { cancel(); senders.Wait() }}
 	t.Cleanup(tr.stop)
 	for _, n := range nodes {
-		senders.Go(func() { tr.run(ctx, n, server) })
+		senders.Go(func() { tr.sendUntilCanceled(ctx, n, server) })
 	}
 	return tr
 }
 
-func (tr *backgroundTraffic) run(ctx context.Context, n *proctest.Sidecar, server string) {
+func (tr *backgroundTraffic) sendUntilCanceled(ctx context.Context, n *proctest.Sidecar, server string) {
 	ticker := time.NewTicker(sendInterval)
 	defer ticker.Stop()
 	for ctx.Err() == nil {
@@ -310,8 +310,8 @@ func (tr *backgroundTraffic) run(ctx context.Context, n *proctest.Sidecar, serve
 	}
 }
 
-// count returns how many requests have finished.
-func (tr *backgroundTraffic) count() int {
+// finishedRequests returns how many requests have finished.
+func (tr *backgroundTraffic) finishedRequests() int {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	return tr.sends

@@ -23,7 +23,7 @@ import (
 // provider must see.
 type providerFault struct {
 	name          string
-	wantText      string // the one of plantedTexts that the caller must see, if any
+	wantText      string // the entry of plantedTexts that the caller must see, if any
 	answer        idptest.Response
 	server        map[string]any // changes to the server's configuration
 	status        int            // expected status on the data path
@@ -111,7 +111,7 @@ func TestProvider_ABadResponseCausesATypedErrorAndABackoff(t *testing.T) {
 		for i, f := range providerFaults {
 			t.Run(f.name, func(t *testing.T) {
 				t.Parallel()
-				f.check(t, node, providers[i])
+				f.checkErrorAndBackoff(t, node, providers[i])
 			})
 		}
 	})
@@ -123,9 +123,9 @@ func TestProvider_ABadResponseCausesATypedErrorAndABackoff(t *testing.T) {
 	}
 }
 
-// check sends one request and then several more during the backoff, which must not reach the
-// provider.
-func (f providerFault) check(t *testing.T, node *proctest.Sidecar, p *scriptedProvider) {
+// checkErrorAndBackoff sends one request and checks its error. It then sends several more during
+// the backoff, and checks that these cause no token request.
+func (f providerFault) checkErrorAndBackoff(t *testing.T, node *proctest.Sidecar, p *scriptedProvider) {
 	first := f.assertFailedQuery(t, node)
 	if wait := retryAfter(first); wait < f.minRetryAfter {
 		t.Errorf("Retry-After is %v, want at least %v", wait, f.minRetryAfter)
@@ -206,12 +206,12 @@ func TestProvider_TokensAreCachedWithAnyExpiresIn(t *testing.T) {
 	short.Always(lifetimeAnswer(time.Second))
 	node := w.startSidecar(t, "node", section)
 	for i, l := range lifetimeCases {
-		t.Run(l.name, func(t *testing.T) { l.check(t, node, providers[i]) })
+		t.Run(l.name, func(t *testing.T) { l.checkAssumedLifetime(t, node, providers[i]) })
 	}
-	t.Run("one-second", func(t *testing.T) { checkOneSecond(t, node, short) })
+	t.Run("one-second", func(t *testing.T) { checkOneSecondTokens(t, node, short) })
 }
 
-func (l lifetimeCase) check(t *testing.T, node *proctest.Sidecar, p *scriptedProvider) {
+func (l lifetimeCase) checkAssumedLifetime(t *testing.T, node *proctest.Sidecar, p *scriptedProvider) {
 	begin := time.Now()
 	for range 5 {
 		must(t, checkQuery(t.Context(), node, l.name))
@@ -233,9 +233,9 @@ func usableLifetime(life time.Duration) time.Duration {
 	return life - min(max(life/50, time.Second), time.Minute, life/4)
 }
 
-// checkOneSecond sends requests for three seconds with one-second tokens. The token must be renewed
-// every second and still be shared by the calls in between.
-func checkOneSecond(t *testing.T, node *proctest.Sidecar, p *scriptedProvider) {
+// checkOneSecondTokens sends requests for three seconds while the provider grants one-second
+// tokens. The token must be renewed every second, and the calls between two renewals must share it.
+func checkOneSecondTokens(t *testing.T, node *proctest.Sidecar, p *scriptedProvider) {
 	begin, calls := time.Now(), 0
 	for ; time.Since(begin) < 3*time.Second; calls++ {
 		must(t, checkQuery(t.Context(), node, "one-second"))
@@ -377,7 +377,8 @@ func TestProvider_AnUntrustedCertificateIsNeverAccepted(t *testing.T) {
 	bundle := w.writeFile(t, "ca.pem", string(ca.PEM()))
 	section := w.oauthSection("memory")
 	untrusted := w.addProvider(t, section, "stranger", idptest.ServerOptions{TLS: wrong}, nil)
-	// Both servers trust the right CA, but the certificate of the second has expired.
+	// The next two servers both trust the provider's CA. The provider of the second has an expired
+	// certificate.
 	trusted := map[string]any{"VerifySSL": bundle}
 	known := w.addProvider(t, section, "known", idptest.ServerOptions{TLS: wrong}, trusted)
 	expired := w.addProvider(t, section, "expired", idptest.ServerOptions{TLS: old}, trusted)

@@ -44,8 +44,8 @@ func assertPromptQueries(t *testing.T, nodes ...*proctest.Sidecar) {
 	}
 }
 
-// invalidateToken deletes a node's token and obtains another. Tokens live for an hour, so only this
-// makes a node use Redis again.
+// invalidateToken deletes a node's token and obtains another. Tokens live for an hour, so without
+// this a node would not contact Redis again during a test.
 func invalidateToken(t *testing.T, n *proctest.Sidecar) {
 	t.Helper()
 	_, err := n.Do(t.Context(), http.MethodPost, "/dicomweb-oauth/servers/"+archive+"/invalidate", "", nil)

@@ -34,9 +34,9 @@ func (w *testWorld) addSecondArchive(t *testing.T) (second *idptest.Gate, server
 	return second, map[string]any{"Servers": map[string]any{archive: w.serverConfig(), otherArchive: also}}
 }
 
-// eachBackend runs f as a subtest for each backend, with a function that starts three sidecars on
+// runForEachBackend runs f as a subtest for each backend, with a function that starts three sidecars on
 // that backend.
-func eachBackend(t *testing.T, f func(t *testing.T, start func(w *testWorld, section map[string]any) []*proctest.Sidecar)) {
+func runForEachBackend(t *testing.T, f func(t *testing.T, start func(w *testWorld, section map[string]any) []*proctest.Sidecar)) {
 	t.Run("gossip", func(t *testing.T) {
 		t.Parallel()
 		f(t, func(w *testWorld, section map[string]any) []*proctest.Sidecar {
@@ -83,7 +83,7 @@ func TestRejection_ByOneArchiveHarmsNoOther(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			eachBackend(t, func(t *testing.T, start func(*testWorld, map[string]any) []*proctest.Sidecar) {
+			runForEachBackend(t, func(t *testing.T, start func(*testWorld, map[string]any) []*proctest.Sidecar) {
 				w := newWorld(t, worldOptions{})
 				_, servers := w.addSecondArchive(t)
 				nodes := start(w, servers)
@@ -107,8 +107,8 @@ func TestRejection_ByOneArchiveHarmsNoOther(t *testing.T) {
 	}
 }
 
-// The provider keeps one live token per client. Instances that share tokens must not harm each
-// other, and none may get the advice to share.
+// The provider keeps one live token per client. Instances that share tokens must not revoke each
+// other's token, and their status must not advise the operator to share tokens.
 func TestRejection_OneLiveTokenPerClientIsHarmlessWithSharing(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldOptions{})
@@ -123,7 +123,7 @@ func TestRejection_OneLiveTokenPerClientIsHarmlessWithSharing(t *testing.T) {
 		}
 		return nil
 	})
-	before := tr.count()
+	before := tr.finishedRequests()
 	eventually(t, func(context.Context) error { return checkSendCount(before+manySends, tr) })
 	tr.stopAndAssertSuccess(t)
 	took := time.Since(began)
@@ -137,15 +137,17 @@ func TestRejection_OneLiveTokenPerClientIsHarmlessWithSharing(t *testing.T) {
 	}
 }
 
-// With the memory backend, each instance revokes the others' token without knowing of them. Each
-// must report the remedy in its status and to the callers of failed requests.
+// The provider keeps one live token per client, and the instances use the memory backend. Each
+// token request therefore revokes the tokens of the other instances. Each instance must report the
+// remedy in its status and to the callers of failed requests.
 func TestRejection_OneLiveTokenPerClientIsDiagnosedWithoutSharing(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldOptions{})
 	w.idp.SetSingleToken(true)
 	nodes := w.startThreeSidecars(t, w.oauthSection("memory"), nil)
 	tr := keepSending(t, nodes...)
-	// If a node's new token is revoked before it reaches the archive, the node has a 30 s cooldown.
+	// The timeout is long because a node has a 30 s cooldown if its new token is revoked before it
+	// reaches the archive.
 	must(t, proctest.Eventually(t.Context(), 3*waitTimeout, func(ctx context.Context) error {
 		for _, n := range nodes {
 			s, err := getStatus(ctx, n.Client)
@@ -179,11 +181,11 @@ func TestRejection_OneLiveTokenPerClientIsDiagnosedWithoutSharing(t *testing.T) 
 	t.Logf("%d of %d requests failed, with %d token requests", len(tr.failed), tr.sends, w.tokenRequests())
 }
 
-// checkSendCount returns an error until each traffic has finished at least the given number of
-// requests.
+// checkSendCount returns an error unless every backgroundTraffic has finished at least the given
+// number of requests.
 func checkSendCount(sends int, all ...*backgroundTraffic) error {
 	for _, tr := range all {
-		if n := tr.count(); n < sends {
+		if n := tr.finishedRequests(); n < sends {
 			return fmt.Errorf("%d of %d sends", n, sends)
 		}
 	}

@@ -26,8 +26,8 @@ func allBuilds(t *testing.T) []compattest.Build {
 	return append(compattest.Releases(t), compattest.Build{Name: "current", Binary: os.Getenv(binaryVar), Plugin: os.Getenv(pluginVar)})
 }
 
-// outputOf runs a command of a build and returns its standard output.
-func outputOf(t *testing.T, build compattest.Build, stdin string, args ...string) string {
+// runBuildCommand runs a command of a build and returns its standard output.
+func runBuildCommand(t *testing.T, build compattest.Build, stdin string, args ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), build.Binary, args...)
 	cmd.Stdin = strings.NewReader(stdin)
@@ -57,19 +57,19 @@ func newMixedFleet(t *testing.T, backend string) *mixedFleet {
 	return &mixedFleet{testWorld: newWorld(t, worldOptions{}), backend: backend, users: "modality:" + string(hash), password: password}
 }
 
-// useFilesOf lets a build write the fleet's users file and key ring.
-func (m *mixedFleet) useFilesOf(t *testing.T, build compattest.Build) {
+// createFilesWithBuild lets a build write the fleet's users file and key ring.
+func (m *mixedFleet) createFilesWithBuild(t *testing.T, build compattest.Build) {
 	t.Helper()
-	m.users = outputOf(t, build, m.password+"\n", "hash-password", "modality")
+	m.users = runBuildCommand(t, build, m.password+"\n", "hash-password", "modality")
 	m.keyRing = filepath.Join(m.fleet.Dir(), "gossip.key")
 	next := filepath.Join(m.fleet.Dir(), "next.key")
-	outputOf(t, build, "", "keygen", "--output", m.keyRing)
-	outputOf(t, build, "", "keygen", "--output", next)
-	outputOf(t, build, "", "keyring", "add", m.keyRing, next)
+	runBuildCommand(t, build, "", "keygen", "--output", m.keyRing)
+	runBuildCommand(t, build, "", "keygen", "--output", next)
+	runBuildCommand(t, build, "", "keyring", "add", m.keyRing, next)
 }
 
-// start starts one node for each build.
-func (m *mixedFleet) start(t *testing.T, builds ...compattest.Build) {
+// startNodes starts one node for each build.
+func (m *mixedFleet) startNodes(t *testing.T, builds ...compattest.Build) {
 	t.Helper()
 	ports := make([]int, len(builds))
 	for i := range ports {
@@ -92,7 +92,8 @@ func (m *mixedFleet) start(t *testing.T, builds ...compattest.Build) {
 
 func (m *mixedFleet) sectionOf(name string, port int, ports []int) map[string]any {
 	if m.backend == "redis" {
-		// After a timeout a node requests its own token, so a busy machine must not cause one.
+		// A node requests its own token after a Redis timeout. The timeouts are long so that a busy
+		// machine does not trigger one.
 		redis := map[string]any{"Host": "127.0.0.1", "Port": ports[0], "DialTimeoutMs": 10_000, "ReadTimeoutMs": 10_000}
 		return m.oauthSection("redis", map[string]any{"Redis": redis})
 	}
@@ -115,8 +116,8 @@ func (m *mixedFleet) waitUntilJoined(t *testing.T) {
 	}
 }
 
-// restart stops a node and starts another build with the same files.
-func (m *mixedFleet) restart(t *testing.T, node *proctest.Sidecar, build compattest.Build) {
+// restartWithBuild stops a node and starts another build with the same files.
+func (m *mixedFleet) restartWithBuild(t *testing.T, node *proctest.Sidecar, build compattest.Build) {
 	t.Helper()
 	node.Stop()
 	var err error
@@ -134,7 +135,8 @@ func (m *mixedFleet) restart(t *testing.T, node *proctest.Sidecar, build compatt
 	m.waitUntilJoined(t)
 }
 
-// checkSharing lets each node in turn request a token that all use, and delete it for all.
+// checkSharing gives each node a turn. The node requests a token, and all other nodes must use that
+// token. The node then clears the cache, and all nodes must drop the token.
 func (m *mixedFleet) checkSharing(t *testing.T) {
 	t.Helper()
 	for turn, first := range m.nodes {
@@ -164,8 +166,8 @@ func TestReleased_AllBuildsShareTokensByGossipWithTheFilesOfEach(t *testing.T) {
 		t.Run(writer.Name, func(t *testing.T) {
 			t.Parallel()
 			m := newMixedFleet(t, "gossip")
-			m.useFilesOf(t, writer)
-			m.start(t, builds...)
+			m.createFilesWithBuild(t, writer)
+			m.startNodes(t, builds...)
 			m.checkSharing(t)
 		})
 	}
@@ -174,7 +176,7 @@ func TestReleased_AllBuildsShareTokensByGossipWithTheFilesOfEach(t *testing.T) {
 func TestReleased_AllBuildsShareTokensByRedis(t *testing.T) {
 	t.Parallel()
 	builds, m := allBuilds(t), newMixedFleet(t, "redis")
-	m.start(t, builds...)
+	m.startNodes(t, builds...)
 	m.checkSharing(t)
 }
 
@@ -187,7 +189,7 @@ func TestReleased_MixedFleetRequestsOneTokenPerLifetime(t *testing.T) {
 			t.Parallel()
 			m := newMixedFleet(t, backend)
 			m.idp.Always(idptest.Response{Lifetime: lifetime})
-			m.start(t, builds...)
+			m.startNodes(t, builds...)
 			sends := keepSending(t, m.nodes...)
 			eventually(t, func(context.Context) error {
 				if n := m.tokenRequests(); n < tokens {
@@ -196,7 +198,8 @@ func TestReleased_MixedFleetRequestsOneTokenPerLifetime(t *testing.T) {
 				return nil
 			})
 			sends.stopAndAssertSuccess(t)
-			// A token is renewed in the last part of its life, so an earlier request is a duplicate.
+			// A token is renewed only in the second half of its lifetime. A request before then is
+			// a duplicate.
 			requests := m.idp.Requests()
 			for i := 1; i < len(requests); i++ {
 				if gap := requests[i].At.Sub(requests[i-1].At); gap < lifetime/2 {
@@ -218,16 +221,16 @@ func TestReleased_RollingUpgradeAndRollback(t *testing.T) {
 			t.Run(backend+" from "+released.Name, func(t *testing.T) {
 				t.Parallel()
 				m := newMixedFleet(t, backend)
-				m.start(t, released, released, released)
-				m.rollTo(t, current)
-				m.rollTo(t, released)
+				m.startNodes(t, released, released, released)
+				m.restartOneByOneWith(t, current)
+				m.restartOneByOneWith(t, released)
 				m.assertTokenRequests(t, 1)
 			})
 		}
 	}
 }
 
-func (m *mixedFleet) rollTo(t *testing.T, build compattest.Build) {
+func (m *mixedFleet) restartOneByOneWith(t *testing.T, build compattest.Build) {
 	t.Helper()
 	for i, node := range m.nodes {
 		others := slices.Delete(slices.Clone(m.nodes), i, i+1)
@@ -235,9 +238,9 @@ func (m *mixedFleet) rollTo(t *testing.T, build compattest.Build) {
 		for _, other := range others {
 			must(t, checkQuery(t.Context(), other, archive))
 		}
-		m.restart(t, node, build)
+		m.restartWithBuild(t, node, build)
 		eventually(t, func(context.Context) error {
-			if sends.count() == 0 {
+			if sends.finishedRequests() == 0 {
 				return errors.New("no request has been answered yet")
 			}
 			return nil

@@ -21,14 +21,16 @@ const unsentProperty = "7946"
 
 const recordedRefusedJob = "a7e94b62-1d08-4f3a-8c25-6e5b0d4f7a22"
 
-// recordedUnsent is the list as db827ff stores it, with places for the ids of two studies.
+// recordedUnsent is the list as db827ff stores it. It is a format string that takes the ids of two
+// studies.
 const recordedUnsent = `[` +
 	`{"job":"5d1c8a0e-6f3b-4c57-9a41-0b7e2f9d3c11","server":"archive","resources":[%q],"began":"2026-01-05T09:30:00.123456Z","failed":"2026-01-05T10:30:01.123456789+01:00","refused":false},` +
 	`{"job":"` + recordedRefusedJob + `","server":"archive","resources":[%q],"began":"2026-01-05T09:31:00.123456Z","failed":"2026-01-05T10:31:01.123456789+01:00","refused":true}]`
 
-// Two studies fail to arrive. The list must survive an upgrade, a rollback, and a time with
-// the oldest build, which does not know it. Each build that knows the list writes it anew,
-// because it resends the studies in vain. In the end both studies arrive.
+// Two studies fail to arrive. The list of unsent jobs must survive an upgrade, a rollback, and a
+// run of the oldest build, which does not know the list. The test makes each build that knows the
+// list resend the studies in vain, so that the build rewrites the list. In the end both studies
+// arrive.
 func TestReleased_UnsentJobsSurviveUpgradeAndRollback(t *testing.T) {
 	t.Parallel()
 	tools, builds := needOrthanc(t), allBuilds(t)
@@ -36,11 +38,11 @@ func TestReleased_UnsentJobsSurviveUpgradeAndRollback(t *testing.T) {
 	w := newWorld(t, worldOptions{})
 	w.gate.Script(idptest.GateScript{Forbid: true, Drain: true})
 	unsent := []proctest.Study{makeStudy(1, 2), makeStudy(2, 1)}
-	heldJob := w.leaveUnsent(t, tools, withList[0], unsent)
+	heldJob := w.createUnsentJobs(t, tools, withList[0], unsent)
 
 	for _, released := range withList {
 		for _, build := range []compattest.Build{current, released} {
-			o := w.orthancWith(t, tools, build)
+			o := w.startOrthancWithBuild(t, tools, build)
 			waitForUnsent(t, o, build, len(unsent))
 			refused := w.gate.Counts().Forbidden
 			resendAll(t, o)
@@ -59,10 +61,10 @@ func TestReleased_UnsentJobsSurviveUpgradeAndRollback(t *testing.T) {
 			o.Stop()
 		}
 	}
-	w.orthancWith(t, tools, oldest).Stop()
+	w.startOrthancWithBuild(t, tools, oldest).Stop()
 
 	w.gate.Script(idptest.GateScript{})
-	o := w.orthancWith(t, tools, current)
+	o := w.startOrthancWithBuild(t, tools, current)
 	waitForUnsent(t, o, current, len(unsent))
 	resendAll(t, o)
 	for _, s := range unsent {
@@ -77,8 +79,9 @@ func TestReleased_UnsentJobsSurviveUpgradeAndRollback(t *testing.T) {
 	waitForUnsent(t, o, current, 0)
 }
 
-// orthancWith starts an Orthanc with the plugin of a build. All of them use one database.
-func (w *testWorld) orthancWith(t *testing.T, tools proctest.Tools, build compattest.Build) *proctest.Orthanc {
+// startOrthancWithBuild starts an Orthanc with the plugin of a build. All Orthancs started this way
+// use the same database.
+func (w *testWorld) startOrthancWithBuild(t *testing.T, tools proctest.Tools, build compattest.Build) *proctest.Orthanc {
 	t.Helper()
 	o, err := w.fleet.StartOrthanc(t.Context(), proctest.OrthancConfig{
 		Tools: tools, Name: "orthanc", Plugins: []string{tools.DicomWeb, build.Plugin},
@@ -89,12 +92,15 @@ func (w *testWorld) orthancWith(t *testing.T, tools proctest.Tools, build compat
 	return o
 }
 
-// leaveUnsent leaves a stopped Orthanc whose database lists two studies as unsent. Before
-// version 1.18 the DICOMweb plugin does not say what a job sends, so no build can list a
-// failed job. The recorded list is then written into the database, and the result is its refused job.
-func (w *testWorld) leaveUnsent(t *testing.T, tools proctest.Tools, build compattest.Build, studies []proctest.Study) (refusedJob string) {
+// createUnsentJobs prepares an Orthanc database that lists the two studies as unsent, and stops
+// Orthanc again.
+//
+// Before version 1.18, the DICOMweb plugin does not say what a job sends, so no build can list a
+// failed job. In that case the function writes recordedUnsent into the database, and returns the id
+// of the refused job in that list. Otherwise it returns "".
+func (w *testWorld) createUnsentJobs(t *testing.T, tools proctest.Tools, build compattest.Build, studies []proctest.Study) (refusedJob string) {
 	t.Helper()
-	o := w.orthancWith(t, tools, build)
+	o := w.startOrthancWithBuild(t, tools, build)
 	var ids []any
 	for _, s := range studies {
 		id, err := o.ImportStudy(t.Context(), s)

@@ -112,11 +112,13 @@ func TestRestart_InOneProcessWorksEveryTimeAndLeaksNothing(t *testing.T) {
 			t.Logf("after %s %d: %v", r.name, round+1, now)
 		}
 	}
-	// A leak would occur in each of the 8 restarts since the first round.
+	// A leak would grow with each of the 8 restarts since the first round, so a growth of less than
+	// 4 is noise.
 	if latest.descriptors >= settled.descriptors+4 || latest.threads >= settled.threads+4 {
 		t.Errorf("after %d restarts: %v, after the first two %v", 2*restartsEach, latest, settled)
 	}
-	// The peer had the token all the time.
+	// The peer kept the token throughout, so the restarts must not have caused another token
+	// request.
 	w.assertTokenRequests(t, 1)
 }
 

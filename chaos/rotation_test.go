@@ -59,8 +59,8 @@ func TestRotation_AClientSecretIsReadAgainAndCostsOneTokenForTheFleet(t *testing
 	}
 }
 
-// waitForSharedKey waits until all nodes hold a valid token under one key other than old, and
-// returns the key's prefix.
+// waitForSharedKey waits until all nodes hold a valid token under the same cache key, and returns
+// the key's prefix. That prefix must differ from old.
 func waitForSharedKey(t *testing.T, nodes []*proctest.Sidecar, old string) (key string) {
 	t.Helper()
 	eventually(t, func(ctx context.Context) error {

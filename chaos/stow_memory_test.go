@@ -31,7 +31,7 @@ const (
 
 func TestPlugin_MemoryStaysFlatWhileStudiesPassThrough(t *testing.T) {
 	tools := needOrthanc(t)
-	w := newWorld(t, worldOptions{sink: true})
+	w := newWorld(t, worldOptions{discardUploads: true})
 	o := w.startOrthanc(t, tools, "orthanc", w.oauthSection("memory"), nil)
 	id := loadLargeStudy(t, o, *stowMiB/instanceMiB)
 	for _, n := range []int{1, 4} {

@@ -20,12 +20,12 @@ func provokeUnloadableLibrary(t *testing.T, w *testWorld, tools proctest.Tools) 
 	other := bytes.Clone(library)
 	const machine = 18 // offset of e_machine in the ELF header
 	binary.LittleEndian.PutUint16(other[machine:], uint16(elf.EM_S390))
-	return w.logOfFailedLoad(t, tools, "processor", other) + w.logOfFailedLoad(t, tools, "glibc", requireFutureGlibc(t, library))
+	return w.logOfFailedLoad(t, tools, "processor", other) + w.logOfFailedLoad(t, tools, "glibc", patchToRequireFutureGlibc(t, library))
 }
 
-// requireFutureGlibc returns a copy of the library that requires a glibc version that does not
+// patchToRequireFutureGlibc returns a copy of the library that requires a glibc version that does not
 // exist yet.
-func requireFutureGlibc(t *testing.T, library []byte) []byte {
+func patchToRequireFutureGlibc(t *testing.T, library []byte) []byte {
 	t.Helper()
 	const old, future = "GLIBC_2.34", "GLIBC_2.99"
 	if !bytes.Contains(library, []byte(old+"\x00")) {

@@ -139,16 +139,16 @@ func TestSymptoms_FailedSends(t *testing.T) {
 	quoted := quotedLines(t)
 	for _, entry := range slices.Sorted(maps.Keys(entries)) {
 		t.Run(entry, func(t *testing.T) {
-			printed := strings.ReplaceAll(failedSend(t, o, entries[entry], id), entries[entry], archive)
+			printed := strings.ReplaceAll(outputOfFailedSend(t, o, entries[entry], id), entries[entry], archive)
 			assertQuotesMatch(t, quoted[entry], printed)
 			assertQuotesMatch(t, quoted[commonFailureEntry], printed)
 		})
 	}
 }
 
-// failedSend sends a study and returns everything that an operator sees of its failure: the job,
+// outputOfFailedSend sends a study and returns everything that an operator sees of its failure: the job,
 // the response of the test route, and the log.
-func failedSend(t *testing.T, o *proctest.Orthanc, server, id string) string {
+func outputOfFailedSend(t *testing.T, o *proctest.Orthanc, server, id string) string {
 	t.Helper()
 	before := len(o.Log(1 << 20))
 	var job struct{ ID string }
@@ -265,7 +265,7 @@ func provokeEmptyRetry(t *testing.T, w *testWorld, tools proctest.Tools) string 
 	o := w.startOrthanc(t, tools, "orthanc", w.oauthSection("memory", map[string]any{"Servers": map[string]any{archive: server}}), nil)
 	id, err := o.ImportStudy(t.Context(), sampleStudies(t, tools, 1)[0])
 	must(t, err)
-	failedSend(t, o, archive, id)
+	outputOfFailedSend(t, o, archive, id)
 	repaired.Store(true)
 	var jobs []string
 	must(t, o.Get(t.Context(), "/jobs", &jobs))

@@ -74,8 +74,8 @@ func TestUnauthenticatedNodes_AreRefusedAndCountedWithoutDisturbingTheFleet(t *t
 func assertRunsAlone(t *testing.T, outsider *proctest.Sidecar) {
 	t.Helper()
 	must(t, checkQuery(t.Context(), outsider, archive))
-	// Use the node's count, not the provider's, because the fleet may be renewing its token
-	// meanwhile.
+	// Check the node's own count of token requests. The provider's count could include a renewal by
+	// the fleet.
 	if all, err := getServers(t.Context(), outsider.Client); err != nil || all[archive].Source != "idp" || all[archive].Acquisitions != 1 {
 		t.Errorf("the outsider has %+v, %v; want a token that it has requested, once", all[archive], err)
 	}

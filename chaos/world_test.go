@@ -44,10 +44,10 @@ type testWorld struct {
 
 // worldOptions customizes a testWorld.
 type worldOptions struct {
-	fleet    *proctest.Fleet // if nil, a new fleet is created
-	upstream *url.URL        // a real DICOMweb server; if nil, a small in-process one is used
-	tls      *tls.Config     // TLS configuration of the provider and the gate
-	sink     bool            // the in-process server discards uploads, which allows studies of any size
+	fleet          *proctest.Fleet // if nil, a new fleet is created
+	upstream       *url.URL        // a real DICOMweb server; if nil, a small in-process one is used
+	tls            *tls.Config     // TLS configuration of the provider and the gate
+	discardUploads bool            // the in-process server discards uploads, which allows studies of any size
 }
 
 func newWorld(t *testing.T, opts worldOptions) *testWorld {
@@ -59,7 +59,7 @@ func newWorld(t *testing.T, opts worldOptions) *testWorld {
 	w.idp = idptest.New(idptest.Options{Clients: []idptest.Client{w.client}})
 	gate := idptest.GateConfig{State: w.tokenState, Upstream: opts.upstream}
 	if opts.upstream == nil {
-		gate.Handler = idptest.NewTarget(idptest.TargetConfig{Discard: opts.sink})
+		gate.Handler = idptest.NewTarget(idptest.TargetConfig{Discard: opts.discardUploads})
 	}
 	w.gate = idptest.NewGate(gate)
 	t.Cleanup(w.gate.Close)
@@ -69,8 +69,9 @@ func newWorld(t *testing.T, opts worldOptions) *testWorld {
 	return w
 }
 
-// newFleet creates a fleet that logs the last output of its processes if the test fails. It
-// outlives the test's context, which is canceled before cleanup begins.
+// newFleet creates a fleet that logs the last output of its processes if the test fails. The fleet
+// does not use the test's context, because that context is canceled before the cleanup reads the
+// logs.
 func newFleet(t *testing.T) *proctest.Fleet {
 	t.Helper()
 	f, err := proctest.New(context.WithoutCancel(t.Context()), proctest.Options{})

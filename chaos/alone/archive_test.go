@@ -34,7 +34,7 @@ func (e *rawExchange) drainBody() {
 		e.Header.Del("Expect")
 		e.write("HTTP/1.1 100 Continue\r\n\r\n")
 	}
-	_, _ = io.Copy(io.Discard, e.Body) // serveConn gets the same error
+	_, _ = io.Copy(io.Discard, e.Body) // An error needs no handling here: serveConn gets it too and closes the connection.
 }
 
 func (e *rawExchange) write(text string) { _, _ = io.WriteString(e.conn, text) }
@@ -72,8 +72,9 @@ func respondIf(matches func(*rawExchange) bool, text string) archiveBehaviour {
 	}
 }
 
-// connectProxy returns an HTTP proxy that requires login ("user:password"). It answers CONNECT with
-// the additional header and always connects to the address to, regardless of the requested target.
+// connectProxy returns an HTTP proxy that requires login ("user:password"). It adds header to its
+// response to CONNECT. It ignores the requested target, and always connects to the address given as
+// to.
 func connectProxy(login, header, to string) archiveBehaviour {
 	return func(x *rawExchange) {
 		raw, _ := base64.StdEncoding.DecodeString(strings.TrimPrefix(x.Header.Get("Proxy-Authorization"), "Basic "))

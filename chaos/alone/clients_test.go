@@ -60,7 +60,7 @@ func newTestRig(t *testing.T, tools proctest.Tools, binary, plugin string) *test
 	must(t, err)
 	studies, err := proctest.ReadStudies(tools.Dicom)
 	must(t, err)
-	s.study = studies[slices.IndexFunc(studies, func(s proctest.Study) bool { return len(s.Instances) == 2 })] // storedResponse lists two instances
+	s.study = studies[slices.IndexFunc(studies, func(s proctest.Study) bool { return len(s.Instances) == 2 })] // The study must have two instances, like storedResponse.
 	return s
 }
 
@@ -83,8 +83,9 @@ func (tr *testRig) oauthSection(urls map[string]string, settings map[string]any)
 	return map[string]any{"Servers": servers}
 }
 
-// startOrthanc starts an Orthanc. It reaches the servers in own directly, with a fixed
-// Authorization header, and those in plugin through the plugin.
+// startOrthanc starts an Orthanc. own and plugin map server names to URLs. Orthanc reaches the
+// servers in own directly, with a fixed Authorization header and under the name "own-NAME". It
+// reaches the others through the plugin.
 func (tr *testRig) startOrthanc(t *testing.T, name string, own, plugin map[string]string, settings map[string]any) *proctest.Orthanc {
 	t.Helper()
 	servers := make(map[string]any)
@@ -165,7 +166,7 @@ func (tr *testRig) requestThroughSidecar(t *testing.T, node *proctest.Sidecar, s
 }
 
 // recordedFailures returns the product's description of a server's failed transfers. It returns ""
-// if there are none, if the product does not know the server, or if it has exited.
+// if there are no failures, if the product does not know the server, or if the product has exited.
 func recordedFailures(t *testing.T, c proctest.Client, server string) (explanation string) {
 	var list struct {
 		Data struct{ Failures []map[string]any }

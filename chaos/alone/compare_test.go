@@ -70,7 +70,7 @@ func TestAlone(t *testing.T) {
 				product = s.requestByOrthanc(t, o, serverName(i), r.query)
 				both.Wait()
 			}
-			fault := r.findFault(alone, product)
+			fault := r.failureReason(alone, product)
 			if tokens := s.idp.Counts().ByKey["orthanc|"+serverName(i)+"||"]; fault == "" && tokens > 1 {
 				fault = fmt.Sprintf("took %d tokens for one request", tokens)
 			}
@@ -83,8 +83,9 @@ func TestAlone(t *testing.T) {
 	}
 }
 
-// builtFile returns the file that the variable ORTHANC_OAUTH_ plus suffix names, or else the named
-// output of make build. It returns "" if the file does not exist.
+// builtFile returns the path in the environment variable ORTHANC_OAUTH_<suffix>. If that variable
+// is unset, it returns the path of name in the build folder. It returns "" if the file does not
+// exist.
 func builtFile(suffix, name string) string {
 	path, _ := filepath.Abs(cmp.Or(os.Getenv("ORTHANC_OAUTH_"+suffix), filepath.Join("../../build", name)))
 	if _, err := os.Stat(path); err != nil {
@@ -110,19 +111,19 @@ func requestTimeout() time.Duration {
 	return time.Minute
 }
 
-// findFault returns why the row fails, or "" if it passes.
-func (r comparisonRow) findFault(alone, product clientResult) string {
+// failureReason returns why the row fails, or "" if it passes.
+func (r comparisonRow) failureReason(alone, product clientResult) string {
 	switch {
 	case r.onlyProductDelivers && alone.delivered, !r.onlyProductDelivers && r.wantError == "" && !alone.delivered:
 		return "shows nothing: Orthanc alone has another result"
 	case !product.delivered && r.wantError == "":
 		return "not delivered"
 	case !product.delivered && !regexp.MustCompile("(?is)"+r.wantError).MatchString(product.explanation):
-		return "wrong words"
+		return "the explanation names a wrong cause"
 	case product.delivered && product.explanation != "":
 		return "delivered, and counted as failed"
 	case product.delivered && alone.delivered && product.body != alone.body:
-		return "another answer"
+		return "the response bodies differ"
 	}
 	return ""
 }

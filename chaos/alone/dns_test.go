@@ -20,26 +20,26 @@ import (
 // resolves.
 func withHostName(name, address string) string { return strings.Replace(address, remoteAddr, name, 1) }
 
-func resolveArchive(t *testing.T, s *testRig) (alone, product clientResult) {
-	return s.compareWithOwnSidecar(t, "http://"+withHostName("archive.test", startArchive(t, remoteAddr, goodArchive, nil)))
+func resolveArchive(t *testing.T, rig *testRig) (alone, product clientResult) {
+	return rig.compareWithOwnSidecar(t, "http://"+withHostName("archive.test", startArchive(t, remoteAddr, goodArchive, nil)))
 }
 
-// resolveProvider gives the provider a host name. Orthanc on its own uses no provider, so the
-// comparison is with curl to an archive that has a host name.
-func resolveProvider(t *testing.T, s *testRig) (alone, product clientResult) {
-	conf, err := s.ca.Server("login.test")
+// resolveProvider gives the provider a host name. The direct request uses no provider, so it gets a
+// host name for the archive instead. Both sides then need one DNS lookup.
+func resolveProvider(t *testing.T, rig *testRig) (alone, product clientResult) {
+	conf, err := rig.ca.Server("login.test")
 	must(t, err)
-	provider, err := idptest.Listen(s.idp, idptest.ServerOptions{Addr: remoteAddr + ":0", TLS: conf})
+	provider, err := idptest.Listen(rig.idp, idptest.ServerOptions{Addr: remoteAddr + ":0", TLS: conf})
 	must(t, err)
 	t.Cleanup(provider.Close)
 	address := startArchive(t, remoteAddr, goodArchive, nil)
-	node := s.startSidecar(t, "provider", s.binary, s.oauthSection(map[string]string{"provider": "http://" + address}, map[string]any{
-		"TokenEndpoint": withHostName("login.test", provider.URL) + "/token", "TokenVerifySSL": s.caFile,
+	node := rig.startSidecar(t, "provider", rig.binary, rig.oauthSection(map[string]string{"provider": "http://" + address}, map[string]any{
+		"TokenEndpoint": withHostName("login.test", provider.URL) + "/token", "TokenVerifySSL": rig.caFile,
 	}))
-	return s.requestByCurl(t, "http://"+withHostName("archive.test", address), false), s.requestThroughSidecar(t, node, "provider", false)
+	return rig.requestByCurl(t, "http://"+withHostName("archive.test", address), false), rig.requestThroughSidecar(t, node, "provider", false)
 }
 
-func resolvePeers(t *testing.T, s *testRig) (alone, product clientResult) {
+func resolvePeers(t *testing.T, rig *testRig) (alone, product clientResult) {
 	var all []int
 	var peers []string
 	for range 2 {
@@ -47,15 +47,15 @@ func resolvePeers(t *testing.T, s *testRig) (alone, product clientResult) {
 		must(t, err)
 		all, peers = append(all, port), append(peers, fmt.Sprintf("peer.test:%d", port))
 	}
-	return s.sendFromTwoSidecars(t, "gossip", func(i int) map[string]any {
+	return rig.sendFromTwoSidecars(t, "gossip", func(i int) map[string]any {
 		return map[string]any{"BindAddr": remoteAddr, "AllowedCIDRs": []string{remoteAddr + "/32"}, "BindPort": all[i], "Peers": peers, "SecretKey": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="}
 	})
 }
 
-func resolveRedis(t *testing.T, s *testRig) (alone, product clientResult) {
-	r, err := s.StartRedis(t.Context(), s.tools, "named-redis", "--bind", "0.0.0.0", "--protected-mode", "no")
+func resolveRedis(t *testing.T, rig *testRig) (alone, product clientResult) {
+	r, err := rig.StartRedis(t.Context(), rig.tools, "named-redis", "--bind", "0.0.0.0", "--protected-mode", "no")
 	must(t, err)
-	return s.sendFromTwoSidecars(t, "redis", func(int) map[string]any { return map[string]any{"Host": "redis.test", "Port": r.Port} })
+	return rig.sendFromTwoSidecars(t, "redis", func(int) map[string]any { return map[string]any{"Host": "redis.test", "Port": r.Port} })
 }
 
 // sendFromTwoSidecars starts two sidecars that share tokens through a backend, which must become

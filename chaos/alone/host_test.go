@@ -23,21 +23,21 @@ import (
 
 // hostRows check the rest of Orthanc while callers keep using a failing server. A row counts as
 // delivered if Orthanc keeps responding, a healthy archive gets its study, and the DICOMweb servers
-// are unchanged. The short rows give Orthanc few threads, so that a fault uses them up within
-// seconds.
+// are unchanged. The short rows give Orthanc only a few HTTP threads, so that blocked requests
+// would use them up within seconds.
 var hostRows = []comparisonRow{
-	{name: "Orthanc keeps working: queries to an archive that answers 503", run: outageCase{archive: unavailableArchive, load: sendQuery, threads: 10}.run},
-	{name: "Orthanc keeps working: synchronous sends to an archive that answers 503", run: outageCase{archive: unavailableArchive, load: sendSynchronously, threads: 5, interval: time.Second}.run},
-	{name: "Orthanc keeps working: queries while the provider is silent", run: outageCase{archive: goodArchive, silentProvider: true, load: sendQuery, threads: 5}.run},
-	{name: "Orthanc keeps working: synchronous sends while the provider is silent", run: outageCase{archive: goodArchive, silentProvider: true, load: sendSynchronously, threads: 5, interval: time.Second}.run},
+	{name: "Orthanc keeps working: queries to an archive that answers 503", run: outageCase{archive: unavailableArchive, load: sendQuery, threads: 10}.compareDuringOutage},
+	{name: "Orthanc keeps working: synchronous sends to an archive that answers 503", run: outageCase{archive: unavailableArchive, load: sendSynchronously, threads: 5, interval: time.Second}.compareDuringOutage},
+	{name: "Orthanc keeps working: queries while the provider is silent", run: outageCase{archive: goodArchive, silentProvider: true, load: sendQuery, threads: 5}.compareDuringOutage},
+	{name: "Orthanc keeps working: synchronous sends while the provider is silent", run: outageCase{archive: goodArchive, silentProvider: true, load: sendSynchronously, threads: 5, interval: time.Second}.compareDuringOutage},
 
-	{name: "Orthanc keeps working: ten minutes of queries to an archive that answers 503", slow: true, run: outageCase{archive: unavailableArchive, load: sendQuery, duration: 10 * time.Minute}.run},
-	{name: "Orthanc keeps working: ten minutes of synchronous sends to an archive that answers 503", slow: true, run: outageCase{archive: unavailableArchive, load: sendSynchronously, duration: 10 * time.Minute}.run},
-	{name: "Orthanc keeps working: ten minutes of jobs for an archive that answers 503", slow: true, run: outageCase{archive: unavailableArchive, load: submitJob, interval: 2 * time.Second, duration: 10 * time.Minute}.run},
-	{name: "Orthanc keeps working: jobs while the provider is silent", slow: true, run: outageCase{archive: goodArchive, silentProvider: true, load: submitJob, interval: 2 * time.Second, duration: 3 * time.Minute}.run},
-	{name: "Orthanc keeps working: queries to an archive that never answers", slow: true, run: outageCase{archive: neverRespond, load: sendQuery, interval: 2 * time.Second, duration: 3 * time.Minute}.run},
-	{name: "Orthanc keeps working: queries while the first DNS server is down", slow: true, run: outageCase{archive: goodArchive, byName: true, load: sendQuery, duration: time.Minute}.run},
-	{name: "Orthanc keeps working: the doctor is polled while the provider is silent", slow: true, run: outageCase{archive: goodArchive, silentProvider: true, load: callDoctor, duration: time.Minute}.run},
+	{name: "Orthanc keeps working: ten minutes of queries to an archive that answers 503", slow: true, run: outageCase{archive: unavailableArchive, load: sendQuery, duration: 10 * time.Minute}.compareDuringOutage},
+	{name: "Orthanc keeps working: ten minutes of synchronous sends to an archive that answers 503", slow: true, run: outageCase{archive: unavailableArchive, load: sendSynchronously, duration: 10 * time.Minute}.compareDuringOutage},
+	{name: "Orthanc keeps working: ten minutes of jobs for an archive that answers 503", slow: true, run: outageCase{archive: unavailableArchive, load: submitJob, interval: 2 * time.Second, duration: 10 * time.Minute}.compareDuringOutage},
+	{name: "Orthanc keeps working: jobs while the provider is silent", slow: true, run: outageCase{archive: goodArchive, silentProvider: true, load: submitJob, interval: 2 * time.Second, duration: 3 * time.Minute}.compareDuringOutage},
+	{name: "Orthanc keeps working: queries to an archive that never answers", slow: true, run: outageCase{archive: neverRespond, load: sendQuery, interval: 2 * time.Second, duration: 3 * time.Minute}.compareDuringOutage},
+	{name: "Orthanc keeps working: queries while the first DNS server is down", slow: true, run: outageCase{archive: goodArchive, byName: true, load: sendQuery, duration: time.Minute}.compareDuringOutage},
+	{name: "Orthanc keeps working: the doctor is polled while the provider is silent", slow: true, run: outageCase{archive: goodArchive, silentProvider: true, load: callDoctor, duration: time.Minute}.compareDuringOutage},
 }
 
 const (
@@ -83,22 +83,23 @@ type outageCase struct {
 	threads        int           // HttpThreadsCount; 0 means Orthanc's default
 }
 
-func (c outageCase) run(t *testing.T, s *testRig) (alone, product clientResult) {
+func (c outageCase) compareDuringOutage(t *testing.T, rig *testRig) (alone, product clientResult) {
 	var plainOver, pluginOver atomic.Bool
-	plain, withPlugin := c.startOrthanc(t, s, false, &plainOver), c.startOrthanc(t, s, true, &pluginOver)
+	plain, withPlugin := c.startOrthanc(t, rig, false, &plainOver), c.startOrthanc(t, rig, true, &pluginOver)
 	var both sync.WaitGroup
-	both.Go(func() { alone = c.observeUnderLoad(t.Context(), s, plain, &plainOver, "/system") })
-	product = c.observeUnderLoad(t.Context(), s, withPlugin, &pluginOver, "/system", "/dicomweb-oauth/live")
+	both.Go(func() { alone = c.observeUnderLoad(t.Context(), rig, plain, &plainOver, "/system") })
+	product = c.observeUnderLoad(t.Context(), rig, withPlugin, &pluginOver, "/system", "/dicomweb-oauth/live")
 	both.Wait()
 	return alone, product
 }
 
-// startOrthanc starts an Orthanc with the servers "troubled" and "healthy", and one that the
-// operator has configured without the plugin. The failing archive recovers when over is set.
-func (c outageCase) startOrthanc(t *testing.T, s *testRig, withPlugin bool, over *atomic.Bool) *proctest.Orthanc {
+// startOrthanc starts an Orthanc with three servers: "troubled", "healthy" and "operators". The
+// last is always configured without the plugin. The troubled archive recovers when outageOver is
+// set.
+func (c outageCase) startOrthanc(t *testing.T, rig *testRig, withPlugin bool, outageOver *atomic.Bool) *proctest.Orthanc {
 	t.Helper()
 	faulty := func(x *rawExchange) {
-		if over.Load() {
+		if outageOver.Load() {
 			goodArchive(x)
 		} else {
 			c.archive(x)
@@ -109,9 +110,9 @@ func (c outageCase) startOrthanc(t *testing.T, s *testRig, withPlugin bool, over
 		urls["troubled"] = "http://" + withHostName("archive.test", startArchive(t, remoteAddr, faulty, nil))
 	}
 	servers := map[string]any{"operators": map[string]any{"Url": startArchiveURL(t, goodArchive)}}
-	dicomWeb, plugins := map[string]any{"Servers": servers}, []string{s.tools.DicomWeb}
+	dicomWeb, plugins := map[string]any{"Servers": servers}, []string{rig.tools.DicomWeb}
 	if withPlugin {
-		dicomWeb["OAuth"], plugins = c.oauthSection(t, s, urls), append(plugins, s.plugin)
+		dicomWeb["OAuth"], plugins = c.oauthSection(t, rig, urls), append(plugins, rig.plugin)
 	} else {
 		for name, url := range urls {
 			servers[name] = map[string]any{"Url": url}
@@ -122,7 +123,7 @@ func (c outageCase) startOrthanc(t *testing.T, s *testRig, withPlugin bool, over
 		settings["HttpThreadsCount"] = c.threads
 	}
 	name := fmt.Sprint(strings.ReplaceAll(filepath.Base(t.Name()), ":", ""), "-", withPlugin)
-	o, err := s.StartOrthanc(t.Context(), proctest.OrthancConfig{Tools: s.tools, Name: name, Plugins: plugins, Settings: settings})
+	o, err := rig.StartOrthanc(t.Context(), proctest.OrthancConfig{Tools: rig.tools, Name: name, Plugins: plugins, Settings: settings})
 	must(t, err)
 	o.JobTimeout = maxJobDelay
 	for server := range urls {
@@ -131,8 +132,8 @@ func (c outageCase) startOrthanc(t *testing.T, s *testRig, withPlugin bool, over
 	return o
 }
 
-func (c outageCase) oauthSection(t *testing.T, s *testRig, urls map[string]string) map[string]any {
-	section := s.oauthSection(urls, nil)
+func (c outageCase) oauthSection(t *testing.T, rig *testRig, urls map[string]string) map[string]any {
+	section := rig.oauthSection(urls, nil)
 	faulty := section["Servers"].(map[string]any)["troubled"].(map[string]any)
 	delete(faulty, "Timeout")
 	if c.silentProvider {
@@ -142,8 +143,8 @@ func (c outageCase) oauthSection(t *testing.T, s *testRig, urls map[string]strin
 }
 
 // observeUnderLoad applies the load, and meanwhile polls some routes and sends studies to the healthy archive.
-func (c outageCase) observeUnderLoad(ctx context.Context, s *testRig, o *proctest.Orthanc, over *atomic.Bool, routes ...string) clientResult {
-	studyID, errLoad := o.ImportStudy(ctx, s.study)
+func (c outageCase) observeUnderLoad(ctx context.Context, rig *testRig, o *proctest.Orthanc, outageOver *atomic.Bool, routes ...string) clientResult {
+	studyID, errLoad := o.ImportStudy(ctx, rig.study)
 	before, errBefore := listServers(ctx, o)
 	if err := errors.Join(errLoad, errBefore); err != nil {
 		return clientResult{text: err.Error()}
@@ -158,20 +159,20 @@ func (c outageCase) observeUnderLoad(ctx context.Context, s *testRig, o *proctes
 	var observers, sender sync.WaitGroup
 	for _, route := range routes {
 		observers.Go(func() {
-			responses.measure(ctx, end, 500*time.Millisecond, maxResponseTime, func(ctx context.Context) error {
+			responses.measureRepeatedly(ctx, end, 500*time.Millisecond, maxResponseTime, func(ctx context.Context) error {
 				_, err := o.Do(ctx, http.MethodGet, route, "", nil)
 				return err
 			})
 		})
 	}
 	sender.Go(func() {
-		sends.measure(ctx, end, 5*time.Second, maxJobDelay, func(ctx context.Context) error { return o.Stow(ctx, "healthy", s.study) })
+		sends.measureRepeatedly(ctx, end, 5*time.Second, maxJobDelay, func(ctx context.Context) error { return o.Stow(ctx, "healthy", rig.study) })
 	})
 	for time.Now().Before(end) && taskgroup.Sleep(ctx, cmp.Or(c.interval, time.Second/3)) {
 		requests.Go(func() { c.load(callers, o, studyID) })
 	}
 	observers.Wait()
-	over.Store(true)
+	outageOver.Store(true)
 	sender.Wait()
 
 	err := errors.Join(responses.err, sends.err)
@@ -184,7 +185,7 @@ func (c outageCase) observeUnderLoad(ctx context.Context, s *testRig, o *proctes
 	if err != nil {
 		return clientResult{text: err.Error()}
 	}
-	return clientResult{delivered: true, text: fmt.Sprintf("routes %.1f s; healthy archive %.1f s, else %.1f s", responses.first.Seconds(), sends.first.Seconds(), sends.second.Seconds())}
+	return clientResult{delivered: true, text: fmt.Sprintf("routes %.1f s; healthy archive %.1f s, else %.1f s", responses.longest.Seconds(), sends.longest.Seconds(), sends.secondLongest.Seconds())}
 }
 
 func listServers(ctx context.Context, o *proctest.Orthanc) ([]byte, error) {
@@ -193,13 +194,13 @@ func listServers(ctx context.Context, o *proctest.Orthanc) ([]byte, error) {
 
 // latencyRecord records the two longest durations of a repeated action, and its first error.
 type latencyRecord struct {
-	mu            sync.Mutex
-	first, second time.Duration
-	err           error
+	mu                     sync.Mutex
+	longest, secondLongest time.Duration
+	err                    error
 }
 
-// measure repeats an action until end, with a pause before each call and a time limit for each.
-func (r *latencyRecord) measure(ctx context.Context, end time.Time, pause, limit time.Duration, action func(context.Context) error) {
+// measureRepeatedly repeats an action until end, with a pause before each call and a time limit for each.
+func (r *latencyRecord) measureRepeatedly(ctx context.Context, end time.Time, pause, limit time.Duration, action func(context.Context) error) {
 	for time.Now().Before(end) && taskgroup.Sleep(ctx, pause) {
 		limited, cancel := context.WithTimeout(ctx, limit)
 		begin := time.Now()
@@ -207,7 +208,7 @@ func (r *latencyRecord) measure(ctx context.Context, end time.Time, pause, limit
 		took := time.Since(begin)
 		cancel()
 		r.mu.Lock()
-		r.first, r.second, r.err = max(r.first, took), max(r.second, min(r.first, took)), cmp.Or(r.err, err)
+		r.longest, r.secondLongest, r.err = max(r.longest, took), max(r.secondLongest, min(r.longest, took)), cmp.Or(r.err, err)
 		r.mu.Unlock()
 	}
 }

@@ -28,8 +28,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// These are the addresses in the namespace: one that proxy settings do not treat as local, and two
-// name servers, the first of which never responds.
+// These are the addresses in the namespace. remoteAddr is not loopback, so proxy settings apply to
+// it. silentDNS and goodDNS are the name servers, and silentDNS never responds.
 const remoteAddr, silentDNS, goodDNS = "198.18.0.1", "127.0.0.2", "127.0.0.1"
 
 // rerunInNamespace runs this program again in new namespaces, where no packet gets out and

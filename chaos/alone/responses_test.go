@@ -54,7 +54,7 @@ var unusualResponseRows = []comparisonRow{
 	{name: "no type", archive: respondWith(statusOK + storedBody)},
 	{name: "201 Created", archive: respondWith("HTTP/1.1 201 Created\r\n" + typeJSON + storedBody)},
 	{name: "203 of a proxy that has changed the answer", archive: respondWith("HTTP/1.1 203 Non-Authoritative Information\r\n" + typeJSON + storedBody)},
-	{name: "no reason", archive: respondWith("HTTP/1.1 200 \r\n" + typeJSON + storedBody)},                                    // Tomcat 8.5, sendReasonPhrase
+	{name: "no reason phrase", archive: respondWith("HTTP/1.1 200 \r\n" + typeJSON + storedBody)},                                    // Tomcat 8.5, sendReasonPhrase
 	{name: "no blank after the status", archive: respondWith("HTTP/1.1 200\r\n" + typeJSON + storedBody)},                     // cmullaparthi/ibrowse#16
 	{name: "HTTP 1.0 without a length", archive: respondAndClose("HTTP/1.0 200 OK\r\n" + typeJSON + "\r\n" + storedResponse)}, // Python's http.server
 	{name: "end of the connection as end of the answer", archive: respondAndClose(statusOK + typeJSON + "\r\n" + storedResponse), query: true},
@@ -62,19 +62,19 @@ var unusualResponseRows = []comparisonRow{
 	{name: "chunk with an extension", archive: respondWith(statusOK + typeJSON + chunked + strings.Replace(chunkedBody, "\r\n{", ";a=b\r\n{", 1))},
 	{name: "100 Continue with header fields", archive: respondWith("HTTP/1.1 100 Continue\r\nConnection: Keep-Alive\r\nContent-Length: 0\r\n\r\n" + statusOK + typeJSON + storedBody)}, // xrootd/xrootd#1120
 	{name: "102 Processing again and again", archive: respondWith(strings.Repeat("HTTP/1.1 102 Processing\r\n\r\n", 20) + statusOK + typeJSON + storedBody)},
-	{name: "packed without being asked", archive: respondAndClose(statusOK + typeJSON + "Content-Encoding: gzip\r\n\r\n" + gzipString(storedResponse)), curl: true}, // mnutt/davros#94
+	{name: "compressed without Accept-Encoding", archive: respondAndClose(statusOK + typeJSON + "Content-Encoding: gzip\r\n\r\n" + gzipString(storedResponse)), curl: true}, // mnutt/davros#94
 	{name: "byte order mark", archive: respondWith(statusOK + typeJSON + chunked + fmt.Sprintf("\r\n3\r\n\ufeff\r\n%s", chunkedBody[2:]))},
 	{name: "XML with single quotes", curl: true, archive: respondAndClose(statusOK + xmlPrologue + "<NativeDicomModel><DicomAttribute tag='00081199' vr='SQ'>" + xmlItem + xmlItem + "</DicomAttribute></NativeDicomModel>")},
-	{name: "query without a match, 204", query: true, archive: respondWith("HTTP/1.1 204 No Content\r\n\r\n")},                                                             // dcm4che/dcm4chee-arc-light#477
-	{name: "query without a match, empty HTML", query: true, archive: respondWith(statusOK + typeHTML + emptyBody)},                                                        // ImagingDataCommons/slim#51
-	{name: "redirect to a slash", query: true, archive: respondIf(withoutSlash, movedTo+"/dicom-web/studies/\r\n"+emptyBody)},                                              // Django, APPEND_SLASH
-	{name: "upload redirected to a slash", curl: true, archive: respondIf(withoutSlash, "HTTP/1.1 307 Temporary Redirect\r\nLocation: /dicom-web/studies/\r\n"+emptyBody)}, // FastAPI, redirect_slashes
-	{name: "redirect without a path", query: true, archive: respondIf(withoutSlash, movedTo+"studies/\r\n"+emptyBody)},
+	{name: "query without a match, 204", query: true, archive: respondWith("HTTP/1.1 204 No Content\r\n\r\n")},                                                                   // dcm4che/dcm4chee-arc-light#477
+	{name: "query without a match, empty HTML", query: true, archive: respondWith(statusOK + typeHTML + emptyBody)},                                                              // ImagingDataCommons/slim#51
+	{name: "redirect to a slash", query: true, archive: respondIf(lacksTrailingSlash, movedTo+"/dicom-web/studies/\r\n"+emptyBody)},                                              // Django, APPEND_SLASH
+	{name: "upload redirected to a slash", curl: true, archive: respondIf(lacksTrailingSlash, "HTTP/1.1 307 Temporary Redirect\r\nLocation: /dicom-web/studies/\r\n"+emptyBody)}, // FastAPI, redirect_slashes
+	{name: "redirect without a path", query: true, archive: respondIf(lacksTrailingSlash, movedTo+"studies/\r\n"+emptyBody)},
 }
 
 const movedTo = "HTTP/1.1 301 Moved Permanently\r\nLocation: "
 
-func withoutSlash(x *rawExchange) bool { return !strings.HasSuffix(x.URL.Path, "/") }
+func lacksTrailingSlash(x *rawExchange) bool { return !strings.HasSuffix(x.URL.Path, "/") }
 
 func gzipString(text string) string {
 	var out strings.Builder
@@ -109,7 +109,7 @@ var timingRows = []comparisonRow{
 	{name: "417 to Expect", archive: respondIf(func(x *rawExchange) bool { return x.Header.Get("Expect") != "" }, "HTTP/1.1 417 Expectation Failed\r\n"+emptyBody)},
 	// AWS WAF, NoUserAgent_HEADER
 	{name: "refusal without User-Agent", curl: true, archive: respondIf(func(x *rawExchange) bool { return x.UserAgent() == "" }, "HTTP/1.1 403 Forbidden\r\n"+emptyBody)},
-	{name: "no word on Expect", archive: func(x *rawExchange) { // yhirose/cpp-httplib#349
+	{name: "archive ignores Expect", archive: func(x *rawExchange) { // yhirose/cpp-httplib#349
 		x.Header.Del("Expect")
 		goodArchive(x)
 	}},
@@ -123,7 +123,7 @@ var errorMessageRows = []comparisonRow{
 	{name: "study too large for nginx", wantError: "too large|larger", archive: nginxErrorPage("413 Request Entity Too Large", "")},
 	{name: "nginx without its archive", wantError: "gateway|behind", archive: nginxErrorPage("502 Bad Gateway", "")},
 	{name: "one of two refused, without a UID", wantError: "1 of the 2", archive: respondAndClose(statusOK + typeJSON + "\r\n" + oneRejectedResponse)},
-	{name: "one of two refused, packed", wantError: "1 of the 2", archive: respondAndClose(statusOK + typeJSON + "Content-Encoding: gzip\r\n\r\n" + gzipString(oneRejectedResponse))},
+	{name: "one of two refused, compressed", wantError: "1 of the 2", archive: respondAndClose(statusOK + typeJSON + "Content-Encoding: gzip\r\n\r\n" + gzipString(oneRejectedResponse))},
 	{name: "one of two refused, XML with single quotes", wantError: "1 of the 2", archive: respondAndClose(statusOK + xmlPrologue +
 		"<NativeDicomModel><DicomAttribute tag='00081198' vr='SQ'>" + xmlItem + "</DicomAttribute><DicomAttribute tag='00081199' vr='SQ'>" + xmlItem + "</DicomAttribute></NativeDicomModel>")},
 }

@@ -27,9 +27,9 @@ func buildGoBenchmarks(t *testing.T, pkg string) goBenchmarks {
 	return s
 }
 
-// run runs the matching benchmarks. It returns their results by name (without "Benchmark" and the
+// runMatching runs the matching benchmarks. It returns their results by name (without "Benchmark" and the
 // number of processors) and by unit.
-func (b goBenchmarks) run(t *testing.T, pattern string, args ...string) map[string]measurements {
+func (b goBenchmarks) runMatching(t *testing.T, pattern string, args ...string) map[string]measurements {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), b.binary, append([]string{"-test.run", "^$", "-test.benchmem", "-test.bench", pattern}, args...)...)
 	cmd.Dir = b.dir
@@ -43,12 +43,12 @@ func (b goBenchmarks) run(t *testing.T, pattern string, args ...string) map[stri
 		if !ok {
 			continue
 		}
-		f := measurements{}
+		results := measurements{}
 		for _, v := range result.Values {
-			f[v.Unit] = v.Value
+			results[v.Unit] = v.Value
 		}
 		name, _, _ := strings.Cut(result.Name.String(), "-")
-		all[name] = f
+		all[name] = results
 	}
 	return all
 }
@@ -65,14 +65,14 @@ func benchCachedToken(t *testing.T) *reportSection {
 		name, pattern, processors string
 		target                    float64
 	}{{"1 goroutine", "Fresh/serial", "1", 0.45}, {"2 goroutines", "Fresh/parallel", "2", 0.2}} {
-		var last map[string]measurements // both run in one process, one after the other
+		var last map[string]measurements // One process runs both benchmarks. The product's turn starts it, and the other turn reads its result here.
 		turn := func(name string) func(*testing.T) measurements {
 			return func(t *testing.T) measurements {
 				if name == "Source" {
-					last = own.run(t, variant.pattern, "-test.cpu", variant.processors, "-test.benchtime", "200ms")
+					last = own.runMatching(t, variant.pattern, "-test.cpu", variant.processors, "-test.benchtime", "200ms")
 				}
-				f := last[variant.pattern+"/"+name]
-				return measurements{took: f["sec/op"] * 1e9, allocs: f["allocs/op"]}
+				results := last[variant.pattern+"/"+name]
+				return measurements{took: results["sec/op"] * 1e9, allocs: results["allocs/op"]}
 			}
 		}
 		c := &benchComparison{name: variant.name, candidates: []benchCandidate{{product, turn("Source")}, {"x/oauth2", turn("ReuseTokenSource")}}, goals: []benchGoal{

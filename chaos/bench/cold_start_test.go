@@ -31,9 +31,9 @@ const (
 	colRoundsInTime     = "rounds within 30 ms, %"
 )
 
-// These constants describe the cold gossip fleet: its processes, the callers of each, and its
-// unused keys. The first coldWarmupKeys keys are not measured, because they open the connections
-// that a fleet keeps.
+// These constants describe the cold gossip fleet: the number of processes, of callers per process,
+// and of keys that have no token yet. The first coldWarmupKeys keys are not measured, because their
+// requests open the connections that the fleet then keeps.
 const (
 	coldNodes      = 10
 	coldCallers    = 200
@@ -49,8 +49,8 @@ func benchColdFleet(t *testing.T) *reportSection {
 	redis := buildGoBenchmarks(t, "backend/redis")
 	byRedis := func(benchmark string) func(*testing.T) measurements {
 		return func(t *testing.T) measurements {
-			f := redis.run(t, benchmark+"$", "-test.benchtime", "20x")[benchmark]
-			return measurements{colProviderRequests: f["idp-calls/op"], colExtraLatency: f["p50-ms-over-idp"], colSlowestRound: f["worst-ms-over-idp"], colRoundsInTime: f["%-within-30-ms"]}
+			results := redis.runMatching(t, benchmark+"$", "-test.benchtime", "20x")[benchmark]
+			return measurements{colProviderRequests: results["idp-calls/op"], colExtraLatency: results["p50-ms-over-idp"], colSlowestRound: results["worst-ms-over-idp"], colRoundsInTime: results["%-within-30-ms"]}
 		}
 	}
 	out := &reportSection{

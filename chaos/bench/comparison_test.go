@@ -37,8 +37,8 @@ type benchComparison struct {
 	samples    []map[string][]float64 // by candidate, then by column
 }
 
-// benchGoal is the target for a figure. Missing a hard goal fails the test; only counts, which
-// other load on the machine cannot change, have hard goals.
+// benchGoal is the target for a figure. Missing a hard goal fails the test. Only counts have hard
+// goals, because other load on the machine cannot change a count.
 type benchGoal struct {
 	candidate string
 	column    string
@@ -63,7 +63,7 @@ func (c *benchComparison) runRounds(t *testing.T, rounds int) {
 	}
 	for round := range rounds {
 		for i, e := range c.candidates {
-			f := e.measure(t)
+			results := e.measure(t)
 			if t.Failed() {
 				t.Fatalf("%s, %s: the round failed", c.name, e.name)
 			}
@@ -73,7 +73,7 @@ func (c *benchComparison) runRounds(t *testing.T, rounds int) {
 			if round == 0 && !c.noWarmup {
 				continue
 			}
-			for column, value := range f {
+			for column, value := range results {
 				c.samples[i][column] = append(c.samples[i][column], value)
 			}
 		}
@@ -81,9 +81,9 @@ func (c *benchComparison) runRounds(t *testing.T, rounds int) {
 }
 
 // addResult adds a candidate that was measured only once.
-func (c *benchComparison) addResult(name string, f measurements) {
+func (c *benchComparison) addResult(name string, results measurements) {
 	sample := map[string][]float64{}
-	for column, value := range f {
+	for column, value := range results {
 		sample[column] = []float64{value}
 	}
 	c.candidates, c.samples = append(c.candidates, benchCandidate{name: name}), append(c.samples, sample)
@@ -130,7 +130,7 @@ func (c *benchComparison) formatCell(t *testing.T, i int, column string) (text s
 		if g.candidate != c.candidates[i].name || g.column != column {
 			continue
 		}
-		verdict, short := g.evaluate(s.Center)
+		verdict, short := g.checkValue(s.Center)
 		if short && g.hard {
 			t.Errorf("%s, %s, %s: %v, %s", c.name, g.candidate, column, s.Center, verdict)
 		}
@@ -155,7 +155,7 @@ func (c *benchComparison) describeMiss(g benchGoal, value float64) string {
 	return fmt.Sprintf("%s, %s: %s, the goal is %s", c.name, subject, formatNumber(value), bound)
 }
 
-func (g benchGoal) evaluate(value float64) (verdict string, missed bool) {
+func (g benchGoal) checkValue(value float64) (verdict string, missed bool) {
 	verdict = "asked at least " + formatNumber(g.atLeast)
 	missed = value < g.atLeast
 	if g.atLeast == 0 {

@@ -47,30 +47,30 @@ func providerClients() (all []idptest.Client) {
 
 func newBenchEnv(t *testing.T) *benchEnv {
 	t.Helper()
-	f, err := proctest.New(context.WithoutCancel(t.Context()), proctest.Options{})
+	results, err := proctest.New(context.WithoutCancel(t.Context()), proctest.Options{})
 	must(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {
-			for _, p := range f.Processes() {
+			for _, p := range results.Processes() {
 				t.Logf("end of the log of %s:\n%s", p.Name, p.Log(2<<10))
 			}
 		}
-		f.Close()
+		results.Close()
 	})
-	s := &benchEnv{Fleet: f}
-	s.ca, err = idptest.NewCA()
+	env := &benchEnv{Fleet: results}
+	env.ca, err = idptest.NewCA()
 	must(t, err)
-	s.caFile = s.writeFile(t, "ca.pem", s.ca.PEM())
-	s.keyPairFile = s.writeFile(t, "server.pem", pairPEM(t, s.ca))
-	s.secretFile = s.writeFile(t, "client-secret", []byte(clientSecret))
+	env.caFile = env.writeFile(t, "ca.pem", env.ca.PEM())
+	env.keyPairFile = env.writeFile(t, "server.pem", serverKeyPairPEM(t, env.ca))
+	env.secretFile = env.writeFile(t, "client-secret", []byte(clientSecret))
 	idp := idptest.New(idptest.Options{Clients: providerClients()})
-	s.provider, err = idptest.Listen(idp, idptest.ServerOptions{})
+	env.provider, err = idptest.Listen(idp, idptest.ServerOptions{})
 	must(t, err)
-	t.Cleanup(s.provider.Close)
-	return s
+	t.Cleanup(env.provider.Close)
+	return env
 }
 
-func pairPEM(t *testing.T, ca *idptest.CA) []byte {
+func serverKeyPairPEM(t *testing.T, ca *idptest.CA) []byte {
 	t.Helper()
 	server, err := ca.Server()
 	must(t, err)
@@ -143,8 +143,8 @@ func (e *benchEnv) serverConfig(url string) map[string]any {
 	}
 }
 
-// processGroupUsage returns the processor time and the memory of a process and its children.
-func processGroupUsage(t *testing.T, p *proctest.Process) (processor time.Duration, resident int) {
+// processGroupCPUAndMemory returns the processor time and the memory of a process and its children.
+func processGroupCPUAndMemory(t *testing.T, p *proctest.Process) (processor time.Duration, resident int) {
 	t.Helper()
 	all, err := procfs.AllProcs()
 	must(t, err)

@@ -56,21 +56,21 @@ func startScenario(t *testing.T, name string) *scenarioRunner {
 	out, in, err := os.Pipe()
 	must(t, err)
 	t.Cleanup(func() { _ = out.Close() })
-	h := &scenarioRunner{name: name, results: json.NewDecoder(out)}
-	h.cmd = exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^TestScene$", "-test.v")
-	h.cmd.Env = append(os.Environ(), scenarioVar+"="+name)
-	h.cmd.Stdout, h.cmd.Stderr, h.cmd.ExtraFiles = &h.log, &h.log, []*os.File{in}
-	h.cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
+	runner := &scenarioRunner{name: name, results: json.NewDecoder(out)}
+	runner.cmd = exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^TestScene$", "-test.v")
+	runner.cmd.Env = append(os.Environ(), scenarioVar+"="+name)
+	runner.cmd.Stdout, runner.cmd.Stderr, runner.cmd.ExtraFiles = &runner.log, &runner.log, []*os.File{in}
+	runner.cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
 	// Do not kill the runner, because it has processes to stop. Closing its input makes it measure
 	// and exit, which also happens if this process exits first.
-	h.cmd.Cancel = func() error { return h.measure.Close() }
-	h.measure, err = h.cmd.StdinPipe()
+	runner.cmd.Cancel = func() error { return runner.measure.Close() }
+	runner.measure, err = runner.cmd.StdinPipe()
 	must(t, err)
-	if err := h.cmd.Start(); err != nil {
+	if err := runner.cmd.Start(); err != nil {
 		t.Fatalf("a network namespace needs root: %v", err)
 	}
 	must(t, in.Close())
-	return h
+	return runner
 }
 
 // awaitReady returns once the scenario has been set up.
@@ -111,7 +111,7 @@ func TestScene(t *testing.T) {
 		must(t, answers.Encode(true))
 		_, err := io.Copy(io.Discard, os.Stdin)
 		must(t, err)
-		must(t, answers.Encode(set.measure(t)))
+		must(t, answers.Encode(set.measureMeanUsage(t)))
 	}
 }
 
@@ -139,21 +139,21 @@ func (s idleScenario) awaitIdle(t *testing.T) {
 func (s idleScenario) totalCPU(t *testing.T) (all time.Duration, n int) {
 	t.Helper()
 	for _, group := range s.processes {
-		busy, _ := preciseUsage(t, group)
+		busy, _ := schedulerCPUAndMemory(t, group)
 		all, n = all+busy, n+len(group)
 	}
 	return all, n
 }
 
-// measure returns the mean usage of one process of each kind.
-func (s idleScenario) measure(t *testing.T) map[string]measurements {
+// measureMeanUsage returns the mean usage of one process of each kind.
+func (s idleScenario) measureMeanUsage(t *testing.T) map[string]measurements {
 	t.Helper()
 	if s.wake != nil {
 		must(t, s.wake())
 	}
 	all, before, processes := map[string]measurements{}, map[string]time.Duration{}, 0
 	for kind, group := range s.processes {
-		busy, resident := preciseUsage(t, group)
+		busy, resident := schedulerCPUAndMemory(t, group)
 		before[kind], all[kind] = busy, measurements{colMemory: float64(resident) / mib / float64(len(group))}
 		processes += len(group)
 	}
@@ -162,11 +162,11 @@ func (s idleScenario) measure(t *testing.T) map[string]measurements {
 	bytes = loopbackPayloadBytes(t) - bytes
 	took := time.Since(began).Seconds()
 	for kind, group := range s.processes {
-		busy, _ := preciseUsage(t, group)
+		busy, _ := schedulerCPUAndMemory(t, group)
 		all[kind][colIdleCPU] = (busy - before[kind]).Seconds() * 1000 / took / float64(len(group))
 	}
-	if f := all[kindSidecar]; f != nil {
-		f[colBytesSent] = bytes / took / float64(processes)
+	if results := all[kindSidecar]; results != nil {
+		results[colBytesSent] = bytes / took / float64(processes)
 	}
 	if s.check != nil {
 		must(t, s.check())
@@ -174,9 +174,9 @@ func (s idleScenario) measure(t *testing.T) map[string]measurements {
 	return all
 }
 
-// preciseUsage returns the processor time and the memory of the processes, without their children.
+// schedulerCPUAndMemory returns the processor time and the memory of the processes, without their children.
 // It uses the scheduler's statistics, because clock ticks are too coarse for idle processes.
-func preciseUsage(t *testing.T, group []*proctest.Process) (busy time.Duration, resident int) {
+func schedulerCPUAndMemory(t *testing.T, group []*proctest.Process) (busy time.Duration, resident int) {
 	t.Helper()
 	for _, p := range group {
 		threads, err := procfs.AllThreads(p.Pid)
@@ -245,32 +245,32 @@ func (e *benchEnv) startUsedOrthanc(t *testing.T, name string, section map[strin
 	return o.Process
 }
 
-// withServers returns a scenario of standalone instances with n servers.
-func withServers(n int) func(*testing.T, *benchEnv) idleScenario {
-	return func(t *testing.T, s *benchEnv) idleScenario {
-		section := map[string]any{"CacheBackend": "memory", "Servers": s.serversWithOwnClients(t, s.startArchive(t), n)}
-		one, err := s.startUsedSidecar(t.Context(), "sidecar", usersLine(t), section)
+// standaloneScenario returns a scenario of standalone instances with n servers.
+func standaloneScenario(n int) func(*testing.T, *benchEnv) idleScenario {
+	return func(t *testing.T, env *benchEnv) idleScenario {
+		section := map[string]any{"CacheBackend": "memory", "Servers": env.serversWithOwnClients(t, env.startArchive(t), n)}
+		one, err := env.startUsedSidecar(t.Context(), "sidecar", usersLine(t), section)
 		must(t, err)
-		all := map[string][]*proctest.Process{kindSidecar: {one.Process}, kindPlugin: {s.startUsedOrthanc(t, "orthanc", section)}}
+		all := map[string][]*proctest.Process{kindSidecar: {one.Process}, kindPlugin: {env.startUsedOrthanc(t, "orthanc", section)}}
 		if n == 1 {
-			all[kindPlainOrthanc] = []*proctest.Process{s.startUsedOrthanc(t, "orthanc-alone", nil)}
+			all[kindPlainOrthanc] = []*proctest.Process{env.startUsedOrthanc(t, "orthanc-alone", nil)}
 		}
 		return idleScenario{processes: all}
 	}
 }
 
-// withMembers returns a scenario of a gossip fleet with n members.
-func withMembers(n int) func(*testing.T, *benchEnv) idleScenario {
-	return func(t *testing.T, s *benchEnv) idleScenario {
-		first, users, archive := freePort(t), usersLine(t), s.startArchive(t)
+// gossipFleetScenario returns a scenario of a gossip fleet with n members.
+func gossipFleetScenario(n int) func(*testing.T, *benchEnv) idleScenario {
+	return func(t *testing.T, env *benchEnv) idleScenario {
+		first, users, archive := freePort(t), usersLine(t), env.startArchive(t)
 		section := func(name, port string) map[string]any {
-			return map[string]any{"CacheBackend": "gossip", "Servers": map[string]any{"pacs": s.serverConfig(archive)}, "Gossip": map[string]any{
+			return map[string]any{"CacheBackend": "gossip", "Servers": map[string]any{"pacs": env.serverConfig(archive)}, "Gossip": map[string]any{
 				"Name": name, "BindAddr": "127.0.0.1", "BindPort": json.Number(port), "Peers": []string{"127.0.0.1:" + first},
 				"SecretKey": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=",
 			}}
 		}
 		nodes := make([]*proctest.Process, n-1)
-		seed, err := s.startUsedSidecar(t.Context(), "node-0", users, section("node-0", first))
+		seed, err := env.startUsedSidecar(t.Context(), "node-0", users, section("node-0", first))
 		must(t, err)
 		nodes[0] = seed.Process
 		var starts errgroup.Group
@@ -278,7 +278,7 @@ func withMembers(n int) func(*testing.T, *benchEnv) idleScenario {
 		for i := 1; i < n-1; i++ {
 			name, at := fmt.Sprint("node-", i), freePort(t)
 			starts.Go(func() error {
-				node, err := s.startUsedSidecar(t.Context(), name, users, section(name, at))
+				node, err := env.startUsedSidecar(t.Context(), name, users, section(name, at))
 				if err == nil {
 					nodes[i] = node.Process
 				}
@@ -286,7 +286,7 @@ func withMembers(n int) func(*testing.T, *benchEnv) idleScenario {
 			})
 		}
 		must(t, starts.Wait())
-		plugin := s.startUsedOrthanc(t, "orthanc", section("orthanc", freePort(t)))
+		plugin := env.startUsedOrthanc(t, "orthanc", section("orthanc", freePort(t)))
 		must(t, proctest.Eventually(t.Context(), time.Minute, func(ctx context.Context) error {
 			var found struct{ Data struct{ Members []any } }
 			err := seed.Get(ctx, "/dicomweb-oauth/cluster", &found)
@@ -299,13 +299,13 @@ func withMembers(n int) func(*testing.T, *benchEnv) idleScenario {
 	}
 }
 
-// keptIdle is how many idle connections a sidecar leaves open for longer than 5 s.
+// keptIdle is how many idle connections a sidecar keeps open beyond 5 s. It closes the others.
 const keptIdle = 64
 
-// thousandCallers returns a scenario of a sidecar whose callers keep a thousand connections open.
+// thousandCallersScenario returns a scenario of a sidecar whose callers keep a thousand connections open.
 // The sidecar closes most of them after 5 s, so they are opened right before the measurement.
-func thousandCallers(t *testing.T, s *benchEnv) idleScenario {
-	n := s.startSidecar(t, "sidecar", os.Getenv(binaryVar), map[string]any{"pacs": s.serverConfig(s.startArchive(t))})
+func thousandCallersScenario(t *testing.T, env *benchEnv) idleScenario {
+	n := env.startSidecar(t, "sidecar", os.Getenv(binaryVar), map[string]any{"pacs": env.serverConfig(env.startArchive(t))})
 	all := make([]net.Conn, 1000)
 	wake := func() (err error) {
 		for i := range all {

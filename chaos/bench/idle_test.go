@@ -12,19 +12,19 @@ import (
 // benchStartup measures how long a sidecar takes until it is live.
 func benchStartup(t *testing.T) *reportSection {
 	const live = "until it answers, s"
-	s := newBenchEnv(t)
+	env := newBenchEnv(t)
 	usersLine(t) // compute the hash now, so that it is not measured
 	out := &reportSection{
 		title: "Start a sidecar", columns: []string{live}, missReason: startMissReason,
 		about: "Each server has its own client at the provider.",
 	}
 	for _, n := range []int{1, maxClients} {
-		servers, turns := s.serversWithOwnClients(t, "https://archive.example", n), 0
+		servers, turns := env.serversWithOwnClients(t, "https://archive.example", n), 0
 		c := &benchComparison{name: fmt.Sprint("servers: ", n), noWarmup: true, goals: []benchGoal{{candidate: product, column: live, atMost: 0.3}}}
 		c.candidates = []benchCandidate{{product, func(t *testing.T) measurements {
 			turns++
 			began := time.Now()
-			sidecar := s.startSidecar(t, fmt.Sprint("ours-", n, "-", turns), os.Getenv(binaryVar), servers)
+			sidecar := env.startSidecar(t, fmt.Sprint("ours-", n, "-", turns), os.Getenv(binaryVar), servers)
 			defer sidecar.Stop()
 			return measurements{live: time.Since(began).Seconds()}
 		}}}
@@ -52,14 +52,14 @@ var idleScenarios = []struct {
 	name string
 	set  func(*testing.T, *benchEnv) idleScenario
 }{
-	{"1 server", withServers(1)},
-	{"50 servers", withServers(50)},
-	{"200 servers", withServers(200)},
-	{"1,000 callers", thousandCallers},
-	{"3 members", withMembers(3)},
-	{"10 members", withMembers(10)},
-	{"50 members", withMembers(50)},
-	{"200 members", withMembers(200)},
+	{"1 server", standaloneScenario(1)},
+	{"50 servers", standaloneScenario(50)},
+	{"200 servers", standaloneScenario(200)},
+	{"1,000 callers", thousandCallersScenario},
+	{"3 members", gossipFleetScenario(3)},
+	{"10 members", gossipFleetScenario(10)},
+	{"50 members", gossipFleetScenario(50)},
+	{"200 members", gossipFleetScenario(200)},
 }
 
 // These are the columns of the table of idle processes.
@@ -95,8 +95,8 @@ func benchIdle(t *testing.T) *reportSection {
 		}
 		found := runner.readMeasurements(t)
 		for _, name := range []string{kindSidecar, kindPlugin, kindPlainOrthanc} {
-			if f := found[name]; f != nil {
-				c.addResult(name, f)
+			if results := found[name]; results != nil {
+				c.addResult(name, results)
 			}
 		}
 		out.comparisons = append(out.comparisons, c)

@@ -24,15 +24,15 @@ func benchThroughOrthanc(t *testing.T) *reportSection {
 	if plugin == "" {
 		t.Skip(pluginVar + " is not set: run make bench")
 	}
-	s, tools := newBenchEnv(t), proctest.FindTools()
-	archive := s.startArchive(t)
-	o, err := s.StartOrthanc(t.Context(), proctest.OrthancConfig{
+	env, tools := newBenchEnv(t), proctest.FindTools()
+	archive := env.startArchive(t)
+	o, err := env.StartOrthanc(t.Context(), proctest.OrthancConfig{
 		Tools: tools, Name: "orthanc", Plugins: []string{tools.DicomWeb, plugin},
 		Settings: map[string]any{
-			"HttpsCACertificates": s.caFile,
+			"HttpsCACertificates": env.caFile,
 			"DicomWeb": map[string]any{
 				"Servers": map[string]any{"plain": map[string]any{"Url": archive + "/", "HttpHeaders": map[string]string{"Authorization": fixedToken}}},
-				"OAuth":   map[string]any{"CacheBackend": "memory", "Servers": map[string]any{"pacs": s.serverConfig(archive + "/")}},
+				"OAuth":   map[string]any{"CacheBackend": "memory", "Servers": map[string]any{"pacs": env.serverConfig(archive + "/")}},
 			},
 		},
 	})
@@ -66,7 +66,7 @@ func measureOrthancQueries(t *testing.T, o *proctest.Orthanc, server string, cal
 	const body = `{"Uri": "/studies", "Arguments": {"limit": "1"}}`
 	var all sync.WaitGroup
 	var answers atomic.Int64
-	before, _ := processGroupUsage(t, o.Process)
+	before, _ := processGroupCPUAndMemory(t, o.Process)
 	began := time.Now()
 	for range callers {
 		all.Go(func() {
@@ -80,7 +80,7 @@ func measureOrthancQueries(t *testing.T, o *proctest.Orthanc, server string, cal
 	}
 	all.Wait()
 	took := time.Since(began)
-	after, _ := processGroupUsage(t, o.Process)
+	after, _ := processGroupCPUAndMemory(t, o.Process)
 	n := float64(answers.Load())
 	return measurements{colRequestRate: n / took.Seconds(), colCPUPerRequest: float64((after - before).Microseconds()) / n}
 }

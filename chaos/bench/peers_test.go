@@ -52,12 +52,12 @@ const colMedianLatency = "median, µs"
 
 // benchPeerToken measures fetching tokens from another process.
 func benchPeerToken(t *testing.T) *reportSection {
-	s := newBenchEnv(t)
+	env := newBenchEnv(t)
 	c := &benchComparison{name: "2 KiB", goals: []benchGoal{{candidate: "groupcache, no TLS", column: colRatio, atMost: 1}}, candidates: append([]benchCandidate{
-		{product + ", mutual TLS", s.gossipPeerRound(t)},
-		{"groupcache, no TLS", s.groupcachePeerRound(t)},
-		{"`net/http` over TLS", s.httpsPeerRound(t)},
-	}, s.redisCandidates(t)...)}
+		{product + ", mutual TLS", env.gossipPeerRound(t)},
+		{"groupcache, no TLS", env.groupcachePeerRound(t)},
+		{"`net/http` over TLS", env.httpsPeerRound(t)},
+	}, env.redisCandidates(t)...)}
 	c.runRounds(t, roundCount())
 	c.computeRatios(colMedianLatency)
 	return &reportSection{
@@ -105,8 +105,8 @@ func newMember(name, port string, keys int, from tokens.Provider, peers ...strin
 	return member, m, all, nil
 }
 
-// servePeer runs the node that holds the tokens. Once it has all of them, it listens on a second
-// port to signal that it is ready.
+// servePeer runs the node that holds the tokens. Once it has acquired all tokens, it listens on a
+// second port to signal that it is ready.
 func servePeer(args []string) error {
 	keys, err := strconv.Atoi(args[2])
 	if err != nil {
@@ -128,9 +128,9 @@ func servePeer(args []string) error {
 	return http.ListenAndServe("127.0.0.1:"+args[1], http.NotFoundHandler()) //nolint:gosec // only the benchmark connects
 }
 
-// gossipPeerRound returns a function that measures lookups by a node that has joined but serves no
-// keys. A node that served them would receive a copy of each token and would not have to request
-// it.
+// gossipPeerRound returns a function that measures how long a node takes to get a token from a
+// peer. The node has joined the cluster but serves no keys. If it served them, the peer would push
+// each token to it, and there would be no lookup to measure.
 func (e *benchEnv) gossipPeerRound(t *testing.T) func(*testing.T) measurements {
 	t.Helper()
 	keys := lookupsPerRound * (roundCount() + 1) // one key per lookup, including the warm-up round
@@ -191,8 +191,8 @@ func (e *benchEnv) groupcachePeerRound(t *testing.T) func(*testing.T) measuremen
 	}
 }
 
-// serveToken serves one fixed token. As net/http over TLS without any other work, it is the lower
-// bound for all HTTPS candidates.
+// serveToken serves one fixed token with net/http over TLS. It does no other work, so its time is
+// the lower bound for all HTTPS candidates.
 func serveToken(args []string) error {
 	return http.ListenAndServeTLS("127.0.0.1:"+args[0], args[1], args[1], http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { //nolint:gosec // only the benchmark connects
 		_, _ = io.WriteString(w, sampleToken)

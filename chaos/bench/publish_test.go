@@ -23,14 +23,15 @@ const (
 	largeMissReason   = "Go's TLS makes a system call for each record of 16 KiB."
 	orthancMissReason = ""
 	coldMissReason    = "Ten processes and their callers share the cores of one machine."
-	startMissReason   = "Other work on the machine counts in full."
-	idleMissReason    = "Later it is less: new connections are included."
+	startMissReason   = "This is elapsed time, so other work on the machine lengthens it."
+	idleMissReason    = "The figures include connections that members are still opening, so they drop later."
 )
 
 // maxAllocsPerRequest is how many objects a small request may allocate.
 const maxAllocsPerRequest = 110
 
-// publishTables writes the tables to the page of figures.
+// publishTables writes the tables, after a description of the machine, into figures.md in the
+// folder that -bench.docs names.
 func publishTables(tables string) error {
 	where, err := describeEnvironment()
 	if err != nil {

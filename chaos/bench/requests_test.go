@@ -59,9 +59,10 @@ func (e *benchEnv) startProduct(t *testing.T, servers map[string]any) (all []pro
 	return all
 }
 
-// goStats returns how many objects a Go process has allocated so far, and how much memory its
-// runtime has obtained from the system, which is its peak.
-func (p proxyUnderTest) goStats(t *testing.T) (objects, system float64) {
+// allocationsAndPeakMemory returns how many objects a Go process has allocated so far, and how many bytes its
+// runtime has obtained from the system. The latter never decreases, so it shows the peak memory
+// use.
+func (p proxyUnderTest) allocationsAndPeakMemory(t *testing.T) (objects, system float64) {
 	t.Helper()
 	raw, err := p.metrics(t.Context())
 	must(t, err)
@@ -83,19 +84,19 @@ const mib = 1 << 20
 
 // benchSmallRequests sends small queries through each proxy to an https archive.
 func benchSmallRequests(t *testing.T) *reportSection {
-	s := newBenchEnv(t)
-	archive := s.startArchive(t)
-	proxies := s.startProduct(t, map[string]any{"pacs": s.serverConfig(archive)})
-	p, front := s.startNginxProxy(t, "nginx", map[string]string{"pacs": archive}, "")
+	env := newBenchEnv(t)
+	archive := env.startArchive(t)
+	proxies := env.startProduct(t, map[string]any{"pacs": env.serverConfig(archive)})
+	p, front := env.startNginxProxy(t, "nginx", map[string]string{"pacs": archive}, "")
 	proxies = append(proxies, proxyUnderTest{name: "nginx", process: p, baseURL: front})
-	p, front = s.startHAProxy(t, archive)
+	p, front = env.startHAProxy(t, archive)
 	proxies = append(proxies, proxyUnderTest{name: "HAProxy", process: p, baseURL: front})
-	others, note := s.startOAuth2Proxy(t, archive)
+	others, note := env.startOAuth2Proxy(t, archive)
 	proxies = append(proxies, others...)
 	at := freePort(t)
 	bare := proctest.Client{Base: "http://127.0.0.1:" + at, HTTP: http.DefaultClient}
 	proxies = append(proxies, proxyUnderTest{
-		name: "`httputil.ReverseProxy`", process: s.startChild(t, "bare", at, archive, s.caFile), baseURL: bare.Base,
+		name: "`httputil.ReverseProxy`", process: env.startChild(t, "bare", at, archive, env.caFile), baseURL: bare.Base,
 		metrics: func(ctx context.Context) ([]byte, error) { return bare.Do(ctx, http.MethodGet, "/metrics", "", nil) },
 	})
 
@@ -132,17 +133,17 @@ func (p proxyUnderTest) measureQueries(t *testing.T, callers int) measurements {
 	t.Helper()
 	var objects float64
 	if p.metrics != nil {
-		objects, _ = p.goStats(t)
+		objects, _ = p.allocationsAndPeakMemory(t)
 	}
-	before, _ := processGroupUsage(t, p.process)
+	before, _ := processGroupCPUAndMemory(t, p.process)
 	answers, rate := runWrk(t, p.baseURL+"/pacs/studies?limit=1", callers)
-	after, resident := processGroupUsage(t, p.process)
-	f := measurements{colRequestRate: rate, colCPUPerRequest: float64((after - before).Microseconds()) / answers, colMemory: float64(resident) / mib}
+	after, resident := processGroupCPUAndMemory(t, p.process)
+	results := measurements{colRequestRate: rate, colCPUPerRequest: float64((after - before).Microseconds()) / answers, colMemory: float64(resident) / mib}
 	if p.metrics != nil {
-		now, system := p.goStats(t)
-		f[colAllocations], f[colMemory] = (now-objects)/answers, system/mib
+		now, system := p.allocationsAndPeakMemory(t)
+		results[colAllocations], results[colMemory] = (now-objects)/answers, system/mib
 	}
-	return f
+	return results
 }
 
 var (

@@ -69,16 +69,16 @@ func (e *benchEnv) startStudyArchives(t *testing.T) map[string]string {
 
 // benchLargeTransfers measures large uploads and downloads.
 func benchLargeTransfers(t *testing.T) *reportSection {
-	s := newBenchEnv(t)
-	to := s.startStudyArchives(t)
+	env := newBenchEnv(t)
+	to := env.startStudyArchives(t)
 	servers := map[string]any{}
 	for scheme, url := range to {
-		servers[scheme] = s.serverConfig(url)
+		servers[scheme] = env.serverConfig(url)
 	}
-	proxies := s.startProduct(t, servers)
-	p, front := s.startNginxProxy(t, "nginx", to, "")
+	proxies := env.startProduct(t, servers)
+	p, front := env.startNginxProxy(t, "nginx", to, "")
 	proxies = append(proxies, proxyUnderTest{name: "nginx", process: p, baseURL: front})
-	p, front = s.startNginxProxy(t, "nginx-large", to, largeBuffers)
+	p, front = env.startNginxProxy(t, "nginx-large", to, largeBuffers)
 	proxies = append(proxies, proxyUnderTest{name: "nginx, buffers of 128 KiB", process: p, baseURL: front})
 	out := &reportSection{
 		title: "Transfer large studies", columns: []string{colThroughput, colRatio, colCPUTime, colMemory}, details: []string{colCPUTime, colMemory}, missReason: largeMissReason,
@@ -113,7 +113,7 @@ func benchLargeTransfers(t *testing.T) *reportSection {
 // measureTransfers transfers the bytes of one round in the given number of parallel parts.
 func (p proxyUnderTest) measureTransfers(t *testing.T, method, url string, parallel int) measurements {
 	t.Helper()
-	before, _ := processGroupUsage(t, p.process)
+	before, _ := processGroupCPUAndMemory(t, p.process)
 	began := time.Now()
 	var all sync.WaitGroup
 	for range parallel {
@@ -125,13 +125,13 @@ func (p proxyUnderTest) measureTransfers(t *testing.T, method, url string, paral
 	}
 	all.Wait()
 	took := time.Since(began)
-	after, resident := processGroupUsage(t, p.process)
-	f := measurements{colThroughput: float64(transferSize()) / 1e6 / took.Seconds(), colCPUTime: (after - before).Seconds(), colMemory: float64(resident) / mib}
+	after, resident := processGroupCPUAndMemory(t, p.process)
+	results := measurements{colThroughput: float64(transferSize()) / 1e6 / took.Seconds(), colCPUTime: (after - before).Seconds(), colMemory: float64(resident) / mib}
 	if p.metrics != nil {
-		_, system := p.goStats(t)
-		f[colMemory] = system / mib
+		_, system := p.allocationsAndPeakMemory(t)
+		results[colMemory] = system / mib
 	}
-	return f
+	return results
 }
 
 type endlessReader struct{}

@@ -79,7 +79,7 @@ func (r *suiteRunner) startFleet(ctx context.Context) {
 	r.must(err)
 	var chosen []proctest.Study
 	for _, s := range studies {
-		if n := len(s.Instances); n >= 2 && n <= 8 { // their transfers are shorter than a fault
+		if n := len(s.Instances); n >= 2 && n <= 8 { // A transfer of such a small study takes less time than a fault lasts.
 			chosen = append(chosen, s)
 		}
 	}
@@ -119,7 +119,7 @@ func (r *suiteRunner) must(err error) {
 func (r *suiteRunner) measureQuietPeriod(ctx context.Context) {
 	r.t.Helper()
 	r.must(proctest.Eventually(ctx, startTimeout, r.w.checkConverged))
-	syscall.Sync() // otherwise the writeback from the build and the start stalls the archive half a minute later
+	syscall.Sync() // Flush the files that the build and the start have written. Otherwise their writeback stalls the archive half a minute later.
 	r.quietFrom = r.w.timeline.Now()
 	storm.Pause(ctx, *quietFlag)
 	r.quietTo = r.w.timeline.Now()
@@ -149,8 +149,8 @@ func (r *suiteRunner) nextStormSize() int {
 	return min(stormFaults, *faultsFlag-len(r.injector.Faults())+2)
 }
 
-// requeueSkippedKinds deals again the kinds that found their target reserved and have not been
-// injected yet, so that every kind occurs.
+// requeueSkippedKinds returns to the deck each planned kind of fault that has never been injected.
+// A fault is skipped if another fault holds its target, and every kind must occur at least once.
 func (r *suiteRunner) requeueSkippedKinds(plans []faultPlan) {
 	done := map[string]bool{}
 	for _, f := range r.injector.Faults() {
@@ -164,12 +164,12 @@ func (r *suiteRunner) requeueSkippedKinds(plans []faultPlan) {
 	}
 }
 
-// idleTime is how long the fleet runs without faults after they have ceased to count, to show that
-// it then makes no extra acquisition.
+// idleTime is how long the fleet keeps running after the last fault's tail (history.FaultTail). No
+// extra acquisition is excused during this time.
 const idleTime = 5 * time.Second
 
-// awaitConvergence waits until the fleet has converged, and then until the last fault no longer
-// counts.
+// awaitConvergence waits until the fleet has converged, and records a failure if that takes too
+// long. It then waits for the rest of the last fault's tail (history.FaultTail), and for idleTime.
 func (r *suiteRunner) awaitConvergence(ctx context.Context) {
 	r.t.Helper()
 	began := r.injector.Last()

@@ -64,8 +64,9 @@ func (e *containerEngine) withEnv(env ...string) *containerEngine {
 	return &more
 }
 
-// runCompose runs a compose command on the project. Commands run one at a time, because each first
-// lists all containers and fails if another command removes one of them.
+// runCompose runs a compose command on the project. Commands run one at a time, because each
+// command first lists all containers, and fails if a concurrent command removes one of these
+// containers.
 func (e *containerEngine) runCompose(ctx context.Context, args ...string) (string, error) {
 	e.composeMu.Lock()
 	defer e.composeMu.Unlock()
@@ -124,8 +125,8 @@ func (e *containerEngine) setFilter(ctx context.Context, pid string, rules []str
 	return nil
 }
 
-// runCommand runs a command at a lower priority than the fleet, because compose uses a second of
-// processor time.
+// runCommand runs a command at a lower priority than the fleet. A compose command uses a second of
+// processor time, which would otherwise delay the nodes.
 func runCommand(ctx context.Context, env []string, name string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()

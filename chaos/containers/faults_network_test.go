@@ -32,11 +32,11 @@ func (w *testWorld) filterRules(n *orthancNode, wanted storm.Wanted) (rules []st
 		switch {
 		case pair[1] == n.number && pair[0] < orthancCount:
 			addr, _ := w.nodes[pair[0]].addrAndPID()
-			rules = append(rules, dropFrom(addr)...)
+			rules = append(rules, dropRulesForSource(addr)...)
 		case pair[0] == n.number && pair[1] == redisNode:
 			for _, c := range w.redis {
 				addr, _ := c.addrAndPID()
-				rules = append(rules, dropFrom(addr)...)
+				rules = append(rules, dropRulesForSource(addr)...)
 			}
 		}
 	}
@@ -50,9 +50,9 @@ func (w *testWorld) filterRules(n *orthancNode, wanted storm.Wanted) (rules []st
 	return rules
 }
 
-// dropFrom returns the rule that drops packets from addr. A stopped container has no address and
+// dropRulesForSource returns the rule that drops packets from addr. A stopped container has no address and
 // needs no rule.
-func dropFrom(addr string) []string {
+func dropRulesForSource(addr string) []string {
 	if addr == "" {
 		return nil
 	}

@@ -27,7 +27,7 @@ func (fi *faultInjector) withRedisFault(ctx context.Context, f func(primary *ser
 	defer fi.redisMu.Unlock()
 	var primary *serviceContainer
 	err := proctest.Eventually(ctx, redisTimeout, func(ctx context.Context) (err error) {
-		primary, err = fi.w.findPrimary(ctx)
+		primary, err = fi.w.findHealthyPrimary(ctx)
 		return err
 	})
 	if err != nil {
@@ -38,7 +38,7 @@ func (fi *faultInjector) withRedisFault(ctx context.Context, f func(primary *ser
 		return err
 	}
 	err = proctest.Eventually(ctx, redisTimeout, func(ctx context.Context) error {
-		_, err := fi.w.findPrimary(ctx)
+		_, err := fi.w.findHealthyPrimary(ctx)
 		return err
 	})
 	fi.redisRestarts++
@@ -50,9 +50,9 @@ func (fi *faultInjector) withRedisFault(ctx context.Context, f func(primary *ser
 // itself and the timeout of a failed first attempt.
 const redisTimeout = 60 * time.Second
 
-// findPrimary returns the Redis that the Sentinels name as primary. It returns an error unless that
+// findHealthyPrimary returns the Redis that the Sentinels name as primary. It returns an error unless that
 // Redis has this role and the other one replicates it.
-func (w *testWorld) findPrimary(ctx context.Context) (*serviceContainer, error) {
+func (w *testWorld) findHealthyPrimary(ctx context.Context) (*serviceContainer, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	sentinel := w.sentinel.sentinelClient()
@@ -64,11 +64,11 @@ func (w *testWorld) findPrimary(ctx context.Context) (*serviceContainer, error) 
 	var primary *serviceContainer
 	for _, c := range w.redis {
 		addr, _ := c.addrAndPID()
-		is := named[0] == c.service || named[0] == addr
-		if err := w.checkRole(ctx, c, is); err != nil {
+		isPrimary := named[0] == c.service || named[0] == addr
+		if err := w.checkRole(ctx, c, isPrimary); err != nil {
 			return nil, err
 		}
-		if is {
+		if isPrimary {
 			primary = c
 		}
 	}
@@ -163,7 +163,7 @@ func (fi *faultInjector) forceFailover(ctx context.Context, _ faultPlan) error {
 			return err
 		}
 		return proctest.Eventually(ctx, redisTimeout, func(ctx context.Context) error {
-			now, err := fi.w.findPrimary(ctx)
+			now, err := fi.w.findHealthyPrimary(ctx)
 			if err == nil && now == before {
 				err = errors.New("the Sentinels have not changed the primary yet")
 			}
@@ -183,8 +183,8 @@ func (fi *faultInjector) withRedisChange(ctx context.Context, p faultPlan, begin
 	})
 }
 
-// redisCommands returns a function that sends the commands to a Redis.
-func (fi *faultInjector) redisCommands(ctx context.Context, commands ...[]any) func(c *serviceContainer) error {
+// redisCommandSender returns a function that sends the commands to a Redis.
+func (fi *faultInjector) redisCommandSender(ctx context.Context, commands ...[]any) func(c *serviceContainer) error {
 	return func(c *serviceContainer) (err error) {
 		for _, args := range commands {
 			if err == nil {
@@ -197,12 +197,12 @@ func (fi *faultInjector) redisCommands(ctx context.Context, commands ...[]any) f
 
 // redisSettingFault returns a fault that sets a parameter of the primary to bad and then back to
 // good.
-func redisSettingFault(name, bad, good string) func(s *faultInjector, ctx context.Context, p faultPlan) error {
-	return func(s *faultInjector, ctx context.Context, p faultPlan) error {
+func redisSettingFault(name, bad, good string) func(fi *faultInjector, ctx context.Context, p faultPlan) error {
+	return func(fi *faultInjector, ctx context.Context, p faultPlan) error {
 		set := func(value string) func(c *serviceContainer) error {
-			return s.redisCommands(ctx, []any{"config", "set", name, value})
+			return fi.redisCommandSender(ctx, []any{"config", "set", name, value})
 		}
-		return s.withRedisChange(ctx, p, set(bad), set(good))
+		return fi.withRedisChange(ctx, p, set(bad), set(good))
 	}
 }
 
@@ -210,7 +210,7 @@ func redisSettingFault(name, bad, good string) func(s *faultInjector, ctx contex
 func (fi *faultInjector) evictAllKeys(ctx context.Context, p faultPlan) error {
 	config := func(name, value string) []any { return []any{"config", "set", name, value} }
 	return fi.withRedisChange(ctx, p, func(c *serviceContainer) error {
-		if err := fi.redisCommands(ctx, config("maxmemory-policy", "allkeys-random"), config("maxmemory", "1"))(c); err != nil {
+		if err := fi.redisCommandSender(ctx, config("maxmemory-policy", "allkeys-random"), config("maxmemory", "1"))(c); err != nil {
 			return err
 		}
 		return proctest.Eventually(ctx, redisTimeout, func(ctx context.Context) error {
@@ -220,11 +220,11 @@ func (fi *faultInjector) evictAllKeys(ctx context.Context, p faultPlan) error {
 			}
 			return err
 		})
-	}, fi.redisCommands(ctx, config("maxmemory", "0"), config("maxmemory-policy", "noeviction")))
+	}, fi.redisCommandSender(ctx, config("maxmemory", "0"), config("maxmemory-policy", "noeviction")))
 }
 
 // changeRedisPassword makes Redis require a password that no node has. It also closes the nodes'
-// connections, which would otherwise stay authenticated. The Sentinels keep theirs.
+// connections, which would otherwise stay authenticated. The Sentinels' connections stay open.
 func (fi *faultInjector) changeRedisPassword(ctx context.Context, p faultPlan) error {
 	password := func(value string) []any { return []any{"acl", "setuser", "default", "resetpass", ">" + value} }
 	return fi.withRedisFault(ctx, func(primary *serviceContainer) error {
@@ -262,13 +262,13 @@ func (fi *faultInjector) killNodeConnections(ctx context.Context, conn *goredis.
 // denyRedisCommands revokes the permission for the commands that the nodes need.
 func (fi *faultInjector) denyRedisCommands(ctx context.Context, p faultPlan) error {
 	return fi.withRedisChange(ctx, p,
-		fi.redisCommands(ctx, []any{"acl", "setuser", "default", "-eval", "-evalsha", "-get", "-getrange", "-set"}),
-		fi.redisCommands(ctx, []any{"acl", "setuser", "default", "+@all"}))
+		fi.redisCommandSender(ctx, []any{"acl", "setuser", "default", "-eval", "-evalsha", "-get", "-getrange", "-set"}),
+		fi.redisCommandSender(ctx, []any{"acl", "setuser", "default", "+@all"}))
 }
 
 // swapDatabase replaces the nodes' database with an empty one, and later restores it.
 func (fi *faultInjector) swapDatabase(ctx context.Context, p faultPlan) error {
-	swap := fi.redisCommands(ctx, []any{"swapdb", "0", "1"})
+	swap := fi.redisCommandSender(ctx, []any{"swapdb", "0", "1"})
 	return fi.withRedisChange(ctx, p, swap, func(c *serviceContainer) error {
 		if err := swap(c); err != nil {
 			return err

@@ -44,8 +44,8 @@ type faultKind struct {
 	inject      func(s *faultInjector, ctx context.Context, p faultPlan) error
 }
 
-// faultKinds returns all kinds of faults. The weights make common faults frequent, and each kind is
-// dealt until it has been injected once.
+// faultKinds returns all kinds of faults. The weights make common faults frequent. A kind whose
+// injection is skipped is dealt again, until it has been injected once.
 func faultKinds() []faultKind {
 	const s = time.Second
 	gossip, redis := []string{"gossip"}, []string{"redis"}
@@ -60,14 +60,14 @@ func faultKinds() []faultKind {
 		{"one-way drop", "12", 2, 2 * s, 12 * s, nil, (*faultInjector).dropOneDirection},
 		{"link flapping 2 s / 2 s", "13", 1, 8 * s, 12 * s, nil, (*faultInjector).flapLink},
 		{"packet loss 1-30%", "14", 2, 3 * s, 12 * s, nil, (*faultInjector).losePackets},
-		{"provider refuses connections", "22", 2, 2 * s, 6 * s, nil, (*faultInjector).providerDown},
+		{"provider refuses connections", "22", 2, 2 * s, 6 * s, nil, (*faultInjector).stopProviderListening},
 		{"provider out of reach", "22", 1, 2 * s, 6 * s, nil, (*faultInjector).dropProviderTraffic},
-		{"provider slow", "23", 2, 3 * s, 8 * s, nil, providerAnswers(idptest.Response{Delay: 3 * s})},
-		{"provider throttles", "24", 2, 2 * s, 5 * s, nil, providerAnswers(idptest.Response{Kind: idptest.Throttle, RetryAfter: "3"})},
-		{"provider 503", "25", 1, 2 * s, 5 * s, nil, providerAnswers(idptest.Response{Kind: idptest.Refuse, Status: 503, Error: "temporarily_unavailable"})},
-		{"provider resets", "25", 1, 2 * s, 5 * s, nil, providerAnswers(idptest.Response{Kind: idptest.Reset})},
+		{"provider slow", "23", 2, 3 * s, 8 * s, nil, providerResponseFault(idptest.Response{Delay: 3 * s})},
+		{"provider throttles", "24", 2, 2 * s, 5 * s, nil, providerResponseFault(idptest.Response{Kind: idptest.Throttle, RetryAfter: "3"})},
+		{"provider 503", "25", 1, 2 * s, 5 * s, nil, providerResponseFault(idptest.Response{Kind: idptest.Refuse, Status: 503, Error: "temporarily_unavailable"})},
+		{"provider resets", "25", 1, 2 * s, 5 * s, nil, providerResponseFault(idptest.Response{Kind: idptest.Reset})},
 		{"certificate expired", "25", 2, 2 * s, 6 * s, nil, (*faultInjector).expireCertificate},
-		{"provider answers HTML", "26", 1, 2 * s, 5 * s, nil, providerAnswers(idptest.Response{Kind: idptest.HTML})},
+		{"provider answers HTML", "26", 1, 2 * s, 5 * s, nil, providerResponseFault(idptest.Response{Kind: idptest.HTML})},
 		{"token revoked", "33", 3, 0, 0, nil, (*faultInjector).revokeTokens},
 		{"client secret rotated", "36", 1, 0, 0, nil, (*faultInjector).rotateClientSecret},
 		{"gossip key rotated", "18", 1, 0, 0, gossip, (*faultInjector).rotateGossipKey},

@@ -113,13 +113,13 @@ func (fi *faultInjector) rollBackAndUpgrade(ctx context.Context, _ faultPlan) er
 		return storm.ErrBusy
 	}
 	defer fi.fleetMu.Unlock()
-	return errors.Join(fi.rollTo(ctx, previousTag), fi.rollTo(ctx, currentTag))
+	return errors.Join(fi.replaceContainersOneByOne(ctx, previousTag), fi.replaceContainersOneByOne(ctx, currentTag))
 }
 
-// rollTo replaces the containers one by one with the image of the given tag.
-func (fi *faultInjector) rollTo(ctx context.Context, tag string) error {
+// replaceContainersOneByOne replaces the containers one by one with the image of the given tag.
+func (fi *faultInjector) replaceContainersOneByOne(ctx context.Context, tag string) error {
 	for _, n := range fi.w.nodes {
-		free, err := fi.reserveExactly(ctx, n)
+		free, err := fi.awaitAndReserveNode(ctx, n)
 		if err == nil {
 			err = fi.replaceContainer(ctx, n, tag)
 			free()
@@ -131,8 +131,8 @@ func (fi *faultInjector) rollTo(ctx context.Context, tag string) error {
 	return nil
 }
 
-// reserveExactly reserves the node n, waiting until no other fault is using it.
-func (fi *faultInjector) reserveExactly(ctx context.Context, n *orthancNode) (free func(), err error) {
+// awaitAndReserveNode reserves the node n, waiting until no other fault is using it.
+func (fi *faultInjector) awaitAndReserveNode(ctx context.Context, n *orthancNode) (free func(), err error) {
 	err = proctest.Eventually(ctx, commandTimeout, func(context.Context) error {
 		i, release, ok := fi.Take(n.number, len(fi.w.nodes))
 		switch {
@@ -215,26 +215,26 @@ func (fi *faultInjector) disconnectNode(ctx context.Context, p faultPlan) error 
 	})
 }
 
-// providerCommand returns a function that sends a control command to the provider.
-func (fi *faultInjector) providerCommand(ctx context.Context, o idptest.ControlRequest) func() error {
+// providerCommandSender returns a function that sends a control command to the provider.
+func (fi *faultInjector) providerCommandSender(ctx context.Context, o idptest.ControlRequest) func() error {
 	return func() error { _, err := fi.w.providerControl().Do(ctx, o); return err }
 }
 
-// providerAnswers returns a fault in which the provider gives the response a to every request.
-func providerAnswers(a idptest.Response) func(s *faultInjector, ctx context.Context, p faultPlan) error {
-	return func(s *faultInjector, ctx context.Context, p faultPlan) error {
-		return s.Provider(ctx, p.duration, s.providerCommand(ctx, idptest.ControlRequest{Always: &a}), s.providerCommand(ctx, idptest.ControlRequest{Behave: true}))
+// providerResponseFault returns a fault in which the provider gives the response a to every request.
+func providerResponseFault(a idptest.Response) func(fi *faultInjector, ctx context.Context, p faultPlan) error {
+	return func(fi *faultInjector, ctx context.Context, p faultPlan) error {
+		return fi.Provider(ctx, p.duration, fi.providerCommandSender(ctx, idptest.ControlRequest{Always: &a}), fi.providerCommandSender(ctx, idptest.ControlRequest{Behave: true}))
 	}
 }
 
-func (fi *faultInjector) providerDown(ctx context.Context, p faultPlan) error {
+func (fi *faultInjector) stopProviderListening(ctx context.Context, p faultPlan) error {
 	yes, no := true, false
-	return fi.Provider(ctx, p.duration, fi.providerCommand(ctx, idptest.ControlRequest{Down: &yes}), fi.providerCommand(ctx, idptest.ControlRequest{Down: &no}))
+	return fi.Provider(ctx, p.duration, fi.providerCommandSender(ctx, idptest.ControlRequest{Down: &yes}), fi.providerCommandSender(ctx, idptest.ControlRequest{Down: &no}))
 }
 
 func (fi *faultInjector) expireCertificate(ctx context.Context, p faultPlan) error {
 	yes, no := true, false
-	return fi.Provider(ctx, p.duration, fi.providerCommand(ctx, idptest.ControlRequest{Expired: &yes}), fi.providerCommand(ctx, idptest.ControlRequest{Expired: &no}))
+	return fi.Provider(ctx, p.duration, fi.providerCommandSender(ctx, idptest.ControlRequest{Expired: &yes}), fi.providerCommandSender(ctx, idptest.ControlRequest{Expired: &no}))
 }
 
 // dropProviderTraffic drops all packets to the provider's port, so requests get no response.
@@ -246,8 +246,8 @@ func (fi *faultInjector) dropProviderTraffic(ctx context.Context, p faultPlan) e
 	return fi.Provider(ctx, p.duration, rules("-A INPUT -p tcp --dport 8443 -j DROP"), rules())
 }
 
-// minRevokeInterval is the shortest time between two revocations. After a shorter time, the fleet
-// would correctly delay the second replacement (docs/protocol.md).
+// minRevokeInterval is the shortest time between two revocations. If they were closer together, the
+// fleet's replacement cooldown would correctly delay the second new token (docs/protocol.md).
 const minRevokeInterval = 45 * time.Second
 
 func (fi *faultInjector) revokeTokens(ctx context.Context, _ faultPlan) error {
@@ -259,15 +259,15 @@ func (fi *faultInjector) revokeTokens(ctx context.Context, _ faultPlan) error {
 	}
 	fi.lastRevokedAt = now
 	fi.w.revoked = append(fi.w.revoked, now)
-	return fi.providerCommand(ctx, idptest.ControlRequest{RevokeAll: true})()
+	return fi.providerCommandSender(ctx, idptest.ControlRequest{RevokeAll: true})()
 }
 
 // secretsDir is the folder in which the containers share secrets.
 const secretsDir = "/run/oauth/"
 
-// rotateClientSecret replaces the client secret node by node while the provider accepts both. The
-// new secret yields a different cache key, so a node that restarts just then cannot use its peers'
-// tokens and needs a working provider.
+// rotateClientSecret replaces the client secret node by node, while the provider accepts both the
+// old and the new secret. The new secret yields a different cache key. A node that restarts during
+// the rotation therefore cannot use its peers' tokens, and needs a working provider.
 func (fi *faultInjector) rotateClientSecret(ctx context.Context, _ faultPlan) error {
 	return fi.Whole(func() error {
 		fi.w.timeline.Change(func(m *history.Moment) { m.Secrets++ })
@@ -289,7 +289,7 @@ func (fi *faultInjector) distributeClientSecret(ctx context.Context) error {
 	if err := accepts(old, fresh); err != nil {
 		return err
 	}
-	before, _ := fi.cacheKeys(ctx) // a node that is down reads the new secret at its start
+	before, _ := fi.cacheKeys(ctx) // Ignore the error: a node that is down reads the new secret when it starts.
 	for _, n := range fi.w.nodes {
 		if err := fi.w.idp.writeFile(secretsDir+n.hostname()+".secret", fresh); err != nil {
 			return err
@@ -353,7 +353,7 @@ func (fi *faultInjector) rotateGossipKey(ctx context.Context, _ faultPlan) error
 	}
 	v, err := fi.w.nodes[0].getClusterView(ctx)
 	if err != nil || len(v.Fingerprints) != 1 {
-		return storm.ErrBusy // the first node, which is queried, is down right now
+		return storm.ErrBusy // The first node may be down right now, so skip this fault.
 	}
 	before := v.Fingerprints[0]
 	if err := errors.Join(runCLI("keygen", "--output", fresh), runCLI("keyring", "add", file, fresh)); err != nil {

@@ -70,8 +70,8 @@ type loadGenerator struct {
 }
 
 // newLoadGenerator starts clients for each kind of transfer, and one client per node that only
-// requests a token. After each transfer, a client repeats it against the control server, which
-// needs no token. A delay that affects both is not caused by the product.
+// requests a token. After each transfer, a client repeats the transfer against the control server,
+// which needs no token. If both transfers are delayed, the product is not the cause.
 func newLoadGenerator(ctx context.Context, w *testWorld, sent, kept []proctest.Study, ids map[string]string) *loadGenerator {
 	ctx, end := context.WithCancel(ctx)
 	l := &loadGenerator{w: w, sent: sent, kept: kept, ids: ids, cancel: end, http: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}}

@@ -172,9 +172,9 @@ func (n *orthancNode) getClusterView(ctx context.Context) (clusterView, error) {
 	return v.Data, err
 }
 
-// checkMembers returns an error unless the node sees the given number of live members. It also
+// checkMembersAndLeaderOrder returns an error unless the node sees the given number of live members. It also
 // returns the leader order that the node sees.
-func (n *orthancNode) checkMembers(ctx context.Context, all int) (string, error) {
+func (n *orthancNode) checkMembersAndLeaderOrder(ctx context.Context, all int) (string, error) {
 	v, err := n.getClusterView(ctx)
 	if err != nil {
 		return "", err

@@ -27,7 +27,7 @@ const verdictNoNode history.Verdict = "excused: no node answered the balancer"
 type judgedOp struct {
 	clientOp
 	verdict history.Verdict
-	stall   time.Duration // time beyond the fault-free median; set only if a token was available throughout and the balancer tried one node
+	stall   time.Duration // time beyond the fault-free median; set only if a token was available throughout and the balancer tried only one node
 }
 
 // isProductFailure reports whether the request failed because of the product.
@@ -192,8 +192,8 @@ func (r *suiteRunner) summarizeOps(all []judgedOp, kind, server string) (t repor
 	return t
 }
 
-// summarizeQuietPeriod counts the acquisitions of the fault-free period. A node or fleet that
-// renews only when necessary acquires once per renewalAge.
+// summarizeQuietPeriod counts the acquisitions of the fault-free period. It also scales the count
+// to one renewalAge, in which a fleet that shares its tokens should acquire exactly one.
 func (r *suiteRunner) summarizeQuietPeriod(ledger *history.Book, extras []history.Extra) (q report.Quiet) {
 	q.Seconds = (r.quietTo - r.quietFrom).Seconds()
 	for _, g := range ledger.Grants {
@@ -253,14 +253,16 @@ func overlapsFault(faults []*history.Fault, from, to, tail time.Duration) bool {
 	return slices.ContainsFunc(faults, func(f *history.Fault) bool { return f.Begun <= to && from <= f.End+tail })
 }
 
-// These are the limits by backend.
+// These are the limits, by backend, on the extra wait for a token and on the mean number of extra
+// acquisitions per fault.
 var (
 	stallBounds = map[string]time.Duration{"gossip": 2 * time.Second, "redis": 500 * time.Millisecond}
 	meanBounds  = map[string]float64{"gossip": history.MeanExtra}
 )
 
-// checkPromises records the promises that were broken. The duration of a transfer on a busy machine
-// is only reported; the limit applies to the wait for a token.
+// checkPromises records a failure for each broken promise. The time limit applies only to the wait
+// for a token. The duration of a whole transfer depends on the machine's load, so it is only
+// reported.
 func (r *suiteRunner) checkPromises(run report.Run, ledger *history.Book, gate idptest.GateCounts, extras []history.Extra) {
 	r.t.Helper()
 	for _, e := range extras {

@@ -302,7 +302,7 @@ func (w *testWorld) checkConverged(ctx context.Context) error {
 	var mu sync.Mutex
 	orders := map[string]int{}
 	err := w.forEachNode(func(n *orthancNode) error {
-		order, err := n.checkMembers(ctx, len(w.nodes))
+		order, err := n.checkMembersAndLeaderOrder(ctx, len(w.nodes))
 		mu.Lock()
 		defer mu.Unlock()
 		orders[order]++
@@ -314,8 +314,9 @@ func (w *testWorld) checkConverged(ctx context.Context) error {
 	return err
 }
 
-// checkAcquisitionMetrics returns an error unless the nodes' metrics add up to the provider's
-// count. That holds only until the first node restarts.
+// checkAcquisitionMetrics returns an error unless the nodes' metrics add up to the provider's count
+// of token requests. Call it only before any node has restarted, because a restart resets the
+// node's metrics.
 func (w *testWorld) checkAcquisitionMetrics(ctx context.Context) error {
 	sum := 0
 	for _, n := range w.nodes {
@@ -346,8 +347,9 @@ func (w *testWorld) forEachNode(f func(n *orthancNode) error) error {
 // killedExitCode is the exit code of a process that had to be killed: 128 plus SIGKILL.
 const killedExitCode = "137"
 
-// checkExit returns an error if a node that was told to stop had to be killed, and records a crash,
-// because the plugin must never crash its host. Such a crash leaves a goroutine trace.
+// checkExit examines how a node exited after it was told to stop. It returns an error if the node
+// had to be killed. If the log has a goroutine trace, the plugin has crashed its host, and
+// checkExit records the crash.
 //
 // Orthanc 1.10.1 with dicom-web 1.7 often aborts while DICOMweb jobs are running
 // ("SingleFunctionJob must explicitly call Finalize()"), even without the plugin. Those aborts are

@@ -34,8 +34,8 @@ func TestIdentity_VendorLibrariesAcceptTheScriptedClouds(t *testing.T) {
 	const account, resource = "orthanc@hospital.iam.gserviceaccount.com", "/subscriptions/1/identities/orthanc"
 	cloud := &cloudtest.Cloud{
 		Assigned: []string{"c1", "o1", resource}, IdentityHeader: secret,
-		Accounts: map[string]cloudtest.Account{account: {KeyID: "k1", Key: &key.PublicKey}},
-		Refresh:  secret, Subject: secret,
+		Accounts:     map[string]cloudtest.Account{account: {KeyID: "k1", Key: &key.PublicKey}},
+		RefreshToken: secret, Subject: secret,
 	}
 	srv := httptest.NewServer(cloud)
 	defer srv.Close()

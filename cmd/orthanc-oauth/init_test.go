@@ -169,7 +169,7 @@ func TestInit_MachinesAndAccounts(t *testing.T) {
 	key, text := signingKey(t)
 	const email = "orthanc@hospital.iam.gserviceaccount.com"
 	cloud := &cloudtest.Cloud{
-		Assigned: []string{"11-22"}, IdentityHeader: "canary-header", Refresh: "canary-refresh", Subject: "canary-subject",
+		Assigned: []string{"11-22"}, IdentityHeader: "canary-header", RefreshToken: "canary-refresh", Subject: "canary-subject",
 		Accounts: map[string]cloudtest.Account{email: {Key: &key.PublicKey, KeyID: "1"}},
 	}
 	n := newInitEnv(t)

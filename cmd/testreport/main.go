@@ -28,7 +28,8 @@ func main() {
 }
 
 func run(args []string, noSkips bool) error {
-	// Most tests wait for timers and other processes, so more of them run than there are cores.
+	// Most tests spend their time waiting for timers and other processes. It is therefore faster to
+	// run more tests at once than there are cores.
 	cores := runtime.GOMAXPROCS(0)
 	args = append([]string{"test", "-json", "-p", strconv.Itoa(2 * cores), "-parallel", strconv.Itoa(4 * cores)}, args...)
 	cmd := exec.CommandContext(context.Background(), "go", args...)
@@ -41,8 +42,8 @@ func run(args []string, noSkips bool) error {
 		return err
 	}
 	results := newReport(os.Stdout)
-	if err = errors.Join(results.read(events), cmd.Wait()); err != nil {
+	if err = errors.Join(results.readEvents(events), cmd.Wait()); err != nil {
 		err = fmt.Errorf("go test: %w", err)
 	}
-	return errors.Join(err, results.summarize(noSkips))
+	return errors.Join(err, results.printSummary(noSkips))
 }

@@ -18,7 +18,7 @@ type event struct {
 	Action, Package, Test, Output string
 }
 
-// testID names a test. With an empty name it stands for the package itself.
+// testID identifies a test. If name is empty, it identifies the package itself.
 type testID struct{ pkg, name string }
 
 // report prints what go test prints without -v, and counts the results. Subtests count as tests.
@@ -34,14 +34,14 @@ func newReport(out io.Writer) *report {
 	return &report{out: out, running: map[testID][]string{}, skipped: map[string][]testID{}}
 }
 
-// read consumes the output of go test -json. Lines that are not JSON are printed as they are.
-func (r *report) read(events io.Reader) error {
+// readEvents consumes the output of go test -json. Lines that are not JSON are printed as they are.
+func (r *report) readEvents(events io.Reader) error {
 	lines := bufio.NewReader(events)
 	for {
 		line, err := lines.ReadBytes('\n')
 		var e event
 		if json.Unmarshal(line, &e) == nil {
-			r.record(e)
+			r.recordEvent(e)
 		} else {
 			fmt.Fprint(r.out, string(line))
 		}
@@ -53,7 +53,7 @@ func (r *report) read(events io.Reader) error {
 	}
 }
 
-func (r *report) record(e event) {
+func (r *report) recordEvent(e event) {
 	id := testID{e.Package, e.Test}
 	switch e.Action {
 	case "build-output":
@@ -125,8 +125,9 @@ func skipReason(output []string) string {
 	return "no reason given"
 }
 
-// summarize prints the last lines. With noSkips, it names each skipped test and returns an error.
-func (r *report) summarize(noSkips bool) error {
+// printSummary prints the skip reasons, the failed tests and the totals. If noSkips is set and tests
+// were skipped, it also lists these tests and returns an error.
+func (r *report) printSummary(noSkips bool) error {
 	fmt.Fprintln(r.out)
 	skipped := 0
 	for _, reason := range slices.Sorted(maps.Keys(r.skipped)) {

@@ -45,10 +45,10 @@ func TestReport_OfARealRun(t *testing.T) {
 			t.Parallel()
 			var out strings.Builder
 			results := newReport(&out)
-			if err := results.read(bytes.NewReader(goTest(t, c.source, c.run))); err != nil {
+			if err := results.readEvents(bytes.NewReader(runGoTest(t, c.source, c.run))); err != nil {
 				t.Fatal(err)
 			}
-			if err := results.summarize(c.noSkips); (err != nil) != c.wantErr {
+			if err := results.printSummary(c.noSkips); (err != nil) != c.wantErr {
 				t.Errorf("summarize returned %v", err)
 			}
 			for _, want := range c.want {
@@ -63,8 +63,9 @@ func TestReport_OfARealRun(t *testing.T) {
 	}
 }
 
-// goTest returns the events of go test for a module with one file of tests.
-func goTest(t *testing.T, source, run string) []byte {
+// runGoTest writes source into a temporary module, runs the tests that match run, and returns the
+// output of go test -json.
+func runGoTest(t *testing.T, source, run string) []byte {
 	t.Helper()
 	dir := t.TempDir()
 	for name, text := range map[string]string{"go.mod": "module sample\ngo 1.26\n", "sample_test.go": source} {

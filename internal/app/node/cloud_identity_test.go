@@ -37,7 +37,7 @@ func TestNode_Tenant(t *testing.T) {
 // plugin.
 func TestNode_AccountOfTheGoogleCloudPlugin(t *testing.T) {
 	t.Parallel()
-	cloud := &cloudtest.Cloud{Refresh: "canary-refresh"}
+	cloud := &cloudtest.Cloud{RefreshToken: "canary-refresh"}
 	store := startServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		token, _ := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 		if !strings.HasPrefix(r.URL.Path, "/v1/projects/p/locations/l/datasets/d/dicomStores/s/dicomWeb/studies") || !cloud.Granted(token) {
@@ -69,7 +69,7 @@ func TestNode_AccountOfTheGoogleCloudPlugin(t *testing.T) {
 // credentials file.
 func TestNode_QuotaProjectOfGoogle(t *testing.T) {
 	t.Parallel()
-	cloud := startServer(t, &cloudtest.Cloud{Refresh: "canary-refresh"})
+	cloud := startServer(t, &cloudtest.Cloud{RefreshToken: "canary-refresh"})
 	archive := startServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Values("X-Goog-User-Project")) }))
 	user := secretFile(t, fmt.Sprintf(`{"type": "authorized_user", "client_id": "x", "client_secret": "y", "refresh_token": "canary-refresh", "quota_project_id": "hospital", "token_uri": %q}`, cloud+"/token"))
 	serverSettings := func(headers map[string]any) map[string]any {

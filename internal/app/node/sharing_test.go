@@ -33,7 +33,7 @@ func credentialKinds(t *testing.T, instances int) func(i int) map[string]any {
 	t.Setenv("IDENTITY_ENDPOINT", azure+"/msi/token")
 	t.Setenv("IDENTITY_HEADER", "canary")
 	account := googleAccountFile(t)
-	google := startServer(t, &cloudtest.Cloud{Accounts: map[string]cloudtest.Account{"pacs@hospital.example": {}}, Refresh: "canary", Subject: "a.b.c"})
+	google := startServer(t, &cloudtest.Cloud{Accounts: map[string]cloudtest.Account{"pacs@hospital.example": {}}, RefreshToken: "canary", Subject: "a.b.c"})
 	t.Setenv("GCE_METADATA_HOST", strings.TrimPrefix(google, "http://"))
 	workload := secretFile(t, "a.b.c")
 	user := secretFile(t, fmt.Sprintf(`{"client_id": "x", "client_secret": "y", "refresh_token": "canary", "token_uri": %q}`, google+"/token"))

@@ -51,7 +51,7 @@ var (
 	rowLine     = regexp.MustCompile(`^\| ([0-9]+[a-z]?(?:-[0-9]+)?) \|`)
 )
 
-func readPage(name, text string) (p docPage) {
+func parsePage(name, text string) (p docPage) {
 	for line := range strings.Lines(fencedBlock.ReplaceAllString(text, "")) {
 		line = strings.TrimRight(line, "\n")
 		if m := headingLine.FindStringSubmatch(line); m != nil {
@@ -66,7 +66,7 @@ func readPage(name, text string) (p docPage) {
 	return p
 }
 
-func (p pageIndex) find(name string) (docPage, bool) {
+func (p pageIndex) findPage(name string) (docPage, bool) {
 	for _, path := range []string{name, "docs/" + name} {
 		if found, ok := p[path]; ok {
 			return found, true
@@ -83,30 +83,30 @@ var (
 	leadingNumber = regexp.MustCompile(`^[0-9]+[a-z]?(?:-[0-9]+[a-z]?)?`)
 )
 
-// checkPointers returns the problems with the pointers in a comment, and how many locations the
-// pointers name.
-func (p pageIndex) checkPointers(comment string) (wrong []string, locations int) {
+// checkPointers checks the references to documentation pages in a comment. It returns a description
+// of each broken reference, and the number of valid locations.
+func (p pageIndex) checkPointers(comment string) (problems []string, locations int) {
 	for _, at := range pageMention.FindAllStringIndex(comment, -1) {
 		name := comment[at[0]:at[1]]
 		if strings.Contains(name, "://") {
 			continue
 		}
-		on, ok := p.find(name)
+		page, ok := p.findPage(name)
 		if !ok {
-			wrong = append(wrong, fmt.Sprintf("there is no page %s", name))
+			problems = append(problems, fmt.Sprintf("there is no page %s", name))
 			continue
 		}
-		n, description := on.checkLocations(comment[at[1]:])
+		n, description := page.checkLocations(comment[at[1]:])
 		if locations += n; description != "" {
-			wrong = append(wrong, name+description)
+			problems = append(problems, name+description)
 		}
 	}
-	return wrong, locations
+	return problems, locations
 }
 
 // checkLocations checks the chain of locations in rest, which is the text after a page's name. It
 // returns how many it found, and the first problem.
-func (p docPage) checkLocations(rest string) (locations int, wrong string) {
+func (p docPage) checkLocations(rest string) (locations int, problems string) {
 	if missingComma.MatchString(rest) {
 		return 0, " wants a comma before the place that follows it"
 	}
@@ -163,10 +163,10 @@ func rangeContains(row, n string) bool {
 	if !isRange {
 		return false
 	}
-	low, errLeast := strconv.Atoi(from)
-	high, errMost := strconv.Atoi(to)
-	is, errIs := strconv.Atoi(n)
-	return errLeast == nil && errMost == nil && errIs == nil && low <= is && is <= high
+	low, errLow := strconv.Atoi(from)
+	high, errHigh := strconv.Atoi(to)
+	number, errNumber := strconv.Atoi(n)
+	return errLow == nil && errHigh == nil && errNumber == nil && low <= number && number <= high
 }
 
 // commentText returns the text of a comment on one line, so that a pointer may span a line break.
@@ -183,7 +183,7 @@ func TestComments_PointAtPagesAndHeadingsThatExist(t *testing.T) {
 	all := make(pageIndex)
 	walkFiles(t, ".md", func(name string, text []byte) {
 		if strings.HasPrefix(name, "docs/") || name == "README.md" {
-			all[name] = readPage(name, string(text))
+			all[name] = parsePage(name, string(text))
 		}
 	})
 	files, locations := token.NewFileSet(), 0
@@ -194,9 +194,9 @@ func TestComments_PointAtPagesAndHeadingsThatExist(t *testing.T) {
 			return
 		}
 		for _, group := range file.Comments {
-			wrong, n := all.checkPointers(commentText(group))
+			problems, n := all.checkPointers(commentText(group))
 			locations += n
-			for _, description := range wrong {
+			for _, description := range problems {
 				t.Errorf("%s: %s", files.Position(group.Pos()), description)
 			}
 		}
@@ -208,10 +208,10 @@ func TestComments_PointAtPagesAndHeadingsThatExist(t *testing.T) {
 
 func TestComments_BrokenPointersAreDetected(t *testing.T) {
 	planted := pageIndex{
-		"docs/protocol.md": readPage("docs/protocol.md", "# Protocol\n## Get\n## Lead\n1. look\n2. ask\n## Backoff, budget\n"+
+		"docs/protocol.md": parsePage("docs/protocol.md", "# Protocol\n## Get\n## Lead\n1. look\n2. ask\n## Backoff, budget\n"+
 			"## 401\n## Bounds\n| 7 |\n### `Gossip.TLS`\n```\n# Herd\n```\n## Redis\n"),
 		"docs/operations/redis.md": {},
-		faultMatrixPage:            readPage(faultMatrixPage, "# Faults\n### Available\n| 7 | leave |\n| 21a | way |\n| 28-31 | lives |\n"),
+		faultMatrixPage:            parsePage(faultMatrixPage, "# Faults\n### Available\n| 7 | leave |\n| 21a | way |\n| 28-31 | lives |\n"),
 		"README.md":                {},
 	}
 	for _, c := range []struct {
@@ -219,7 +219,7 @@ func TestComments_BrokenPointersAreDetected(t *testing.T) {
 		wrong        bool
 	}{
 		{"a page", `// see protocol.md`, false},
-		{"a page and its owner", `// protocol.md's order of entries`, false},
+		{"a page in the possessive", `// protocol.md's order of entries`, false},
 		{"a page by its path", `// docs/operations/redis.md, operations/redis.md and README.md`, false},
 		{"no page", `// says so (orthanc.md)`, true},
 		{"a page of another folder", `// see redis.md`, true},
@@ -230,10 +230,10 @@ func TestComments_BrokenPointersAreDetected(t *testing.T) {
 		{"a heading with a comma in it", `// (protocol.md, Backoff, budget)`, false},
 		{"no heading", `// finds its peers' token (protocol.md, Herd)`, true},
 		{"no heading, over two lines", "// (protocol.md,\n// Herd)", true},
-		{"more than a heading", `// (protocol.md, Get on node X)`, true},
+		{"extra words after a heading", `// (protocol.md, Get on node X)`, true},
 		{"a heading in a code block", `// (protocol.md, Herd)`, true},
 		{"a heading below another", `// (protocol.md, Bounds, Gossip.TLS)`, false},
-		{"a heading beside another", `// (protocol.md, Bounds, Redis)`, true},
+		{"a heading that is not below the previous one", `// (protocol.md, Bounds, Redis)`, true},
 		{"a step", `// (protocol.md, Lead, 2)`, false},
 		{"no step", `// (protocol.md, Lead, 3)`, true},
 		{"a heading that is a number", `// protocol.md, 401: what a refusal does`, false},
@@ -252,9 +252,9 @@ func TestComments_BrokenPointersAreDetected(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			wrong, _ := planted.checkPointers(commentText(file.Comments[0]))
-			if (len(wrong) > 0) != c.wrong {
-				t.Errorf("%s: found %q", c.comment, wrong)
+			problems, _ := planted.checkPointers(commentText(file.Comments[0]))
+			if (len(problems) > 0) != c.wrong {
+				t.Errorf("%s: found %q", c.comment, problems)
 			}
 		})
 	}

@@ -101,7 +101,7 @@ func declaredFunctions(sources []sourceFile) map[string]bool {
 		for node := range ast.Preorder(s.file) {
 			switch n := node.(type) {
 			case *ast.FuncDecl:
-				for _, owner := range qualifiersOf(s.file.Name.Name, n) {
+				for _, owner := range functionQualifiers(s.file.Name.Name, n) {
 					declared[owner+"."+n.Name.Name] = true
 				}
 			case *ast.TypeSpec:
@@ -118,7 +118,7 @@ func declaredFunctions(sources []sourceFile) map[string]bool {
 	return declared
 }
 
-func qualifiersOf(pkg string, f *ast.FuncDecl) []string {
+func functionQualifiers(pkg string, f *ast.FuncDecl) []string {
 	if f.Recv == nil {
 		return []string{"", pkg}
 	}

@@ -14,8 +14,8 @@ import (
 // codeBlock matches a fenced code block and captures its language and its content.
 var codeBlock = regexp.MustCompile("(?ms)^```([a-z]+)\n(.*?)^```$")
 
-// codeBlocks returns the concatenated code blocks of one language on a page in docs.
-func codeBlocks(t *testing.T, page, language string) (all string) {
+// joinCodeBlocks returns the concatenated code blocks of one language on a page in docs.
+func joinCodeBlocks(t *testing.T, page, language string) (all string) {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(moduleRoot(t), "docs", page))
 	if err != nil {
@@ -39,19 +39,20 @@ func TestEmbedding_CodeMatchesTheExample(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, code, _ := strings.Cut(codeBlocks(t, "embedding.md", "go"), "\nfunc search(")
+	_, code, _ := strings.Cut(joinCodeBlocks(t, "embedding.md", "go"), "\nfunc search(")
 	if code == "" || !strings.Contains(string(example), "\nfunc search("+code) {
 		t.Error("docs/embedding.md shows something else than what backend/gossip/example_test.go runs")
 	}
 }
 
-// Another module fetches this module by its repository address, as docs/embedding.md describes. The
-// address leads to a temporary repository with the current working tree.
+// This test builds another module that fetches this module by its repository address, as
+// docs/embedding.md describes. Git is configured to redirect that address to a temporary repository
+// with the current working tree.
 func TestEmbedding_AnotherModuleBuildsWithItByAddress(t *testing.T) {
 	t.Parallel()
 	testenv.RequireCommand(t, "git")
 	top, dir := t.TempDir(), t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "main.go"), []byte(codeBlocks(t, "embedding.md", "go")), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "main.go"), []byte(joinCodeBlocks(t, "embedding.md", "go")), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	shell := func(env []string, line string) string {
@@ -64,7 +65,7 @@ func TestEmbedding_AnotherModuleBuildsWithItByAddress(t *testing.T) {
 		}
 		return string(out)
 	}
-	shell([]string{ // fixed dates give the same content the same version, so it is compiled only once
+	shell([]string{ // With fixed dates, the same content always gets the same version, so the build cache can be reused.
 		"GIT_AUTHOR_DATE=2026-01-01T00:00:00Z", "GIT_COMMITTER_DATE=2026-01-01T00:00:00Z",
 		"GIT_DIR=" + top + "/orthanc-oauth.git", "GIT_WORK_TREE=" + moduleRoot(t), "GIT_CONFIG_GLOBAL=/dev/null",
 		"GIT_AUTHOR_NAME=a", "GIT_AUTHOR_EMAIL=a@example.org", "GIT_COMMITTER_NAME=a", "GIT_COMMITTER_EMAIL=a@example.org",
@@ -79,7 +80,7 @@ func TestEmbedding_AnotherModuleBuildsWithItByAddress(t *testing.T) {
 		"GIT_CONFIG_GLOBAL=/dev/null", "GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=url.file://" + top + "/.insteadOf", "GIT_CONFIG_VALUE_0=https://example.org/",
 	}
 	shell(env, "go mod init example.org/program")
-	shell(env, strings.ReplaceAll(codeBlocks(t, "embedding.md", "sh"), "ADDRESS", "example.org/orthanc-oauth.git"))
+	shell(env, strings.ReplaceAll(joinCodeBlocks(t, "embedding.md", "sh"), "ADDRESS", "example.org/orthanc-oauth.git"))
 	shell(env, "go build -o ./ . orthanc-oauth/cmd/orthanc-oauth") // go tool would build with cgo, which doubles the work
 	if version := shell(env, "./orthanc-oauth version"); !strings.HasPrefix(version, "orthanc-oauth 0.0.0-") {
 		t.Errorf("the version is %s", version)

@@ -15,20 +15,20 @@ var packagesInOrthanc = []string{
 	"./tokens/...", "./backend", "./backend/gossip/...", "./backend/redis", "./cluster",
 }
 
-// harmlessCalls are the names of calls that only wait or end a wait. A bug in this project cannot
-// make them panic.
+// harmlessCalls are the names of functions that only wait, or wake a waiting goroutine. A bug in
+// this project cannot make them panic.
 var harmlessCalls = []string{"close", "Close", "NetConn", "Wait", "wait", "cancel"}
 
 // findUnguardedGoroutines returns the positions at which the files of one package start a goroutine
 // that does not recover from panics. It considers go statements, Go methods and AfterFunc.
 func findUnguardedGoroutines(files []*ast.File) (found []token.Pos) {
-	g := recoveryIndex{}
-	g.addFunctions(files, isRecover)
-	g.addFunctions(files, func(call *ast.CallExpr) bool { return g.helpers[calleeName(call.Fun)] })
+	index := recoveryIndex{}
+	index.addFunctions(files, isRecover)
+	index.addFunctions(files, func(call *ast.CallExpr) bool { return index.helpers[calleeName(call.Fun)] })
 	for _, f := range files {
 		for node := range ast.Preorder(f) {
 			for _, body := range goroutineBodies(node) {
-				if !g.recovers(body) {
+				if !index.recovers(body) {
 					found = append(found, node.Pos())
 				}
 			}
@@ -68,8 +68,9 @@ func isTaskGroupGo(call *ast.CallExpr) bool {
 	return calleeName(call.Fun) == "Go" && len(call.Args) == 2
 }
 
-// recoveryIndex records which functions of a package recover from panics. It goes by name only, so
-// two methods with the same name count as one, which merely makes the check less strict.
+// recoveryIndex records which functions of a package recover from panics. It identifies functions
+// only by name, so two methods with the same name count as one. That can hide an unguarded
+// goroutine, but cannot cause a false alarm.
 type recoveryIndex struct {
 	helpers map[string]bool // functions that call recover and are meant to be deferred
 	safe    map[string]bool // functions that recover from their own panics
@@ -189,17 +190,17 @@ func TestFindUnguardedGoroutines_DetectsMissingRecovery(t *testing.T) {
 		want      int
 	}{
 		{"a bare call", `go work()`, 1},
-		{"a literal that works", `go func() { work() }()`, 1},
-		{"a group", `wg.Go(func() { work() })`, 1},
-		{"a task of a lifetime", `x.life.Go("work", func(ctx context.Context) { work() })`, 0},
+		{"a literal without recovery", `go func() { work() }()`, 1},
+		{"WaitGroup.Go", `wg.Go(func() { work() })`, 1},
+		{"a task of a task group", `x.life.Go("work", func(ctx context.Context) { work() })`, 0},
 		{"a timer", `time.AfterFunc(d, func() { work() })`, 1},
 		{"recover outside a defer", `go func() { recover(); work() }()`, 1},
-		{"recover in a goroutine within", `go func() { go func() { defer helper() }(); work() }()`, 1},
+		{"recover in a nested goroutine", `go func() { go func() { defer helper() }(); work() }()`, 1},
 		{"recover in a literal", `go func() { defer func() { if v := recover(); v != nil { work() } }(); work() }()`, 0},
 		{"a helper", `wg.Go(func() { defer x.helper(); work() })`, 0},
 		{"a function that recovers", `go safe()`, 0},
-		{"life's helper", `go func() { defer life.Recover(log, "work"); work() }()`, 0},
-		{"a literal around one", `wg.Go(func() { x.safe() })`, 0},
+		{"the task group's Recover", `go func() { defer life.Recover(log, "work"); work() }()`, 0},
+		{"a literal that only calls a function that recovers", `wg.Go(func() { x.safe() })`, 0},
 		{"a wait", `go func() { defer close(done); wg.Wait() }()`, 0},
 		{"a timer with a callback from elsewhere", `time.AfterFunc(d, bite)`, 0},
 		{"a cancellation", `context.AfterFunc(ctx, func() { cancel(why) })`, 0},

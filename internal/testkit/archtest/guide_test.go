@@ -12,7 +12,7 @@ import (
 // will look for its topics. Each of its main headings must have a counterpart in the current guide.
 func TestGuide_CoversTheHeadingsOfThePythonPluginsGuide(t *testing.T) {
 	const guide = "docs/operations/distributed-caching.md"
-	all := allPages(t)
+	all := loadAllPages(t)
 	for _, h := range []struct{ old, now string }{
 		{"Distributed Caching for Multi-Instance Deployments", "#distributed-caching-sharing-tokens-between-instances"},
 		{"Overview", "#which-backend"},
@@ -39,14 +39,14 @@ func TestGuide_CoversTheHeadingsOfThePythonPluginsGuide(t *testing.T) {
 }
 
 func TestDocs_EveryAnchorIsAHeading(t *testing.T) {
-	all, seen := allPages(t), 0
+	all, seen := loadAllPages(t), 0
 	walkFiles(t, ".md", func(name string, text []byte) {
 		for _, l := range relativeLinks(name, strings.ReplaceAll(string(text), "](#", "]("+path.Base(name)+"#")) {
 			file, ok := l.targetFile()
 			_, anchor, found := strings.Cut(l.target, "#")
-			if on, isPage := all[file]; ok && found && isPage {
+			if page, isPage := all[file]; ok && found && isPage {
 				seen++
-				if !slices.Contains(on.anchors(), anchor) {
+				if !slices.Contains(page.anchors(), anchor) {
 					t.Errorf("%s: %s has no heading #%s", name, file, anchor)
 				}
 			}
@@ -74,9 +74,9 @@ func (p docPage) anchors() (anchors []string) {
 	return anchors
 }
 
-func allPages(t *testing.T) pageIndex {
+func loadAllPages(t *testing.T) pageIndex {
 	t.Helper()
 	all := make(pageIndex)
-	walkFiles(t, ".md", func(name string, text []byte) { all[name] = readPage(name, string(text)) })
+	walkFiles(t, ".md", func(name string, text []byte) { all[name] = parsePage(name, string(text)) })
 	return all
 }

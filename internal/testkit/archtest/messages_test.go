@@ -43,7 +43,9 @@ func TestDocs_WarningsAndErrorsMatchTheCode(t *testing.T) {
 	}
 }
 
-// adviceTable returns the table for the given messages. Messages with the same advice share a row.
+// adviceTable returns the Markdown table for the given messages, with the advice that the page
+// already has for each. Messages with the same advice share a row. A message without advice fails
+// the test.
 func adviceTable(t *testing.T, part string, messages []string) string {
 	t.Helper()
 	known := map[string]string{}

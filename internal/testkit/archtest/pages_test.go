@@ -2,7 +2,7 @@ package archtest
 
 import "testing"
 
-// A page that the README does not link to is a page that readers do not find.
+// Readers find pages through the README, so the README must link to every page.
 func TestDocs_READMELinksToEveryPage(t *testing.T) {
 	linked := map[string]bool{"README.md": true}
 	var pages []string

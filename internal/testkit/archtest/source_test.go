@@ -17,11 +17,12 @@ import (
 
 // sourceRule is a rule for the module's non-test source files.
 type sourceRule struct {
-	description string
-	except      []string // the packages that are exempt
-	finds       func(f sourceFile) []token.Pos
+	description    string
+	except         []string // the packages that are exempt
+	findViolations func(f sourceFile) []token.Pos
 
-	// planted is a sample file that breaks the rule if it is in the package plantedIn.
+	// planted is the source of a sample file that breaks the rule when it is placed in the package
+	// plantedIn. It proves that the rule can fail.
 	planted   string
 	plantedIn string
 }
@@ -34,74 +35,74 @@ type sourceFile struct {
 
 var sourceRules = []sourceRule{
 	{
-		description: "only cmd ends the process",
-		except:      []string{"./cmd/..."},
-		finds:       findUses("os", "Exit"),
-		planted:     "package node\nimport \"os\"\nfunc f() { os.Exit(1) }",
-		plantedIn:   "./internal/app/node",
+		description:    "only cmd ends the process",
+		except:         []string{"./cmd/..."},
+		findViolations: findUses("os", "Exit"),
+		planted:        "package node\nimport \"os\"\nfunc f() { os.Exit(1) }",
+		plantedIn:      "./internal/app/node",
 	},
 	{
-		description: "log.Fatal ends the process as well",
-		finds:       findUses("log", "Fatal", "Fatalf", "Fatalln"),
-		planted:     "package node\nimport stdlog \"log\"\nfunc f() { stdlog.Fatalf(\"no\") }",
-		plantedIn:   "./internal/app/node",
+		description:    "log.Fatal ends the process as well",
+		findViolations: findUses("log", "Fatal", "Fatalf", "Fatalln"),
+		planted:        "package node\nimport stdlog \"log\"\nfunc f() { stdlog.Fatalf(\"no\") }",
+		plantedIn:      "./internal/app/node",
 	},
 	{
-		description: "only the plugin needs cgo, under whatever build tag",
-		except:      []string{"./plugin/..."},
-		finds:       findImport("C"),
-		planted:     "//go:build someday\n\npackage cluster\nimport \"C\"",
-		plantedIn:   "./cluster",
+		description:    "only the plugin needs cgo, under whatever build tag",
+		except:         []string{"./plugin/..."},
+		findViolations: findImport("C"),
+		planted:        "//go:build someday\n\npackage cluster\nimport \"C\"",
+		plantedIn:      "./cluster",
 	},
 	{
-		description: "no init: a reset of Orthanc begins anew in the same process",
-		except:      []string{"./cmd/..."},
-		finds:       findFunctions("init"),
-		planted:     "package tokens\nfunc init() {}",
-		plantedIn:   "./tokens",
+		description:    "no init: a reset of Orthanc begins anew in the same process",
+		except:         []string{"./cmd/..."},
+		findViolations: findFunctions("init"),
+		planted:        "package tokens\nfunc init() {}",
+		plantedIn:      "./tokens",
 	},
 	{
-		description: "programs are in plugin and cmd",
-		except:      []string{"./plugin", "./cmd/..."},
-		finds:       findFunctions("main"),
-		planted:     "package main\nfunc main() {}",
-		plantedIn:   "./internal/testkit/proctest",
+		description:    "programs are in plugin and cmd",
+		except:         []string{"./plugin", "./cmd/..."},
+		findViolations: findFunctions("main"),
+		planted:        "package main\nfunc main() {}",
+		plantedIn:      "./internal/testkit/proctest",
 	},
 	{
-		description: "no package-level Once: it would hold for the first life of the plugin only",
-		finds:       findPackageVars("sync", "Once"),
-		planted:     "package proxy\nimport \"sync\"\nvar once sync.Once",
-		plantedIn:   "./internal/app/proxy",
+		description:    "no package-level Once: it would hold for the first life of the plugin only",
+		findViolations: findPackageVars("sync", "Once"),
+		planted:        "package proxy\nimport \"sync\"\nvar once sync.Once",
+		plantedIn:      "./internal/app/proxy",
 	},
 	{
-		description: "metrics are built on a Registerer that is passed in",
-		finds:       findUses("github.com/prometheus/client_golang/prometheus", "DefaultRegisterer", "DefaultGatherer", "Register", "MustRegister"),
-		planted:     "package proxy\nimport p \"github.com/prometheus/client_golang/prometheus\"\nfunc f() { p.MustRegister(nil) }",
-		plantedIn:   "./internal/app/proxy",
+		description:    "metrics are built on a Registerer that is passed in",
+		findViolations: findUses("github.com/prometheus/client_golang/prometheus", "DefaultRegisterer", "DefaultGatherer", "Register", "MustRegister"),
+		planted:        "package proxy\nimport p \"github.com/prometheus/client_golang/prometheus\"\nfunc f() { p.MustRegister(nil) }",
+		plantedIn:      "./internal/app/proxy",
 	},
 	{
-		description: "the logger is passed in",
-		finds:       findUses("log/slog", "Default", "SetDefault"),
-		planted:     "package tokens\nimport \"log/slog\"\nvar _ = slog.Default",
-		plantedIn:   "./tokens",
+		description:    "the logger is passed in",
+		findViolations: findUses("log/slog", "Default", "SetDefault"),
+		planted:        "package tokens\nimport \"log/slog\"\nvar _ = slog.Default",
+		plantedIn:      "./tokens",
 	},
 	{
-		description: "goroutines of the product start in internal/util/taskgroup, which recovers, refuses and waits",
-		except:      slices.Concat([]string{"./internal/util/taskgroup"}, mayStartBareGoroutines),
-		finds:       findBareGoroutines,
-		planted:     "package gossip\nfunc f() { g.tasks.Go(func() { defer g.recovered(); work() }) }",
-		plantedIn:   "./backend/gossip",
+		description:    "goroutines of the product start in internal/util/taskgroup, which recovers, refuses and waits",
+		except:         slices.Concat([]string{"./internal/util/taskgroup"}, mayStartBareGoroutines),
+		findViolations: findBareGoroutines,
+		planted:        "package gossip\nfunc f() { g.tasks.Go(func() { defer g.recovered(); work() }) }",
+		plantedIn:      "./backend/gossip",
 	},
 	{
-		description: "a package is one idea; these names are none",
-		finds:       findVaguePackageName,
-		planted:     "package util",
-		plantedIn:   "./internal/util",
+		description:    "a package is one idea; these names are none",
+		findViolations: findVaguePackageName,
+		planted:        "package util",
+		plantedIn:      "./internal/util",
 	},
 }
 
-// mayStartBareGoroutines lists the packages that need not use package taskgroup. They serve only a
-// test or a single command, which a panic should end.
+// mayStartBareGoroutines lists the packages that need not use package taskgroup. They do not run
+// inside Orthanc, only in a test or a command, and there a panic should end the process.
 var mayStartBareGoroutines = []string{
 	"./cmd/...", "./chaos/...", "./internal/testkit/idptest/...", "./internal/testkit/proctest/...",
 	"./internal/testkit/memnet/...", "./backend/backendtest/...", "./internal/testkit/redistest/...",
@@ -137,7 +138,7 @@ func findImport(path string) func(sourceFile) []token.Pos {
 func findUses(path string, names ...string) func(sourceFile) []token.Pos {
 	return func(s sourceFile) (found []token.Pos) {
 		for node := range ast.Preorder(s.file) {
-			if sel, ok := node.(*ast.SelectorExpr); ok && isSelector(s.file, sel, path, names...) {
+			if sel, ok := node.(*ast.SelectorExpr); ok && selectsFromPackage(s.file, sel, path, names...) {
 				found = append(found, sel.Pos())
 			}
 		}
@@ -145,15 +146,15 @@ func findUses(path string, names ...string) func(sourceFile) []token.Pos {
 	}
 }
 
-func isSelector(f *ast.File, sel *ast.SelectorExpr, path string, names ...string) bool {
+func selectsFromPackage(f *ast.File, sel *ast.SelectorExpr, path string, names ...string) bool {
 	x, ok := sel.X.(*ast.Ident)
-	local := localName(f, path)
+	local := localImportName(f, path)
 	return ok && local != "" && x.Name == local && slices.Contains(names, sel.Sel.Name)
 }
 
-// localName returns the name under which a file imports a package, or "" if the file does not
+// localImportName returns the name under which a file imports a package, or "" if the file does not
 // import it.
-func localName(f *ast.File, imported string) string {
+func localImportName(f *ast.File, imported string) string {
 	for _, spec := range f.Imports {
 		switch {
 		case spec.Path.Value != strconv.Quote(imported):
@@ -189,7 +190,7 @@ func findPackageVars(path, name string) func(sourceFile) []token.Pos {
 				continue
 			}
 			for _, spec := range d.Specs {
-				if sel, ok := spec.(*ast.ValueSpec).Type.(*ast.SelectorExpr); ok && isSelector(s.file, sel, path, name) {
+				if sel, ok := spec.(*ast.ValueSpec).Type.(*ast.SelectorExpr); ok && selectsFromPackage(s.file, sel, path, name) {
 					found = append(found, spec.Pos())
 				}
 			}
@@ -209,13 +210,13 @@ func findVaguePackageName(s sourceFile) []token.Pos {
 func TestSource_FollowsTheRules(t *testing.T) {
 	files := token.NewFileSet()
 	sources := parseModule(t, files)
-	for _, h := range sourceRules {
-		t.Run(h.description, func(t *testing.T) {
+	for _, rule := range sourceRules {
+		t.Run(rule.description, func(t *testing.T) {
 			for _, s := range sources {
-				if matchesAny(h.except, s.pkg) {
+				if matchesAny(rule.except, s.pkg) {
 					continue
 				}
-				for _, pos := range h.finds(s) {
+				for _, pos := range rule.findViolations(s) {
 					t.Error(files.Position(pos))
 				}
 			}
@@ -224,14 +225,14 @@ func TestSource_FollowsTheRules(t *testing.T) {
 }
 
 func TestSource_EveryRuleCatchesAPlantedFile(t *testing.T) {
-	for _, h := range sourceRules {
-		t.Run(h.description, func(t *testing.T) {
-			file, err := parser.ParseFile(token.NewFileSet(), "planted.go", h.planted, parser.SkipObjectResolution)
+	for _, rule := range sourceRules {
+		t.Run(rule.description, func(t *testing.T) {
+			file, err := parser.ParseFile(token.NewFileSet(), "planted.go", rule.planted, parser.SkipObjectResolution)
 			if err != nil {
 				t.Fatal(err)
 			}
-			s := sourceFile{pkg: fullPath(h.plantedIn), file: file}
-			if matchesAny(h.except, s.pkg) || len(h.finds(s)) == 0 {
+			s := sourceFile{pkg: fullPath(rule.plantedIn), file: file}
+			if matchesAny(rule.except, s.pkg) || len(rule.findViolations(s)) == 0 {
 				t.Error("not caught")
 			}
 		})

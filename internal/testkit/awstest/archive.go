@@ -16,8 +16,8 @@ import (
 	"time"
 )
 
-// Archive is a fake HealthImaging, as its Developer Guide describes it. It discards the content of
-// uploads.
+// Archive is a fake of AWS HealthImaging that follows its Developer Guide. It discards the content
+// of uploads.
 type Archive struct {
 	Cloud       *Cloud
 	DemandHash  bool          // reject UNSIGNED-PAYLOAD
@@ -28,7 +28,8 @@ type Archive struct {
 	lastPayload string
 }
 
-// maxUpload is the limit of "Storing instances with STOW-RS".
+// maxUpload is HealthImaging's size limit for an upload, in bytes (Developer Guide, "Storing
+// instances with STOW-RS").
 const maxUpload = 1e9
 
 // Uploads returns the sizes of the accepted uploads, and the X-Amz-Content-Sha256 header of the
@@ -57,7 +58,7 @@ func (a *Archive) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		writeJSON(w, http.StatusBadRequest, map[string]string{"message": "Body ended early"})
 	case r.Method == http.MethodPost && r.ContentLength < 0: // the guide's example sends a length
 		writeJSON(w, http.StatusLengthRequired, map[string]string{"message": "Content-Length is required"})
-	case r.Method == http.MethodPost && size > maxUpload: // the status is a guess
+	case r.Method == http.MethodPost && size > maxUpload: // The guide does not name the status for this case; 413 is a guess.
 		writeJSON(w, http.StatusRequestEntityTooLarge, map[string]string{"message": "Request Too Long"})
 	case r.Method == http.MethodPost:
 		a.mu.Lock()
@@ -153,8 +154,8 @@ func expectedSignature(r *http.Request, secret, scope, signed, payload string) s
 		}
 		fmt.Fprintf(&headers, "%s:%s\n", name, value)
 	}
-	twice := strings.ReplaceAll(url.PathEscape(path), "%2F", "/")
-	canonical := strings.Join([]string{r.Method, twice, strings.Join(pairs, "&"), headers.String(), signed, payload}, "\n")
+	doubleEscapedPath := strings.ReplaceAll(url.PathEscape(path), "%2F", "/")
+	canonical := strings.Join([]string{r.Method, doubleEscapedPath, strings.Join(pairs, "&"), headers.String(), signed, payload}, "\n")
 	sum := sha256.Sum256([]byte(canonical))
 	key := []byte("AWS4" + secret)
 	for _, part := range append(strings.Split(scope, "/"), strings.Join([]string{"AWS4-HMAC-SHA256", r.Header.Get("X-Amz-Date"), scope, hex.EncodeToString(sum[:])}, "\n")) {

@@ -39,7 +39,8 @@ type Cloud struct {
 	sessions      []Session
 }
 
-// QueueFaults makes each of the given handlers serve one of the next requests.
+// QueueFaults queues handlers that replace the normal response. Each of the next requests consumes
+// one handler.
 func (c *Cloud) QueueFaults(faults ...http.HandlerFunc) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -202,27 +203,28 @@ func writeXML(w http.ResponseWriter, status int, name, content string) {
 // SetRenewalOutage simulates an outage in which EC2 cannot renew sessions. EC2 then returns the
 // last session even past its Expiration, and the archive accepts it, as AWS does (aws-sdk-go-v2,
 // credentials/ec2rolecreds, HandleFailToRefresh).
-func (c *Cloud) SetRenewalOutage(stuck bool) {
+func (c *Cloud) SetRenewalOutage(outage bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.renewalOutage = stuck
+	c.renewalOutage = outage
 }
 
-// issueSession returns a new session, or the last one if it is to be repeated.
+// issueSession returns a new session. It returns the last session instead during a renewal outage,
+// or if Repeat is set and that session has not expired.
 func (c *Cloud) issueSession() Session {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if n := len(c.sessions); n > 0 && (c.renewalOutage || c.Repeat && time.Now().Before(c.sessions[n-1].ExpiresAt)) {
 		return c.sessions[n-1]
 	}
-	life := c.Lifetime
-	if life == 0 {
-		life = time.Hour
+	lifetime := c.Lifetime
+	if lifetime == 0 {
+		lifetime = time.Hour
 	}
 	n := len(c.sessions) + 1
 	s := Session{
 		AccessKey: fmt.Sprintf("ASIAEXAMPLE%09d", n), Secret: fmt.Sprintf("secret/of+session/%022d", n),
-		Token: fmt.Sprintf("FwoGZXIvYXdzE%0300d==", n), ExpiresAt: time.Now().Add(life),
+		Token: fmt.Sprintf("FwoGZXIvYXdzE%0300d==", n), ExpiresAt: time.Now().Add(lifetime),
 	}
 	c.sessions = append(c.sessions, s)
 	return s
@@ -237,8 +239,8 @@ func (c *Cloud) ExpireSessions() {
 	}
 }
 
-// LookupSession returns the session of an access key, with the time until which it is actually
-// accepted.
+// LookupSession returns the session of an access key. Its ExpiresAt is the time until which the
+// archive accepts the session. During a renewal outage, that time is always in the future.
 func (c *Cloud) LookupSession(accessKey string) (Session, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -62,7 +62,7 @@ func (c *Cloud) grantAzureToken(w http.ResponseWriter, r *http.Request, resource
 		}
 	}
 	if c.ArcFile != "" && c.Assigned == nil {
-		principal, idParam = "", "" // an agent without user-assigned identities: see MSAL for Go, verifyAzureArcUserAssignedIdentity
+		principal, idParam = "", "" // An Arc agent without user-assigned identities ignores the requested identity (MSAL for Go, verifyAzureArcUserAssignedIdentity).
 	}
 	switch {
 	case query.Get("resource") == "":
@@ -72,20 +72,20 @@ func (c *Cloud) grantAzureToken(w http.ResponseWriter, r *http.Request, resource
 		writeAzureError(w, r, http.StatusBadRequest, "invalid_request", "Identity not found")
 		return
 	}
-	g := c.issueToken(cmp.Or(principal, "system"), "", 0)
+	issued := c.issueToken(cmp.Or(principal, "system"), "", 0)
 	fields := map[string]any{
-		"access_token": g.token, "expires_on": strconv.FormatInt(g.expiresAt.Unix(), 10),
+		"access_token": issued.token, "expires_on": strconv.FormatInt(issued.expiresAt.Unix(), 10),
 		"resource": query.Get("resource"), "token_type": "Bearer",
 	}
 	if c.ExpiresOn != "" {
-		fields["expires_on"] = g.expiresAt.UTC().Format(c.ExpiresOn)
+		fields["expires_on"] = issued.expiresAt.UTC().Format(c.ExpiresOn)
 	}
 	if resourceIDParam == "msi_res_id" { // not App Service
 		// expires_in counts "from time of issuance", even for a repeated token.
 		fields["expires_in"], fields["refresh_token"] = strconv.Itoa(int(c.tokenLifetime().Seconds())), ""
 	}
 	if c.ArcFile != "" && principal != "" {
-		fields[idParam] = principal // getArcSuccessResponseWithEcho in MSAL's tests
+		fields[idParam] = principal // The Arc agent echoes the requested identity (getArcSuccessResponseWithEcho in MSAL's tests).
 	}
 	writeJSON(w, r, http.StatusOK, fields)
 }

@@ -32,10 +32,10 @@ type Cloud struct {
 	ExpiresOn      string   // one of the layouts in ExpiresOn; Unix seconds if empty
 
 	// Google.
-	Accounts  map[string]Account // by e-mail address
-	Refresh   string             // the only valid refresh token
-	Subject   string             // the subject token that the workload identity pool trusts
-	NoAccount bool               // the machine has no service account
+	Accounts     map[string]Account // by e-mail address
+	RefreshToken string             // the only valid refresh token
+	Subject      string             // the subject token that the workload identity pool trusts
+	NoAccount    bool               // the machine has no service account
 
 	mu      sync.Mutex
 	faults  []Fault
@@ -107,15 +107,15 @@ func Slow(d time.Duration) Fault {
 
 type retypedKey struct{}
 
-// Retype is a fault that makes the response use JSON numbers for numeric strings, and strings for
-// numbers.
+// Retype is a fault that swaps JSON types in the normal response: numeric strings become numbers,
+// and numbers become strings.
 func Retype(_ http.ResponseWriter, r *http.Request) bool {
 	*r = *r.WithContext(context.WithValue(r.Context(), retypedKey{}, true))
 	return false
 }
 
-// QueueFaults applies each of the given faults to one of the next requests. A nil fault leaves its
-// request alone.
+// QueueFaults queues faults. Each of the next requests consumes one fault. A nil fault lets its
+// request be served normally.
 func (c *Cloud) QueueFaults(faults ...Fault) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -173,30 +173,30 @@ func (c *Cloud) tokenLifetime() time.Duration { return cmp.Or(c.Lifetime, time.H
 // neverRepeat is the renewBefore of services that issue a new token for every request.
 const neverRepeat time.Duration = math.MaxInt64
 
-// issueToken returns a token for principal. Like a metadata service, it repeats the last token
-// until renewBefore before its expiry.
+// issueToken returns a token for principal. Like a metadata service, it returns the principal's
+// last token again as long as that token has more than renewBefore left.
 func (c *Cloud) issueToken(principal, scope string, renewBefore time.Duration) issuedToken {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if g, ok := c.granted[principal]; ok && time.Until(g.expiresAt) > renewBefore {
-		return g
+	if issued, ok := c.granted[principal]; ok && time.Until(issued.expiresAt) > renewBefore {
+		return issued
 	}
 	c.count++
-	g := issuedToken{token: fmt.Sprintf("token-%d-of-%s", c.count, principal), scope: scope, expiresAt: time.Now().Add(c.tokenLifetime())}
+	issued := issuedToken{token: fmt.Sprintf("token-%d-of-%s", c.count, principal), scope: scope, expiresAt: time.Now().Add(c.tokenLifetime())}
 	if c.granted == nil {
 		c.granted = make(map[string]issuedToken)
 	}
-	c.granted[principal] = g
-	return g
+	c.granted[principal] = issued
+	return issued
 }
 
 // Granted reports whether token is the current token of some principal and has not expired.
 func (c *Cloud) Granted(token string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, g := range c.granted {
-		if g.token == token {
-			return time.Now().Before(g.expiresAt)
+	for _, issued := range c.granted {
+		if issued.token == token {
+			return time.Now().Before(issued.expiresAt)
 		}
 	}
 	return false

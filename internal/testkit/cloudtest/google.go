@@ -31,8 +31,8 @@ func (c *Cloud) serveComputeMetadata(w http.ResponseWriter, r *http.Request) {
 	case c.NoAccount || account != "default" && !known:
 		http.Error(w, "<html>The requested URL was not found on this server.</html>", http.StatusNotFound)
 	default:
-		g := c.issueToken(account, "", 4*time.Minute)
-		writeJSON(w, r, http.StatusOK, map[string]any{"access_token": g.token, "expires_in": g.secondsLeft(), "token_type": "Bearer"})
+		issued := c.issueToken(account, "", 4*time.Minute)
+		writeJSON(w, r, http.StatusOK, map[string]any{"access_token": issued.token, "expires_in": issued.secondsLeft(), "token_type": "Bearer"})
 	}
 }
 
@@ -40,9 +40,9 @@ func writeOAuthError(w http.ResponseWriter, r *http.Request, code, description s
 	writeJSON(w, r, http.StatusBadRequest, map[string]any{"error": code, "error_description": description})
 }
 
-// serveGoogleToken fakes https://oauth2.googleapis.com/token, for the grants that
-// golang.org/x/oauth2 sends there (jwt/jwt.go, and a refresh token). That library is no source for
-// the error texts.
+// serveGoogleToken fakes https://oauth2.googleapis.com/token. It supports the two grants that
+// golang.org/x/oauth2 sends there: a JWT assertion (jwt/jwt.go) and a refresh token. The error
+// texts could not be checked against that library, which does not contain them.
 func (c *Cloud) serveGoogleToken(w http.ResponseWriter, r *http.Request) {
 	principal, scope := "user", impersonationScope
 	switch r.PostFormValue("grant_type") {
@@ -57,7 +57,7 @@ func (c *Cloud) serveGoogleToken(w http.ResponseWriter, r *http.Request) {
 			writeOAuthError(w, r, "invalid_request", "Could not determine client ID from request.")
 			return
 		}
-		if r.PostFormValue("refresh_token") != c.Refresh {
+		if r.PostFormValue("refresh_token") != c.RefreshToken {
 			writeOAuthError(w, r, "invalid_grant", "Token has been expired or revoked.")
 			return
 		}
@@ -65,8 +65,8 @@ func (c *Cloud) serveGoogleToken(w http.ResponseWriter, r *http.Request) {
 		writeOAuthError(w, r, "unsupported_grant_type", "Invalid grant_type: "+r.PostFormValue("grant_type"))
 		return
 	}
-	g := c.issueToken(principal, scope, neverRepeat)
-	writeJSON(w, r, http.StatusOK, map[string]any{"access_token": g.token, "expires_in": g.secondsLeft() - 1, "token_type": "Bearer"})
+	issued := c.issueToken(principal, scope, neverRepeat)
+	writeJSON(w, r, http.StatusOK, map[string]any{"access_token": issued.token, "expires_in": issued.secondsLeft() - 1, "token_type": "Bearer"})
 }
 
 // verifyAssertion returns the account and the scope of the request's JWT assertion, or Google's
@@ -136,9 +136,9 @@ func (c *Cloud) serveTokenExchange(w http.ResponseWriter, r *http.Request) {
 	case r.PostFormValue("subject_token") != c.Subject || r.PostFormValue("scope") == "":
 		writeOAuthError(w, r, "invalid_grant", "The audience in ID Token [x] does not match the expected audience y.")
 	default:
-		g := c.issueToken("pool", r.PostFormValue("scope"), neverRepeat)
+		issued := c.issueToken("pool", r.PostFormValue("scope"), neverRepeat)
 		writeJSON(w, r, http.StatusOK, map[string]any{
-			"access_token": g.token, "expires_in": g.secondsLeft(), "token_type": "Bearer",
+			"access_token": issued.token, "expires_in": issued.secondsLeft(), "token_type": "Bearer",
 			"issued_token_type": "urn:ietf:params:oauth:token-type:access_token",
 		})
 	}
@@ -151,7 +151,7 @@ const impersonationScope = "https://www.googleapis.com/auth/cloud-platform"
 
 // serveImpersonation fakes generateAccessToken of https://iamcredentials.googleapis.com.
 func (c *Cloud) serveImpersonation(w http.ResponseWriter, r *http.Request) {
-	account, ours := strings.CutSuffix(r.PathValue("account"), ":generateAccessToken")
+	account, hasSuffix := strings.CutSuffix(r.PathValue("account"), ":generateAccessToken")
 	var request struct {
 		Scope    []string
 		Lifetime string
@@ -159,24 +159,24 @@ func (c *Cloud) serveImpersonation(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(io.LimitReader(r.Body, 1<<16)) // a partial body fails to parse below
 	_, known := c.Accounts[account]
 	switch {
-	case !ours || json.Unmarshal(body, &request) != nil || len(request.Scope) == 0 || !strings.HasSuffix(request.Lifetime, "s"):
+	case !hasSuffix || json.Unmarshal(body, &request) != nil || len(request.Scope) == 0 || !strings.HasSuffix(request.Lifetime, "s"):
 		writeAPIError(w, r, http.StatusBadRequest, "INVALID_ARGUMENT", "Request contains an invalid argument.")
 	case !c.hasImpersonationScope(r.Header.Get("Authorization")):
 		writeAPIError(w, r, http.StatusUnauthorized, "UNAUTHENTICATED", "Request had invalid authentication credentials.")
 	case !known:
 		writeAPIError(w, r, http.StatusForbidden, "PERMISSION_DENIED", "Permission 'iam.serviceAccounts.getAccessToken' denied on resource (or it may not exist).")
 	default:
-		g := c.issueToken(account, strings.Join(request.Scope, " "), neverRepeat)
-		writeJSON(w, r, http.StatusOK, map[string]any{"accessToken": g.token, "expireTime": g.expiresAt.UTC().Format(time.RFC3339)})
+		issued := c.issueToken(account, strings.Join(request.Scope, " "), neverRepeat)
+		writeJSON(w, r, http.StatusOK, map[string]any{"accessToken": issued.token, "expireTime": issued.expiresAt.UTC().Format(time.RFC3339)})
 	}
 }
 
 func (c *Cloud) hasImpersonationScope(authorization string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, g := range c.granted {
-		if authorization == "Bearer "+g.token {
-			return strings.Contains(g.scope, impersonationScope)
+	for _, issued := range c.granted {
+		if authorization == "Bearer "+issued.token {
+			return strings.Contains(issued.scope, impersonationScope)
 		}
 	}
 	return false

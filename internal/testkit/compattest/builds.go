@@ -21,7 +21,8 @@ var releasedCommits string
 
 // Build is one build of the product.
 type Build struct {
-	// Name is "current", or the commit of a released build, which reports it as its version.
+	// Name is "current" or the commit of a released build. A released build reports this commit as
+	// its version.
 	Name           string
 	Binary, Plugin string
 }
@@ -29,7 +30,8 @@ type Build struct {
 // Commits returns the released commits, oldest first.
 func Commits() []string { return strings.Fields(releasedCommits) }
 
-// Releases returns the released builds, oldest first. It ends the test if one is missing.
+// Releases returns the released builds, oldest first. It skips or fails the test if a build is
+// missing.
 func Releases(t *testing.T) []Build {
 	t.Helper()
 	var builds []Build
@@ -44,8 +46,9 @@ func Releases(t *testing.T) []Build {
 	return builds
 }
 
-// Current returns the build under test, which the environment names. It ends the test if
-// there is none: a build that happens to be in build/ could be out of date.
+// Current returns the build under test, which ORTHANC_OAUTH_BINARY and ORTHANC_OAUTH_PLUGIN name.
+// If they name no build, it skips or fails the test. It does not fall back to build/, because the
+// files there could be out of date.
 func Current(t *testing.T) Build {
 	t.Helper()
 	binary := os.Getenv("ORTHANC_OAUTH_BINARY")

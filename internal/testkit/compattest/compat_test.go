@@ -187,8 +187,8 @@ func TestPromise_EventsAndVariables(t *testing.T) {
 	CheckOffered(t, "variable", variables)
 }
 
-// The list must keep every line that it had at a released commit. The first released commit
-// has no list; the list was added by the commit after it.
+// offered.txt must keep every line that it had at a released commit. The first released commit has
+// no such file, so the test uses the commit that added the file instead.
 func TestPromise_NothingIsRemovedFromTheList(t *testing.T) {
 	const releasedList = "internal/lab/promise/offered.txt" // The path of the list in the released commits.
 	git := func(args ...string) string {
@@ -212,7 +212,8 @@ func TestPromise_NothingIsRemovedFromTheList(t *testing.T) {
 	for _, commit := range append(Commits()[1:], added[len(added)-1]) {
 		for line := range strings.Lines(git("show", commit+":"+releasedList)) {
 			line = strings.TrimSuffix(line, "\n")
-			// An exception may be removed, because the entry that it excuses can come back.
+			// An exception line may be removed. That happens when the entry that it excuses is
+			// offered again.
 			if !strings.HasPrefix(line, "#") && !strings.HasPrefix(line, exceptionPrefix) && !slices.Contains(lines, line) {
 				t.Errorf("removed from the list since %s: %s", commit, line)
 			}

@@ -83,7 +83,7 @@ func Fields(t *testing.T, text []byte) (all []string) {
 			for _, member := range v {
 				walk(at+"[]", member)
 			}
-		case nil: // null has no type; another response has to reveal it
+		case nil: // A null does not reveal the field's type, so the field is left out.
 		default:
 			kind := map[reflect.Kind]string{reflect.Bool: "boolean", reflect.Float64: "number", reflect.String: "string"}
 			all = append(all, fmt.Sprintf("%s %s", at, kind[reflect.TypeOf(v).Kind()]))

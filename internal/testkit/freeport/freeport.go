@@ -26,10 +26,10 @@ const (
 // ErrExhausted means that every block of ports is reserved.
 var ErrExhausted = errors.New("no free ports: too many tests run on this machine, or something else listens on most ports from 10000 to 32000")
 
-// reservation holds the ports of this process. A server binds its port some time after the port was
-// found free, a second for Orthanc, and meanwhile the tests of other packages search for ports too.
-// Each process therefore reserves a whole block, by listening on the block's first port until it
-// exits.
+// reservation holds the ports of this process. Finding a free port is not enough: a server binds
+// its port only later (Orthanc after a second), and meanwhile the tests of another package could
+// pick the same port. Each process therefore reserves a whole block of ports. It marks the block as
+// taken by listening on the block's first port until it exits.
 var reservation struct {
 	sync.Mutex
 	next, end int

@@ -47,8 +47,8 @@ type assertionHeader struct {
 	Alg, Kid, Typ, X5t string
 }
 
-// checkHeader returns the reason why the profile refuses a header, or "" if it accepts it.
-func (p AssertionProfile) checkHeader(h assertionHeader) string {
+// headerRefusalReason returns the reason why the profile refuses a header, or "" if it accepts it.
+func (p AssertionProfile) headerRefusalReason(h assertionHeader) string {
 	switch {
 	case p == SMART && (h.Kid == "" || h.Typ != "JWT" || h.Alg != "RS384" && h.Alg != "ES384"),
 		p == ByIssuer && h.Typ != "client-authentication+jwt",
@@ -79,11 +79,11 @@ func requestURL(r *http.Request) string {
 	return scheme + "://" + r.Host + r.URL.Path
 }
 
-// verifyAssertion returns the reason why client c's assertion is refused, or "" if it is valid. It
+// assertionRefusalReason returns the reason why client c's assertion is refused, or "" if it is valid. It
 // is as strict as the strictest real provider. The caller must hold mu.
-func (i *IdP) verifyAssertion(c *Client, q tokenRequest) string {
-	parts := strings.Split(q.assertion, ".")
-	if q.form.Get("client_assertion_type") != jwtBearer || len(parts) != 3 {
+func (i *IdP) assertionRefusalReason(c *Client, req tokenRequest) string {
+	parts := strings.Split(req.assertion, ".")
+	if req.form.Get("client_assertion_type") != jwtBearer || len(parts) != 3 {
 		return "no JWT assertion"
 	}
 	var head assertionHeader
@@ -92,13 +92,13 @@ func (i *IdP) verifyAssertion(c *Client, q tokenRequest) string {
 	if err != nil || !decodeSegment(parts[0], &head) || !decodeSegment(parts[1], &claims) {
 		return "the assertion is malformed"
 	}
-	if reason := i.opts.Profile.checkHeader(head); reason != "" {
+	if reason := i.opts.Profile.headerRefusalReason(head); reason != "" {
 		return reason
 	}
 	if !c.verifySignature(head, parts[0]+"."+parts[1], signature) {
 		return "the signature does not verify"
 	}
-	audience := q.url
+	audience := req.url
 	if i.opts.Profile == ByIssuer {
 		audience, _ = i.document["issuer"].(string)
 	}
@@ -127,8 +127,8 @@ func decodeSegment(part string, into any) bool {
 }
 
 // verifySignature reports whether one of the client's keys or secrets verifies a signature (RFC
-// 7518, 3). If the keys have ids and the header names one, only that key is tried, as in Keycloak
-// (PublicKeysWrapper.getKeyByKidAndAlg).
+// 7518, 3). If the client registered its keys with ids and the header has a kid, only the key with
+// that id is tried, as in Keycloak (PublicKeysWrapper.getKeyByKidAndAlg).
 func (c *Client) verifySignature(head assertionHeader, text string, signature []byte) bool {
 	alg := head.Alg
 	hash := map[string]crypto.Hash{"256": crypto.SHA256, "384": crypto.SHA384}[strings.TrimLeft(alg, "ERSPH")]

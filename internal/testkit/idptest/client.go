@@ -93,8 +93,8 @@ func (r *tokenRequest) parseCredentials(header string) {
 }
 
 // parseBasic parses client credentials according to RFC 6749, 2.3.1: both parts are form-urlencoded
-// before they are joined. Like half of the real providers it is strict, and treats a byte that
-// should have been encoded as malformed.
+// before they are joined. If a part contains a byte that should have been encoded, the header
+// counts as malformed. Half of the real providers are equally strict.
 func parseBasic(header string) (id, secret string, malformed bool) {
 	scheme, encoded, _ := strings.Cut(header, " ")
 	raw, err := base64.StdEncoding.DecodeString(encoded)
@@ -129,34 +129,34 @@ func (r *tokenRequest) cacheKey() string {
 	return strings.Join([]string{r.id, r.form.Get("scope"), r.form.Get("audience"), r.form.Get("resource")}, "|")
 }
 
-// validateRequest returns the refusal for an invalid request, or nil.
-func (i *IdP) validateRequest(q tokenRequest) *Response {
-	if reason := q.validateForm(); reason != "" {
+// refusalForRequest returns the refusal for an invalid request, or nil.
+func (i *IdP) refusalForRequest(req tokenRequest) *Response {
+	if reason := req.formErrorCode(); reason != "" {
 		return &Response{Status: http.StatusBadRequest, Error: reason}
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	c := i.clients[q.id]
-	if c == nil || !c.authenticates(q) {
+	c := i.clients[req.id]
+	if c == nil || !c.acceptsCredentials(req) {
 		return &Response{Status: http.StatusUnauthorized, Error: "invalid_client"}
 	}
-	if q.style == "assertion" {
-		if reason := i.verifyAssertion(c, q); reason != "" {
+	if req.style == "assertion" {
+		if reason := i.assertionRefusalReason(c, req); reason != "" {
 			return &Response{Status: http.StatusUnauthorized, Error: "invalid_client", Body: reason}
 		}
 	}
-	if !c.allowsScope(q.form.Get("scope")) {
+	if !c.allowsScope(req.form.Get("scope")) {
 		return &Response{Status: http.StatusBadRequest, Error: "invalid_scope"}
 	}
-	if c.Audience != "" && c.Audience != q.form.Get("audience") {
+	if c.Audience != "" && c.Audience != req.form.Get("audience") {
 		return &Response{Status: http.StatusForbidden, Error: "access_denied"}
 	}
 	return nil
 }
 
-// validateForm returns the OAuth error code for a request that is malformed regardless of its
+// formErrorCode returns the OAuth error code for a request that is malformed regardless of its
 // client, or "".
-func (r *tokenRequest) validateForm() string {
+func (r *tokenRequest) formErrorCode() string {
 	form, _, _ := strings.Cut(r.contentType, ";")
 	switch {
 	case r.method != http.MethodPost, r.formErr != nil, r.inURL, r.style == "both":
@@ -174,17 +174,17 @@ func (r *tokenRequest) validateForm() string {
 	return ""
 }
 
-// authenticates reports whether a request uses a style that the client allows and one of its
-// secrets.
-func (c *Client) authenticates(q tokenRequest) bool {
-	if q.malformedBasic || q.style == "none" || len(c.Styles) > 0 && !slices.Contains(c.Styles, q.style) {
+// acceptsCredentials reports whether a request uses an authentication style that the client allows, and
+// carries one of the client's secrets. For an assertion, it checks only the style.
+func (c *Client) acceptsCredentials(req tokenRequest) bool {
+	if req.malformedBasic || req.style == "none" || len(c.Styles) > 0 && !slices.Contains(c.Styles, req.style) {
 		return false
 	}
-	if q.style == "assertion" {
-		return true // verifyAssertion checks the assertion itself
+	if req.style == "assertion" {
+		return true // assertionRefusalReason checks the assertion itself
 	}
 	return slices.ContainsFunc(c.Secrets, func(s string) bool {
-		return subtle.ConstantTimeCompare([]byte(s), []byte(q.secret)) == 1
+		return subtle.ConstantTimeCompare([]byte(s), []byte(req.secret)) == 1
 	})
 }
 

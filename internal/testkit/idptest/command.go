@@ -42,21 +42,21 @@ type commandFlags struct {
 // Command runs a provider and a bearer gate until ctx ends. It also runs a Target, unless -upstream
 // names a DICOMweb server. It prints Ready to stdout.
 func Command(ctx context.Context, args []string, stdout, stderr io.Writer) error {
-	s, err := parseFlags(args, stderr)
+	flags, err := parseFlags(args, stderr)
 	if errors.Is(err, flag.ErrHelp) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	if s.probe != "" {
-		return probeURL(ctx, s.probe)
+	if flags.probe != "" {
+		return probeURL(ctx, flags.probe)
 	}
-	world, err := s.newWorld()
+	world, err := flags.newWorld()
 	if err != nil {
 		return err
 	}
-	ready, stop, err := world.listen(s)
+	ready, stop, err := world.startServers(flags)
 	if err != nil {
 		return err
 	}
@@ -69,31 +69,31 @@ func Command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 }
 
 func parseFlags(args []string, stderr io.Writer) (commandFlags, error) {
-	var s commandFlags
+	var flags commandFlags
 	f := flag.NewFlagSet("idp", flag.ContinueOnError)
 	f.SetOutput(stderr)
-	f.StringVar(&s.idp, "listen", "127.0.0.1:0", "address of the token endpoint")
-	f.StringVar(&s.gate, "gate", "127.0.0.1:0", "address of the bearer gate")
-	f.StringVar(&s.other, "other", "", "address of another server's gate for the same tokens, with a script of its own; empty: none")
-	f.StringVar(&s.open, "open", "", "address of a way past the gate, for comparison: what is behind it without a check of tokens; empty: none")
-	f.StringVar(&s.control, "control", "127.0.0.1:0", "address of the control route; keep it on loopback")
-	f.StringVar(&s.upstream, "upstream", "", "DICOMweb server behind the gate, user information included; empty: a small one of its own")
-	f.DurationVar(&s.lifetime, "lifetime", time.Hour, "how long a token lives")
-	f.BoolVar(&s.single, "single", false, "keep one live token of each client: a grant ends those before")
-	f.BoolVar(&s.jwt, "jwt", false, "issue tokens that look like JWTs")
-	f.BoolVar(&s.tls, "tls", false, "serve the token endpoint over TLS with a certificate of its own authority")
-	f.BoolVar(&s.expired, "expired", false, "with -tls: a certificate that has expired")
-	f.StringVar(&s.caFile, "ca-file", "", "with -tls: where to write the authority's certificate")
-	f.StringVar(&s.caKeyFile, "ca-key-file", "", "with -ca-file: keep the authority's key here, and go on with the authority that both files hold")
-	f.StringVar(&s.hosts, "hosts", "", "with -tls: names of the certificate, with commas between them; empty: loopback")
-	f.StringVar(&s.probe, "probe", "", "only get this URL, and fail unless that succeeds: a health check for images without a shell")
-	f.BoolVar(&s.discard, "discard", false, "keep no instance (see TargetConfig.Discard)")
+	f.StringVar(&flags.idp, "listen", "127.0.0.1:0", "address of the token endpoint")
+	f.StringVar(&flags.gate, "gate", "127.0.0.1:0", "address of the bearer gate")
+	f.StringVar(&flags.other, "other", "", "address of another server's gate for the same tokens, with a script of its own; empty: none")
+	f.StringVar(&flags.open, "open", "", "address of a way past the gate, for comparison: what is behind it without a check of tokens; empty: none")
+	f.StringVar(&flags.control, "control", "127.0.0.1:0", "address of the control route; keep it on loopback")
+	f.StringVar(&flags.upstream, "upstream", "", "DICOMweb server behind the gate, user information included; empty: a small one of its own")
+	f.DurationVar(&flags.lifetime, "lifetime", time.Hour, "how long a token lives")
+	f.BoolVar(&flags.single, "single", false, "keep one live token of each client: a grant ends those before")
+	f.BoolVar(&flags.jwt, "jwt", false, "issue tokens that look like JWTs")
+	f.BoolVar(&flags.tls, "tls", false, "serve the token endpoint over TLS with a certificate of its own authority")
+	f.BoolVar(&flags.expired, "expired", false, "with -tls: a certificate that has expired")
+	f.StringVar(&flags.caFile, "ca-file", "", "with -tls: where to write the authority's certificate")
+	f.StringVar(&flags.caKeyFile, "ca-key-file", "", "with -ca-file: keep the authority's key here, and go on with the authority that both files hold")
+	f.StringVar(&flags.hosts, "hosts", "", "with -tls: names of the certificate, with commas between them; empty: loopback")
+	f.StringVar(&flags.probe, "probe", "", "only get this URL, and fail unless that succeeds: a health check for images without a shell")
+	f.BoolVar(&flags.discard, "discard", false, "keep no instance (see TargetConfig.Discard)")
 	f.Func("client", "id:secret of a client; may be given several times (default demo:demo-secret)", func(v string) error {
 		id, secret, ok := strings.Cut(v, ":")
 		if !ok || id == "" || secret == "" {
 			return errors.New("want id:secret")
 		}
-		s.clients = append(s.clients, Client{ID: id, Secrets: []string{secret}})
+		flags.clients = append(flags.clients, Client{ID: id, Secrets: []string{secret}})
 		return nil
 	})
 	f.Func("client-file", "id:file of a client whose secret stands in a file", func(v string) error {
@@ -102,16 +102,16 @@ func parseFlags(args []string, stderr io.Writer) (commandFlags, error) {
 			return errors.New("want id:file")
 		}
 		raw, err := os.ReadFile(file)
-		s.clients = append(s.clients, Client{ID: id, Secrets: []string{strings.TrimSpace(string(raw))}})
+		flags.clients = append(flags.clients, Client{ID: id, Secrets: []string{strings.TrimSpace(string(raw))}})
 		return err
 	})
 	if err := f.Parse(args); err != nil {
-		return s, err
+		return flags, err
 	}
-	if len(s.clients) == 0 {
-		s.clients = []Client{{ID: "demo", Secrets: []string{"demo-secret"}}}
+	if len(flags.clients) == 0 {
+		flags.clients = []Client{{ID: "demo", Secrets: []string{"demo-secret"}}}
 	}
-	return s, nil
+	return flags, nil
 }
 
 func (f commandFlags) newWorld() (World, error) {
@@ -185,13 +185,13 @@ func probeURL(ctx context.Context, url string) error {
 	return callJSON(ctx, http.DefaultClient, url, "", "", &body)
 }
 
-// listen starts all servers. The function stop closes them.
-func (w World) listen(s commandFlags) (ready Ready, stop func(), err error) {
-	valid, expired, err := s.tlsConfigs()
+// startServers starts all servers. The function stop closes them.
+func (w World) startServers(flags commandFlags) (ready Ready, stop func(), err error) {
+	valid, expired, err := flags.tlsConfigs()
 	if err != nil {
 		return Ready{}, nil, err
 	}
-	if w.Endpoint, err = ListenEndpoint(w.IdP, s.idp, valid, expired); err != nil {
+	if w.Endpoint, err = ListenEndpoint(w.IdP, flags.idp, valid, expired); err != nil {
 		return Ready{}, nil, err
 	}
 	open := []*Server{w.Endpoint.Server}
@@ -215,18 +215,18 @@ func (w World) listen(s commandFlags) (ready Ready, stop func(), err error) {
 		open = append(open, server)
 		return server.URL
 	}
-	if s.expired {
+	if flags.expired {
 		err = w.Endpoint.Expire(true)
 	}
 	ready.Token = w.Endpoint.URL + "/token"
-	ready.Gate = add(w.Marks.Watch(w.Gate), s.gate)
+	ready.Gate = add(w.Marks.Watch(w.Gate), flags.gate)
 	if w.Other != nil {
-		ready.Other = add(w.Marks.Watch(w.Other), s.other)
+		ready.Other = add(w.Marks.Watch(w.Other), flags.other)
 	}
-	if s.open != "" {
-		ready.Open = add(w.Marks.Watch(w.Gate.next), s.open)
+	if flags.open != "" {
+		ready.Open = add(w.Marks.Watch(w.Gate.next), flags.open)
 	}
-	ready.Control = add(w.Control(), s.control)
+	ready.Control = add(w.Control(), flags.control)
 	if err != nil {
 		stop()
 		return Ready{}, nil, err

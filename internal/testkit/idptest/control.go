@@ -52,52 +52,52 @@ type ControlRequest struct {
 }
 
 // Do applies a control request. It fails only if the endpoint cannot listen again.
-func (w World) Do(o ControlRequest) error {
-	if o.Behave {
+func (w World) Do(request ControlRequest) error {
+	if request.Behave {
 		w.IdP.ClearScript()
 	}
-	if o.Forget {
+	if request.Forget {
 		w.IdP.ResetCounts()
 	}
-	w.IdP.Script(o.Script...)
-	if o.Always != nil {
-		w.IdP.Always(*o.Always)
+	w.IdP.Script(request.Script...)
+	if request.Always != nil {
+		w.IdP.Always(*request.Always)
 	}
-	for client, secrets := range o.Secrets {
+	for client, secrets := range request.Secrets {
 		w.IdP.SetSecrets(client, secrets...)
 	}
-	for _, token := range o.Revoke {
+	for _, token := range request.Revoke {
 		w.IdP.Revoke(token)
 	}
-	if o.RevokeAll {
+	if request.RevokeAll {
 		w.IdP.RevokeAll()
 	}
-	if o.Single != nil {
-		w.IdP.SetSingleToken(*o.Single)
+	if request.Single != nil {
+		w.IdP.SetSingleToken(*request.Single)
 	}
-	if o.Gate != nil && w.Gate != nil {
-		w.Gate.Script(*o.Gate)
+	if request.Gate != nil && w.Gate != nil {
+		w.Gate.Script(*request.Gate)
 	}
-	if o.Other != nil && w.Other != nil {
-		w.Other.Script(*o.Other)
+	if request.Other != nil && w.Other != nil {
+		w.Other.Script(*request.Other)
 	}
-	return w.applyToEndpoint(o)
+	return w.applyToEndpoint(request)
 }
 
 // applyToEndpoint applies the fields Expired and Down to the provider's endpoint.
-func (w World) applyToEndpoint(o ControlRequest) error {
+func (w World) applyToEndpoint(request ControlRequest) error {
 	if w.Endpoint == nil {
 		return nil
 	}
-	if o.Expired != nil {
-		if err := w.Endpoint.Expire(*o.Expired); err != nil {
+	if request.Expired != nil {
+		if err := w.Endpoint.Expire(*request.Expired); err != nil {
 			return err
 		}
 	}
-	if o.Down == nil {
+	if request.Down == nil {
 		return nil
 	}
-	if *o.Down {
+	if *request.Down {
 		w.Endpoint.Down()
 		return nil
 	}
@@ -129,14 +129,14 @@ func (w World) Control() http.Handler {
 	mux.HandleFunc("GET /uses", func(rw http.ResponseWriter, _ *http.Request) { writeJSON(rw, http.StatusOK, w.tokenUses()) })
 	mux.HandleFunc("GET /marks", func(rw http.ResponseWriter, _ *http.Request) { writeJSON(rw, http.StatusOK, w.markedRequests()) })
 	mux.HandleFunc("POST /order", func(rw http.ResponseWriter, r *http.Request) {
-		var o ControlRequest
+		var request ControlRequest
 		in := json.NewDecoder(http.MaxBytesReader(rw, r.Body, maxControlBytes))
 		in.DisallowUnknownFields()
-		if err := in.Decode(&o); err != nil {
+		if err := in.Decode(&request); err != nil {
 			http.Error(rw, "decode order: "+err.Error(), http.StatusBadRequest)
 			return
 		}
-		if err := w.Do(o); err != nil {
+		if err := w.Do(request); err != nil {
 			http.Error(rw, err.Error(), http.StatusInternalServerError)
 			return
 		}
@@ -166,8 +166,8 @@ type Remote struct {
 }
 
 // Do applies a control request and returns the counts after it.
-func (r Remote) Do(ctx context.Context, o ControlRequest) (Report, error) {
-	raw, err := json.Marshal(o)
+func (r Remote) Do(ctx context.Context, request ControlRequest) (Report, error) {
+	raw, err := json.Marshal(request)
 	if err != nil {
 		return Report{}, fmt.Errorf("encode order: %w", err)
 	}

@@ -184,7 +184,7 @@ func (s *elementScanner) skipItems(depth int) error {
 	}
 }
 
-// Encode returns a DICOM file in Explicit VR Little Endian, with the attributes of d and pixel data
+// Encode returns a DICOM file in Explicit VR Little Endian, with the attributes of i and pixel data
 // of the given size.
 func (i Instance) Encode(pixels int) []byte {
 	var meta, body bytes.Buffer

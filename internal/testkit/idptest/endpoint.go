@@ -13,8 +13,8 @@ type Endpoint struct {
 	expired atomic.Bool
 }
 
-// ListenEndpoint serves handler with the TLS configuration valid, or with expired after
-// Expire(true). If valid is nil, it serves plain HTTP.
+// ListenEndpoint serves handler on addr. It uses the TLS configuration in valid at first, and the
+// one in expired after Expire(true). If valid is nil, it serves plain HTTP.
 func ListenEndpoint(handler http.Handler, addr string, valid, expired *tls.Config) (*Endpoint, error) {
 	e := &Endpoint{}
 	opts := ServerOptions{Addr: addr}

@@ -29,7 +29,7 @@ func TestCommand_ExpiresItsCertificateAndGoesDownOnRequest(t *testing.T) {
 		}
 		return err
 	}
-	order := func(o ControlRequest) {
+	control := func(o ControlRequest) {
 		t.Helper()
 		if _, err := remote.Do(t.Context(), o); err != nil {
 			t.Fatal(err)
@@ -39,21 +39,21 @@ func TestCommand_ExpiresItsCertificateAndGoesDownOnRequest(t *testing.T) {
 	if err := get(); err != nil {
 		t.Fatalf("at first: %v", err)
 	}
-	order(ControlRequest{Expired: &yes})
+	control(ControlRequest{Expired: &yes})
 	if invalid, ok := errors.AsType[*tls.CertificateVerificationError](get()); !ok {
 		t.Error("no certificate error")
-	} else if why, ok := errors.AsType[x509.CertificateInvalidError](invalid.Err); !ok || why.Reason != x509.Expired {
+	} else if cause, ok := errors.AsType[x509.CertificateInvalidError](invalid.Err); !ok || cause.Reason != x509.Expired {
 		t.Errorf("the certificate is not expired: %v", invalid.Err)
 	}
-	order(ControlRequest{Expired: &no})
+	control(ControlRequest{Expired: &no})
 	if err := get(); err != nil {
 		t.Errorf("valid again: %v", err)
 	}
-	order(ControlRequest{Down: &yes})
+	control(ControlRequest{Down: &yes})
 	if err := get(); err == nil {
 		t.Error("answered while down")
 	}
-	order(ControlRequest{Down: &no})
+	control(ControlRequest{Down: &no})
 	if err := get(); err != nil {
 		t.Errorf("up again: %v", err)
 	}
@@ -68,7 +68,7 @@ func TestCommand_KeepsItsCAAcrossRestarts(t *testing.T) {
 		t.Fatal(err1, err2)
 	}
 	if string(first.PEM()) != string(second.PEM()) {
-		t.Error("a restart made another authority: those that trust the first are cut off")
+		t.Error("a restart created a new CA, so clients that trust the first CA would fail")
 	}
 }
 

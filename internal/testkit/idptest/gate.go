@@ -44,8 +44,9 @@ type GateScript struct {
 	// RejectSeen limits RejectStatus to the tokens that the gate accepted before it got this
 	// script. Other tokens are accepted.
 	RejectSeen bool `json:"refuse_seen,omitempty"`
-	// DeadStatus replaces the 401 for an unknown, expired or revoked token. Some real gateways use
-	// the other statuses of RejectStatus for these.
+	// DeadStatus, if set, replaces the 401 for an unknown, expired or revoked token. It accepts the
+	// same values as RejectStatus, because some real gateways answer such tokens with 403, a
+	// redirect or a login page.
 	DeadStatus int `json:"dead_status,omitempty"`
 	// Login is the target of a 302. The default is a host that does not exist.
 	Login string `json:"login,omitempty"`
@@ -95,7 +96,8 @@ func NewGate(cfg GateConfig) *Gate {
 	transport := cfg.Transport
 	if transport == nil {
 		// Orthanc 1.12 and later close a connection that has been idle for a second. An upload that
-		// starts on it at that moment would be lost.
+		// starts on the connection at that moment would be lost, so the gate closes idle
+		// connections after half a second.
 		own := &http.Transport{MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Second / 2, DisableCompression: true}
 		transport, g.closeIdle = own, own.CloseIdleConnections
 	}
@@ -188,8 +190,9 @@ func (g *Gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // statusAccepted is the status with which authorize lets a request through.
 const statusAccepted = 0
 
-// authorize returns the status with which to reject a request, or statusAccepted, and the current
-// script. It counts the decision.
+// authorize decides whether to let a request through, and counts the decision. It returns
+// statusAccepted or the status with which to reject the request. It also returns a copy of the
+// current script.
 func (g *Gate) authorize(r *http.Request) (status int, s GateScript) {
 	token, hasToken := bearerToken(r)
 	state := Unknown
@@ -199,10 +202,10 @@ func (g *Gate) authorize(r *http.Request) (status int, s GateScript) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.useLog.record(r, token, state)
-	return g.decideLocked(r, token, state, hasToken), g.script
+	return g.rejectionStatusLocked(r, token, state, hasToken), g.script
 }
 
-func (g *Gate) decideLocked(r *http.Request, token string, state TokenState, hasToken bool) int {
+func (g *Gate) rejectionStatusLocked(r *http.Request, token string, state TokenState, hasToken bool) int {
 	s, c := &g.script, &g.counts
 	dead := statusOr(s.DeadStatus, http.StatusUnauthorized)
 	switch {

@@ -18,25 +18,25 @@ import (
 )
 
 func testInstance(n int) Instance {
-	d := Instance{
+	instance := Instance{
 		Class: "1.2.840.10008.5.1.4.1.1.7", SOP: fmt.Sprintf("1.2.3.4.%d", n),
 		StudyDate: "20240102", Modality: "OT", PatientName: "Doe^Jane", PatientID: "P1",
 		Study: "1.2.3", Series: "1.2.3.4",
 	}
-	d.Raw = d.Encode(1024)
-	return d
+	instance.Raw = instance.Encode(1024)
+	return instance
 }
 
 // stow sends instances and returns the status.
 func stow(ctx context.Context, rt http.RoundTripper, base, token string, instances ...Instance) (int, error) {
 	var body bytes.Buffer
 	m := multipart.NewWriter(&body)
-	for _, d := range instances {
+	for _, instance := range instances {
 		part, err := m.CreatePart(textproto.MIMEHeader{"Content-Type": {"application/dicom"}})
 		if err != nil {
 			return 0, err
 		}
-		_, _ = part.Write(d.Raw)
+		_, _ = part.Write(instance.Raw)
 	}
 	_ = m.Close()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, base+"/studies", &body)
@@ -88,9 +88,9 @@ func TestGate_FollowsItsScript(t *testing.T) {
 		"refuses another path": {GateScript{RejectPath: "/series"}, []int{200, 200, 200}},
 		"forbids":              {GateScript{Forbid: true}, []int{403, 403, 403}},
 		"refuses after a read": {GateScript{RejectNext: 1, Drain: true}, []int{401, 200, 200}},
-		"refuses by itself":    {GateScript{RejectStatus: 401}, []int{401, 401, 401}},
+		"rejects a live token":    {GateScript{RejectStatus: 401}, []int{401, 401, 401}},
 		"sends to a login":     {GateScript{RejectStatus: 302}, []int{302, 302, 302}},
-		"refuses what it had accepted, and this is new": {GateScript{RejectStatus: 403, RejectSeen: true}, []int{200, 200, 200}},
+		"RejectSeen accepts a new token": {GateScript{RejectStatus: 403, RejectSeen: true}, []int{200, 200, 200}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			g := NewGate(GateConfig{State: i.State, Handler: NewTarget(TargetConfig{})})
@@ -302,13 +302,13 @@ func TestTarget_IsBounded(t *testing.T) {
 }
 
 func TestTarget_DiscardAcceptsStudiesOfAnySize(t *testing.T) {
-	d := testInstance(1)
-	d.Raw = d.Encode(1 << 20)
+	instance := testInstance(1)
+	instance.Raw = instance.Encode(1 << 20)
 	target := NewTarget(TargetConfig{Discard: true, MaxBytes: 1})
-	if status, err := stow(t.Context(), InMemory(target), "http://t", "", d); status != 200 || err != nil {
+	if status, err := stow(t.Context(), InMemory(target), "http://t", "", instance); status != 200 || err != nil {
 		t.Fatal(status, err)
 	}
-	if c := target.Counts(); c.Stored != 1 || c.Bytes != int64(len(d.Raw)) || len(target.instances) != 0 {
+	if c := target.Counts(); c.Stored != 1 || c.Bytes != int64(len(instance.Raw)) || len(target.instances) != 0 {
 		t.Fatalf("counts %+v, kept %d", c, len(target.instances))
 	}
 }
@@ -342,7 +342,7 @@ func FuzzParseInstance(f *testing.F) {
 	f.Add(whole)
 	f.Add(whole[:200])
 	f.Fuzz(func(t *testing.T, raw []byte) {
-		if d, err := ParseInstance(raw); err == nil && (d.Study == "" || d.SOP == "") {
+		if instance, err := ParseInstance(raw); err == nil && (instance.Study == "" || instance.SOP == "") {
 			t.Fatal("accepted without its UIDs")
 		}
 	})

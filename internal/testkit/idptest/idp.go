@@ -70,10 +70,10 @@ func (i *IdP) Script(responses ...Response) {
 }
 
 // Always sets the response to use while the queue is empty. The zero Response grants a token.
-func (i *IdP) Always(a Response) {
+func (i *IdP) Always(response Response) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.always = a
+	i.always = response
 }
 
 // SetSingleToken makes the provider keep only one live token per client, as some real providers do:
@@ -98,9 +98,9 @@ func (i *IdP) nextResponse() Response {
 	if len(i.queue) == 0 {
 		return i.always
 	}
-	a := i.queue[0]
+	response := i.queue[0]
 	i.queue = i.queue[1:]
-	return a
+	return response
 }
 
 // now returns the time on this provider's wall clock.
@@ -120,19 +120,19 @@ func (i *IdP) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	entry := i.recordArrival(remoteHost(r), req)
 	defer i.recordEnd(entry)
 	w.Header().Set("Date", i.now().UTC().Format(http.TimeFormat))
-	a := i.nextResponse()
-	if !sleepContext(r.Context(), a.Delay) {
+	response := i.nextResponse()
+	if !sleepContext(r.Context(), response.Delay) {
 		return
 	}
-	if a.Kind != Grant {
-		i.recordOutcome(entry, string(a.Kind))
-		i.writeFault(w, r, a)
+	if response.Kind != Grant {
+		i.recordOutcome(entry, string(response.Kind))
+		i.writeFault(w, r, response)
 		return
 	}
-	if refusal := i.validateRequest(req); refusal != nil {
+	if refusal := i.refusalForRequest(req); refusal != nil {
 		i.recordOutcome(entry, refusal.Error)
 		writeRefusal(w, *refusal)
 		return
 	}
-	i.writeGrant(w, entry, req, a)
+	i.issueAndWriteToken(w, entry, req, response)
 }

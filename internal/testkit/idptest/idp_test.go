@@ -57,9 +57,9 @@ func requestToken(ctx context.Context, rt http.RoundTripper, base string, form u
 	}
 	defer resp.Body.Close()
 	raw, err := io.ReadAll(io.LimitReader(resp.Body, 4<<20))
-	o := tokenResponse{status: resp.StatusCode, header: resp.Header, raw: string(raw)}
-	_ = json.Unmarshal(raw, &o.body)
-	return o, err
+	got := tokenResponse{status: resp.StatusCode, header: resp.Header, raw: string(raw)}
+	_ = json.Unmarshal(raw, &got.body)
+	return got, err
 }
 
 func basicAuth(id, pass string) func(*http.Request) {
@@ -71,11 +71,11 @@ func basicAuth(id, pass string) func(*http.Request) {
 
 func mustRequestToken(t *testing.T, i *IdP) tokenResponse {
 	t.Helper()
-	o, err := requestToken(t.Context(), InMemory(i), "http://idp", nil, basicAuth(clientID, secret))
+	got, err := requestToken(t.Context(), InMemory(i), "http://idp", nil, basicAuth(clientID, secret))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return o
+	return got
 }
 
 func TestToken_AuthenticatesStrictly(t *testing.T) {
@@ -107,12 +107,12 @@ func TestToken_AuthenticatesStrictly(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			i := newIdP()
-			o, err := requestToken(t.Context(), InMemory(i), "http://idp", c.form, c.auth)
+			got, err := requestToken(t.Context(), InMemory(i), "http://idp", c.form, c.auth)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if why, _ := o.body["error"].(string); o.status != c.want || why != c.why {
-				t.Fatalf("got %d %q, want %d %q", o.status, why, c.want, c.why)
+			if why, _ := got.body["error"].(string); got.status != c.want || why != c.why {
+				t.Fatalf("got %d %q, want %d %q", got.status, why, c.want, c.why)
 			}
 			if got := i.Counts(); got.Total != 1 || (got.Granted == 1) != (c.want == 200) {
 				t.Fatalf("counts %+v", got)
@@ -133,9 +133,9 @@ func TestToken_SecretsOverlapWhileTheyRotate(t *testing.T) {
 	} {
 		i.SetSecrets(clientID, step.accepted...)
 		for pass, want := range map[string]int{secret: step.old, "new": step.next} {
-			o, err := requestToken(t.Context(), InMemory(i), "http://idp", nil, basicAuth(clientID, pass))
-			if err != nil || o.status != want {
-				t.Fatalf("accepted %d secrets: got %d %v, want %d", len(step.accepted), o.status, err, want)
+			got, err := requestToken(t.Context(), InMemory(i), "http://idp", nil, basicAuth(clientID, pass))
+			if err != nil || got.status != want {
+				t.Fatalf("accepted %d secrets: got %d %v, want %d", len(step.accepted), got.status, err, want)
 			}
 		}
 	}
@@ -219,31 +219,37 @@ func TestResponse_ShapesTheGrant(t *testing.T) {
 func TestResponse_Faults(t *testing.T) {
 	for name, c := range map[string]struct {
 		answer Response
-		check  func(o tokenResponse, err error) bool
+		check  func(got tokenResponse, err error) bool
 	}{
-		"refuse":   {Response{Kind: Refuse, Status: 401, Error: "invalid_client"}, func(o tokenResponse, _ error) bool { return o.status == 401 && o.body["error"] == "invalid_client" }},
-		"throttle": {Response{Kind: Throttle, RetryAfter: "60"}, func(o tokenResponse, _ error) bool { return o.status == 429 && o.header.Get("Retry-After") == "60" }},
-		"raw": {Response{Kind: Raw, Status: 503, Body: "x", Header: map[string]string{"X-A": "b"}}, func(o tokenResponse, _ error) bool {
-			return o.status == 503 && o.raw == "x" && o.header.Get("X-A") == "b"
+		"refuse": {Response{Kind: Refuse, Status: 401, Error: "invalid_client"}, func(got tokenResponse, _ error) bool {
+			return got.status == 401 && got.body["error"] == "invalid_client"
 		}},
-		"html":      {Response{Kind: HTML}, func(o tokenResponse, _ error) bool { return o.status == 200 && strings.HasPrefix(o.raw, "<!doctype") }},
-		"empty":     {Response{Kind: Empty}, func(o tokenResponse, err error) bool { return o.status == 200 && o.raw == "" && err == nil }},
-		"malformed": {Response{Kind: Malformed}, func(o tokenResponse, _ error) bool { return o.status == 200 && o.body == nil && o.raw != "" }},
+		"throttle": {Response{Kind: Throttle, RetryAfter: "60"}, func(got tokenResponse, _ error) bool {
+			return got.status == 429 && got.header.Get("Retry-After") == "60"
+		}},
+		"raw": {Response{Kind: Raw, Status: 503, Body: "x", Header: map[string]string{"X-A": "b"}}, func(got tokenResponse, _ error) bool {
+			return got.status == 503 && got.raw == "x" && got.header.Get("X-A") == "b"
+		}},
+		"html": {Response{Kind: HTML}, func(got tokenResponse, _ error) bool {
+			return got.status == 200 && strings.HasPrefix(got.raw, "<!doctype")
+		}},
+		"empty":     {Response{Kind: Empty}, func(got tokenResponse, err error) bool { return got.status == 200 && got.raw == "" && err == nil }},
+		"malformed": {Response{Kind: Malformed}, func(got tokenResponse, _ error) bool { return got.status == 200 && got.body == nil && got.raw != "" }},
 		"truncated": {Response{Kind: Truncated}, func(_ tokenResponse, err error) bool { return errors.Is(err, io.ErrUnexpectedEOF) }},
-		"endless":   {Response{Kind: Endless}, func(o tokenResponse, err error) bool { return len(o.raw) == 4<<20 && err == nil }},
-		"huge":      {Response{Kind: Huge}, func(o tokenResponse, err error) bool { return len(o.raw) == 4<<20 && err == nil }},
+		"endless":   {Response{Kind: Endless}, func(got tokenResponse, err error) bool { return len(got.raw) == 4<<20 && err == nil }},
+		"huge":      {Response{Kind: Huge}, func(got tokenResponse, err error) bool { return len(got.raw) == 4<<20 && err == nil }},
 		"reset":     {Response{Kind: Reset}, func(_ tokenResponse, err error) bool { return errors.Is(err, syscall.ECONNRESET) }},
-		"redirect": {Response{Kind: Redirect, Location: "/elsewhere"}, func(o tokenResponse, _ error) bool {
-			return o.status == 307 && o.header.Get("Location") == "/elsewhere"
+		"redirect": {Response{Kind: Redirect, Location: "/elsewhere"}, func(got tokenResponse, _ error) bool {
+			return got.status == 307 && got.header.Get("Location") == "/elsewhere"
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			i := newIdP()
 			i.Script(c.answer)
 			s := startServer(t, i, ServerOptions{})
-			o, err := requestToken(t.Context(), &http.Transport{DisableKeepAlives: true}, s.URL, nil, basicAuth(clientID, secret))
-			if !c.check(o, err) {
-				t.Fatalf("got %d %v %.80q, %v", o.status, o.header, o.raw, err)
+			got, err := requestToken(t.Context(), &http.Transport{DisableKeepAlives: true}, s.URL, nil, basicAuth(clientID, secret))
+			if !c.check(got, err) {
+				t.Fatalf("got %d %v %.80q, %v", got.status, got.header, got.raw, err)
 			}
 			if got := i.Counts().ByAnswer[string(c.answer.Kind)]; got != 1 {
 				t.Fatalf("counted %d answers of this kind", got)
@@ -262,7 +268,7 @@ func TestResponse_SlowResponses(t *testing.T) {
 		"too late":        {Response{Delay: 30 * time.Second}, 29 * time.Second, false},
 		"hangs":           {Response{Kind: Hang}, time.Hour, false},
 		"drips":           {Response{Kind: Drip}, 10 * time.Second, false},
-		"drips, patience": {Response{Kind: Drip}, 2 * time.Minute, true},
+		"drips within a long timeout": {Response{Kind: Drip}, 2 * time.Minute, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -270,9 +276,9 @@ func TestResponse_SlowResponses(t *testing.T) {
 				i.Script(c.answer)
 				ctx, cancel := context.WithTimeout(t.Context(), c.timeout)
 				defer cancel()
-				o, err := requestToken(ctx, InMemory(i), "http://idp", nil, basicAuth(clientID, secret))
-				if ok := err == nil && o.token() != ""; ok != c.ok {
-					t.Fatalf("got %q, %v", o.raw, err)
+				got, err := requestToken(ctx, InMemory(i), "http://idp", nil, basicAuth(clientID, secret))
+				if ok := err == nil && got.token() != ""; ok != c.ok {
+					t.Fatalf("got %q, %v", got.raw, err)
 				}
 				synctest.Wait()
 				if open := i.Counts().Open; open != 0 {
@@ -354,8 +360,8 @@ func TestServer_TLSIsTrustedOnlyWhileItIsValid(t *testing.T) {
 	}
 	client := ca.Client()
 	i := newIdP()
-	if o, err := requestToken(t.Context(), client.Transport, startServer(t, i, ServerOptions{TLS: good}).URL, nil, basicAuth(clientID, secret)); err != nil || o.status != 200 {
-		t.Fatalf("got %d, %v", o.status, err)
+	if got, err := requestToken(t.Context(), client.Transport, startServer(t, i, ServerOptions{TLS: good}).URL, nil, basicAuth(clientID, secret)); err != nil || got.status != 200 {
+		t.Fatalf("got %d, %v", got.status, err)
 	}
 	_, err = requestToken(t.Context(), client.Transport, startServer(t, i, ServerOptions{TLS: old}).URL, nil, basicAuth(clientID, secret))
 	if err == nil || !strings.Contains(err.Error(), "expired") {
@@ -376,7 +382,7 @@ func TestServer_ComesUpAgainOnTheSamePort(t *testing.T) {
 	if err := s.Up(); err != nil {
 		t.Fatal(err)
 	}
-	if o, err := requestToken(t.Context(), rt, s.URL, nil, basicAuth(clientID, secret)); err != nil || o.status != 200 {
-		t.Fatalf("up again: %d, %v", o.status, err)
+	if got, err := requestToken(t.Context(), rt, s.URL, nil, basicAuth(clientID, secret)); err != nil || got.status != 200 {
+		t.Fatalf("up again: %d, %v", got.status, err)
 	}
 }

@@ -43,16 +43,16 @@ func newRequestLedger() requestLedger {
 	return requestLedger{counts: Counts{ByClient: map[string]int{}, ByKey: map[string]int{}, ByAnswer: map[string]int{}}}
 }
 
-func (i *IdP) recordArrival(from string, q tokenRequest) *Request {
+func (i *IdP) recordArrival(from string, req tokenRequest) *Request {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	c := &i.ledger.counts
 	c.Total++
 	c.Open++
 	c.MostOpen = max(c.MostOpen, c.Open)
-	c.ByClient[q.id]++
-	c.ByKey[q.cacheKey()]++
-	entry := &Request{Seq: c.Total, At: time.Now(), From: from, Client: q.id, Key: q.cacheKey(), Style: q.style}
+	c.ByClient[req.id]++
+	c.ByKey[req.cacheKey()]++
+	entry := &Request{Seq: c.Total, At: time.Now(), From: from, Client: req.id, Key: req.cacheKey(), Style: req.style}
 	if len(i.ledger.requests) < maxRequests {
 		i.ledger.requests = append(i.ledger.requests, entry)
 	}
@@ -102,8 +102,8 @@ func (i *IdP) Requests() []Request {
 	return out
 }
 
-// ResetCounts discards the recorded requests and sets all counts to zero, except that of requests
-// in progress.
+// ResetCounts discards the recorded requests and resets the counts. Requests in progress stay
+// counted in Open and MostOpen.
 func (i *IdP) ResetCounts() {
 	i.mu.Lock()
 	defer i.mu.Unlock()

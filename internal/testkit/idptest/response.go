@@ -74,21 +74,21 @@ func sleepContext(ctx context.Context, d time.Duration) bool {
 }
 
 // writeFault sends a response of any kind other than Grant.
-func (i *IdP) writeFault(w http.ResponseWriter, r *http.Request, a Response) {
-	for name, value := range a.Header {
+func (i *IdP) writeFault(w http.ResponseWriter, r *http.Request, response Response) {
+	for name, value := range response.Header {
 		w.Header().Set(name, value)
 	}
-	switch a.Kind {
+	switch response.Kind {
 	case Refuse:
-		writeRefusal(w, a)
+		writeRefusal(w, response)
 	case Throttle:
-		i.writeThrottled(w, a)
+		i.writeThrottled(w, response)
 	case Raw:
-		writeResponse(w, statusOr(a.Status, http.StatusOK), "", a.Body)
+		writeResponse(w, statusOr(response.Status, http.StatusOK), "", response.Body)
 	case HTML:
-		writeResponse(w, statusOr(a.Status, http.StatusOK), "text/html; charset=utf-8", loginPage)
+		writeResponse(w, statusOr(response.Status, http.StatusOK), "text/html; charset=utf-8", loginPage)
 	case Empty:
-		writeResponse(w, statusOr(a.Status, http.StatusOK), "", "")
+		writeResponse(w, statusOr(response.Status, http.StatusOK), "", "")
 	case Malformed:
 		writeResponse(w, http.StatusOK, "application/json", `{"access_token":"half-a-token","expires_`)
 	case Truncated:
@@ -99,18 +99,18 @@ func (i *IdP) writeFault(w http.ResponseWriter, r *http.Request, a Response) {
 	case Endless:
 		streamFiller(w, r, `{"access_token":"`, strings.Repeat("A", 32<<10), -1, "")
 	case Huge:
-		streamFiller(w, r, "", strings.Repeat(" ", 32<<10), 1<<30, grantBody("huge", time.Hour, a))
+		streamFiller(w, r, "", strings.Repeat(" ", 32<<10), 1<<30, grantBody("huge", time.Hour, response))
 	case Drip:
-		writeSlowly(w, r, a)
+		dripGrant(w, r, response)
 	case Hang:
 		<-r.Context().Done()
 	case Reset:
 		resetConnection(w)
 	case Redirect:
-		w.Header().Set("Location", a.Location)
-		writeResponse(w, statusOr(a.Status, http.StatusTemporaryRedirect), "", "")
+		w.Header().Set("Location", response.Location)
+		writeResponse(w, statusOr(response.Status, http.StatusTemporaryRedirect), "", "")
 	default:
-		http.Error(w, "unknown kind of answer "+strconv.Quote(string(a.Kind)), http.StatusNotImplemented)
+		http.Error(w, "unknown kind of answer "+strconv.Quote(string(response.Kind)), http.StatusNotImplemented)
 	}
 }
 
@@ -131,29 +131,29 @@ func writeResponse(w http.ResponseWriter, status int, contentType, body string) 
 	_, _ = io.WriteString(w, body) // the client may have disconnected
 }
 
-func writeRefusal(w http.ResponseWriter, a Response) {
-	status := statusOr(a.Status, http.StatusBadRequest)
+func writeRefusal(w http.ResponseWriter, response Response) {
+	status := statusOr(response.Status, http.StatusBadRequest)
 	if status == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", `Basic realm="idptest"`)
 	}
-	if a.RetryAfter != "" {
-		w.Header().Set("Retry-After", a.RetryAfter)
+	if response.RetryAfter != "" {
+		w.Header().Set("Retry-After", response.RetryAfter)
 	}
-	code := a.Error
+	code := response.Error
 	if code == "" {
 		code = "invalid_request"
 	}
-	writeJSON(w, status, map[string]string{"error": code, "error_description": stringOr(a.Body, "scripted refusal")})
+	writeJSON(w, status, map[string]string{"error": code, "error_description": stringOr(response.Body, "scripted refusal")})
 }
 
-func (i *IdP) writeThrottled(w http.ResponseWriter, a Response) {
+func (i *IdP) writeThrottled(w http.ResponseWriter, response Response) {
 	switch {
-	case a.RetryAfterDate != 0:
-		w.Header().Set("Retry-After", i.now().Add(a.RetryAfterDate).UTC().Format(http.TimeFormat))
-	case a.RetryAfter != "":
-		w.Header().Set("Retry-After", a.RetryAfter)
+	case response.RetryAfterDate != 0:
+		w.Header().Set("Retry-After", i.now().Add(response.RetryAfterDate).UTC().Format(http.TimeFormat))
+	case response.RetryAfter != "":
+		w.Header().Set("Retry-After", response.RetryAfter)
 	}
-	writeJSON(w, statusOr(a.Status, http.StatusTooManyRequests), map[string]string{"error": "temporarily_unavailable"})
+	writeJSON(w, statusOr(response.Status, http.StatusTooManyRequests), map[string]string{"error": "temporarily_unavailable"})
 }
 
 func writeJSON(w http.ResponseWriter, status int, v any) {
@@ -181,9 +181,9 @@ func streamFiller(w http.ResponseWriter, r *http.Request, head, chunk string, to
 	_, _ = io.WriteString(w, tail)
 }
 
-func writeSlowly(w http.ResponseWriter, r *http.Request, a Response) {
+func dripGrant(w http.ResponseWriter, r *http.Request, response Response) {
 	w.Header().Set("Content-Type", "application/json")
-	for _, b := range []byte(grantBody("dripping", time.Hour, a)) {
+	for _, b := range []byte(grantBody("dripping", time.Hour, response)) {
 		if !sleepContext(r.Context(), time.Second) {
 			return
 		}

@@ -133,12 +133,12 @@ func (t *Target) serveStow(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, "read part: "+err.Error(), http.StatusBadRequest)
 			return
 		}
-		d, reason, err := t.readInstance(part)
+		instance, reason, err := t.readInstance(part)
 		if err != nil {
 			http.Error(w, "read instance: "+err.Error(), http.StatusBadRequest)
 			return
 		}
-		outcome.add(d, reason)
+		outcome.add(instance, reason)
 	}
 	outcome.write(w)
 }
@@ -168,8 +168,8 @@ func (t *Target) readInstance(part io.Reader) (Instance, int, error) {
 	if err != nil {
 		return Instance{}, 0, err
 	}
-	d, err := ParseInstance(raw)
-	return t.storeInstance(d, int64(len(raw))+rest, rest > 0, err)
+	instance, err := ParseInstance(raw)
+	return t.storeInstance(instance, int64(len(raw))+rest, rest > 0, err)
 }
 
 func (t *Target) freeBytes() int64 {
@@ -178,32 +178,32 @@ func (t *Target) freeBytes() int64 {
 	return max(t.cfg.MaxBytes-t.bytes, 0)
 }
 
-func (t *Target) storeInstance(d Instance, size int64, truncated bool, parseErr error) (Instance, int, error) {
+func (t *Target) storeInstance(instance Instance, size int64, truncated bool, parseErr error) (Instance, int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.counts.Bytes += size
 	switch {
 	case t.cfg.Discard && parseErr == nil:
 		t.counts.Stored++
-		return d, 0, nil
+		return instance, 0, nil
 	case truncated || t.bytes+size > t.cfg.MaxBytes:
 		t.counts.Failed++
-		return d, outOfResources, nil
+		return instance, outOfResources, nil
 	case parseErr != nil:
 		t.counts.Failed++
-		return d, cannotUnderstand, nil
+		return instance, cannotUnderstand, nil
 	}
 	t.counts.Stored++
 	for n := range t.instances {
-		if t.instances[n].SOP == d.SOP { // a duplicate replaces the earlier copy
+		if t.instances[n].SOP == instance.SOP { // a duplicate replaces the earlier copy
 			t.bytes += size - int64(len(t.instances[n].Raw))
-			t.instances[n] = d
-			return d, 0, nil
+			t.instances[n] = instance
+			return instance, 0, nil
 		}
 	}
 	t.bytes += size
-	t.instances = append(t.instances, d)
-	return d, 0, nil
+	t.instances = append(t.instances, instance)
+	return instance, 0, nil
 }
 
 // dicomAttributes is a DICOM JSON object (DICOM PS3.18, annex F).
@@ -227,10 +227,10 @@ func (a dicomAttributes) set(tag uint32, vr, value string) {
 // stowOutcome collects the body of a STOW-RS response.
 type stowOutcome struct{ stored, failed []any }
 
-func (o *stowOutcome) add(d Instance, reason int) {
+func (o *stowOutcome) add(instance Instance, reason int) {
 	a := dicomAttributes{}
-	a.set(0x0008_1150, "UI", d.Class)
-	a.set(0x0008_1155, "UI", d.SOP)
+	a.set(0x0008_1150, "UI", instance.Class)
+	a.set(0x0008_1155, "UI", instance.SOP)
 	if reason == 0 {
 		o.stored = append(o.stored, a)
 		return
@@ -261,9 +261,9 @@ func (o *stowOutcome) write(w http.ResponseWriter) {
 func (t *Target) findInstances(res dicomResource) (out []Instance) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, d := range t.instances {
-		if (res.study == "" || d.Study == res.study) && (res.series == "" || d.Series == res.series) && (res.sop == "" || d.SOP == res.sop) {
-			out = append(out, d)
+	for _, instance := range t.instances {
+		if (res.study == "" || instance.Study == res.study) && (res.series == "" || instance.Series == res.series) && (res.sop == "" || instance.SOP == res.sop) {
+			out = append(out, instance)
 		}
 	}
 	return out
@@ -277,13 +277,13 @@ func (t *Target) serveQido(w http.ResponseWriter, r *http.Request, res dicomReso
 	query := r.URL.Query()
 	body := []dicomAttributes{}
 	seen := map[string]bool{}
-	for _, d := range t.findInstances(res) {
-		uid := map[string]string{"studies": d.Study, "series": d.Series, "instances": d.SOP}[res.level]
-		if seen[uid] || !matchesQuery(d, query) {
+	for _, instance := range t.findInstances(res) {
+		uid := map[string]string{"studies": instance.Study, "series": instance.Series, "instances": instance.SOP}[res.level]
+		if seen[uid] || !matchesQuery(instance, query) {
 			continue
 		}
 		seen[uid] = true
-		body = append(body, d.qidoAttributes(res.level))
+		body = append(body, instance.qidoAttributes(res.level))
 	}
 	w.Header().Set("Content-Type", "application/dicom+json")
 	writeJSON(w, http.StatusOK, body)
@@ -291,13 +291,13 @@ func (t *Target) serveQido(w http.ResponseWriter, r *http.Request, res dicomReso
 
 // matchesQuery reports whether an instance matches a query. It supports only a few search keys, by
 // keyword and by tag.
-func matchesQuery(d Instance, query url.Values) bool {
+func matchesQuery(instance Instance, query url.Values) bool {
 	for name, value := range map[string]string{
-		"StudyInstanceUID": d.Study, "0020000D": d.Study,
-		"SeriesInstanceUID": d.Series, "0020000E": d.Series,
-		"SOPInstanceUID": d.SOP, "00080018": d.SOP,
-		"PatientID": d.PatientID, "00100020": d.PatientID,
-		"PatientName": d.PatientName, "00100010": d.PatientName,
+		"StudyInstanceUID": instance.Study, "0020000D": instance.Study,
+		"SeriesInstanceUID": instance.Series, "0020000E": instance.Series,
+		"SOPInstanceUID": instance.SOP, "00080018": instance.SOP,
+		"PatientID": instance.PatientID, "00100020": instance.PatientID,
+		"PatientName": instance.PatientName, "00100010": instance.PatientName,
 	} {
 		if want := query.Get(name); want != "" && want != "*" && want != value {
 			return false
@@ -335,12 +335,12 @@ func (t *Target) serveWado(w http.ResponseWriter, res dicomResource) {
 	}
 	body := multipart.NewWriter(w)
 	w.Header().Set("Content-Type", `multipart/related; type="application/dicom"; boundary=`+body.Boundary())
-	for _, d := range found {
+	for _, instance := range found {
 		part, err := body.CreatePart(textproto.MIMEHeader{"Content-Type": {"application/dicom"}})
 		if err != nil {
 			return
 		}
-		if _, err := part.Write(d.Raw); err != nil {
+		if _, err := part.Write(instance.Raw); err != nil {
 			return
 		}
 	}

@@ -33,30 +33,30 @@ type issuedToken struct {
 // maxTokens limits how many tokens are remembered. The chaos runs issue a few thousand.
 const maxTokens = 1 << 17
 
-func (i *IdP) writeGrant(w http.ResponseWriter, entry *Request, q tokenRequest, a Response) {
-	token, remaining := i.issueToken(q.id, a)
+func (i *IdP) issueAndWriteToken(w http.ResponseWriter, entry *Request, req tokenRequest, response Response) {
+	token, remaining := i.issueToken(req.id, response)
 	i.recordOutcome(entry, "granted")
 	i.recordToken(entry, token)
-	for name, value := range a.Header {
+	for name, value := range response.Header {
 		w.Header().Set(name, value)
 	}
 	w.Header().Set("Cache-Control", "no-store")
-	writeResponse(w, statusOr(a.Status, http.StatusOK), "application/json", grantBody(token, remaining, a))
+	writeResponse(w, statusOr(response.Status, http.StatusOK), "application/json", grantBody(token, remaining, response))
 }
 
 // issueToken returns the token for a scripted response, and its remaining lifetime.
-func (i *IdP) issueToken(client string, a Response) (string, time.Duration) {
+func (i *IdP) issueToken(client string, response Response) (string, time.Duration) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	last := i.last[client]
-	if t := i.tokens[last]; a.Repeat && t != nil && time.Now().Before(t.expires) {
+	if t := i.tokens[last]; response.Repeat && t != nil && time.Now().Before(t.expires) {
 		return last, time.Until(t.expires)
 	}
-	lifetime := a.Lifetime
+	lifetime := response.Lifetime
 	if lifetime == 0 {
 		lifetime = i.opts.Lifetime
 	}
-	token := a.AccessToken
+	token := response.AccessToken
 	if token == "" {
 		token = i.newToken(client, lifetime)
 	}
@@ -64,7 +64,7 @@ func (i *IdP) issueToken(client string, a Response) (string, time.Duration) {
 		t.revoked = t.revoked || i.single && t.client == client
 	}
 	if len(i.tokens) >= maxTokens {
-		clear(i.tokens) // a run this long no longer uses its early tokens
+		clear(i.tokens) // A run that has issued this many tokens no longer uses its early ones.
 	}
 	i.tokens[token] = &issuedToken{client: client, expires: time.Now().Add(lifetime)}
 	i.last[client] = token
@@ -92,20 +92,20 @@ func encodeSegment(v map[string]any) string {
 }
 
 // grantBody returns the JSON body of a successful token response.
-func grantBody(token string, remaining time.Duration, a Response) string {
+func grantBody(token string, remaining time.Duration, response Response) string {
 	fields := map[string]json.RawMessage{"access_token": jsonString(token)}
 	switch {
-	case a.NoExpiresIn:
-	case a.ExpiresIn != nil:
-		fields["expires_in"] = a.ExpiresIn
+	case response.NoExpiresIn:
+	case response.ExpiresIn != nil:
+		fields["expires_in"] = response.ExpiresIn
 	default:
 		fields["expires_in"] = fmt.Appendf(nil, "%d", int64(remaining.Seconds()))
 	}
-	if !a.NoTokenType {
-		fields["token_type"] = jsonString(stringOr(a.TokenType, "Bearer"))
+	if !response.NoTokenType {
+		fields["token_type"] = jsonString(stringOr(response.TokenType, "Bearer"))
 	}
-	if a.Scope != "" {
-		fields["scope"] = jsonString(a.Scope)
+	if response.Scope != "" {
+		fields["scope"] = jsonString(response.Scope)
 	}
 	// The JSON is assembled by hand, so that ExpiresIn can be invalid JSON.
 	parts := make([]string, 0, len(fields))
@@ -197,8 +197,8 @@ func (i *IdP) serveIntrospection(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, http.StatusOK, map[string]any{"active": state == Live, "state": state})
 }
 
-// Introspect returns a function that requests a token's state from the provider at base, which is
-// its URL without a path. It is for a Gate that runs in another process.
+// Introspect returns a function that requests a token's state from a provider. base is the
+// provider's URL without a path. Use it for a Gate that runs in another process than the provider.
 func Introspect(base string, client *http.Client) func(token string) TokenState {
 	return func(token string) TokenState {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)

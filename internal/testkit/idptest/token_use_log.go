@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// TokenUse records that a client presented a token to the gate. A use is recorded if the token or
-// its state differs from the client's last record, or if that record is at least a second old.
+// TokenUse records that a client presented a token to the gate. To keep the log small, a client's
+// repeated uses of the same token in the same state are recorded at most once a second.
 type TokenUse struct {
 	At    time.Time  `json:"at"`
 	From  string     `json:"from"`  // address, without the port

@@ -53,17 +53,17 @@ func (h *Host) Move(ip string) {
 	h.net.hosts[to] = h
 }
 
-// Bridge adds a host-local interface, like a container bridge, which is listed before the host's
-// reachable address. Any number of hosts may have the same bridge address, and on each it leads to
-// that host itself.
+// Bridge adds a host-local interface, like a container bridge. LocalAddrs lists it before the
+// host's reachable address. Any number of hosts may have the same bridge address. A host that
+// connects to its bridge address always reaches itself.
 func (h *Host) Bridge(ip string) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
 	h.bridges = append(h.bridges, netip.MustParseAddr(ip))
 }
 
-// Tunnel gives the host a second address that other hosts can reach. Source then reports it as the
-// source address of packets to them.
+// Tunnel gives the host a second address that other hosts can reach. From then on, Source reports
+// this address for packets to other hosts.
 func (h *Host) Tunnel(ip string) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
@@ -243,16 +243,17 @@ func (h *Host) setPaused(v bool) {
 	h.net.wakeAll()
 }
 
-// Crash simulates a power failure. The host no longer responds, not even by refusing connections;
-// its streams go silent, and its own operations fail. Use Kill to reset its peers' streams instead.
-func (h *Host) Crash() { h.stop(false) }
+// Crash simulates a power failure. The host no longer responds, not even by refusing connections.
+// Its streams go silent, and its own operations fail. To have the peers see their streams reset,
+// use Kill instead.
+func (h *Host) Crash() { h.markDead(false) }
 
 // Kill simulates kill -9 of the host's only process: its streams are reset, and its ports refuse
 // connections. The goroutines of that process keep running in the test, but all their network
 // operations fail.
-func (h *Host) Kill() { h.stop(true) }
+func (h *Host) Kill() { h.markDead(true) }
 
-func (h *Host) stop(reset bool) {
+func (h *Host) markDead(reset bool) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
 	h.dead, h.silent = true, !reset

@@ -121,19 +121,19 @@ func (n *Net) SetLatency(d time.Duration) {
 
 // linkFor returns the state of a direction, including the network's latency. The caller must hold
 // mu.
-func (n *Net) linkFor(p direction) linkState {
-	l := n.links[p]
+func (n *Net) linkFor(dir direction) linkState {
+	l := n.links[dir]
 	l.delay += n.delay
 	return l
 }
 
 func (n *Net) updateLink(from, to string, set func(*linkState)) {
-	p := direction{netip.MustParseAddr(from), netip.MustParseAddr(to)}
+	dir := direction{netip.MustParseAddr(from), netip.MustParseAddr(to)}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	l := n.links[p]
+	l := n.links[dir]
 	set(&l)
-	n.links[p] = l
+	n.links[dir] = l
 	n.wakeAll()
 }
 

@@ -87,8 +87,8 @@ func (c Client) sendRequest(ctx context.Context, method, path, contentType strin
 	return nil, &StatusError{Method: method, Path: path, Status: resp.StatusCode, Body: string(raw)}
 }
 
-// withoutURL removes the URL that net/http adds to its errors. Its random port means nothing to a
-// reader who knows the server by name.
+// withoutURL replaces the URL that net/http adds to its errors by the method and the path. The URL
+// has a random port, which does not help a reader to identify the server.
 func withoutURL(method, path string, err error) error {
 	if u, ok := errors.AsType[*url.Error](err); ok {
 		err = u.Err

@@ -66,9 +66,9 @@ func (o *Orthanc) Stow(ctx context.Context, server string, study Study) error {
 
 func serverRoute(server string) string { return "/dicom-web/servers/" + url.PathEscape(server) }
 
-// runJob submits a job and waits for it to finish. It avoids the Synchronous option. With that
-// option, dicom-web 1.7 polls the job every 100 ms, mistakes a job that is still queued for a
-// failure (with the error "Success"), and drops the connection. That happens on a busy machine.
+// runJob submits a job and polls it until it has finished. It does not use the Synchronous option,
+// which is unreliable on a busy machine: dicom-web 1.7 polls the job every 100 ms, mistakes a job
+// that is still queued for a failure (with the error "Success"), and drops the connection.
 func (o *Orthanc) runJob(ctx context.Context, route string, resources any) error {
 	var submitted struct{ ID string }
 	if err := o.Post(ctx, route, map[string]any{"Resources": resources, "Synchronous": false}, &submitted); err != nil {

@@ -80,7 +80,7 @@ func (f *Fleet) Close() {
 		wg.Wait()
 		f.launcher.close()
 		if !f.keep {
-			_ = os.RemoveAll(f.dir) // A file that a dying process has just written is not worth an error.
+			_ = os.RemoveAll(f.dir) // Removal can fail if a dying process has just written a file. A leftover temporary file does no harm.
 		}
 	})
 	f.stopContextWatch()
@@ -140,7 +140,7 @@ func Eventually(ctx context.Context, timeout time.Duration, check func(ctx conte
 			return permanent.error
 		}
 		if ctx.Err() == nil || last == nil {
-			last = err // The error of a check that ctx interrupted is less useful.
+			last = err // Keep the previous error if ctx interrupted this check, because "deadline exceeded" hides the real cause.
 		}
 		select {
 		case <-ctx.Done():

@@ -89,7 +89,7 @@ func TestClose_EndsEveryProcessAndRemovesTheFolder(t *testing.T) {
 	requireGone(t, obedient)
 	requireGone(t, stopped)
 	if obedient.ExitCode() != 7 {
-		t.Errorf("exit code %d: it was not asked first", obedient.ExitCode())
+		t.Errorf("exit code %d: the process did not get SIGTERM first", obedient.ExitCode())
 	}
 	if _, err := os.Stat(f.Dir()); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("folder: %v", err)
@@ -188,6 +188,6 @@ func TestFindTools_NeverFallsBackFromTheNamedOrthanc(t *testing.T) {
 		t.Fatalf("found %q", tools.Orthanc)
 	}
 	if _, err := newFleet(t).StartOrthanc(t.Context(), OrthancConfig{Tools: tools, Name: "newer"}); err == nil || !strings.Contains(err.Error(), "/nowhere/Orthanc-trixie") {
-		t.Errorf("started in its place: %v", err)
+		t.Errorf("want an error that names the missing Orthanc, got %v", err)
 	}
 }

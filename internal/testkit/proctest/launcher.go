@@ -20,11 +20,11 @@ type launchRequest struct {
 
 func newLauncher() *processLauncher {
 	l := &processLauncher{requests: make(chan launchRequest), done: make(chan struct{})}
-	go l.run()
+	go l.launchLoop()
 	return l
 }
 
-func (l *processLauncher) run() {
+func (l *processLauncher) launchLoop() {
 	defer close(l.done)
 	runtime.LockOSThread() // never unlocked: the thread ends with this goroutine
 	for r := range l.requests {

@@ -71,7 +71,8 @@ func (f *Fleet) StartOrthanc(ctx context.Context, cfg OrthancConfig) (*Orthanc, 
 	if err := o.awaitReady(ctx, p, "/system"); err != nil {
 		return o, err
 	}
-	// Orthanc serves HTTP before it has installed its handler for SIGTERM.
+	// Orthanc serves HTTP before it has installed its handler for SIGTERM. Wait for the handler, or
+	// an early Stop would kill Orthanc instead of shutting it down.
 	return o, Eventually(ctx, startTimeout, func(context.Context) error {
 		if err := p.checkRunning(); err != nil {
 			return Permanent(err)
@@ -85,10 +86,10 @@ func (f *Fleet) StartOrthanc(ctx context.Context, cfg OrthancConfig) (*Orthanc, 
 func (f *Fleet) StartArchive(ctx context.Context, tools Tools, password string) (*url.URL, error) {
 	o, err := f.StartOrthanc(ctx, OrthancConfig{
 		Tools: tools, Name: "remote", Plugins: []string{tools.DicomWeb}, User: "gate", Password: password,
-		// The archive serves one request at a time. Orthanc 1.10 removes a folder that has become
-		// empty while it is writing into it for another client. It then stores one or two uploads
-		// in a thousand only in part, but responds with 200 and does not mention the lost
-		// instances.
+		// Limit the archive to one request at a time, to avoid a race in Orthanc 1.10. One thread
+		// can remove an empty folder while another thread is writing into it. Orthanc then stores
+		// one or two uploads in a thousand only in part, but responds with 200 and does not mention
+		// the lost instances.
 		Settings: map[string]any{"HttpThreadsCount": 1, "KeepAlive": false},
 	})
 	if err != nil {

@@ -64,12 +64,12 @@ func (f *Fleet) Start(spec Spec) (*Process, error) {
 	p := &Process{Name: spec.Name, Pid: cmd.Process.Pid, cmd: cmd, logFile: out.Name(), log: f.log.Debug, done: make(chan struct{})}
 	f.processes = append(f.processes, p)
 	p.log("process started", "name", p.Name, "pid", p.Pid)
-	go p.wait()
+	go p.reap()
 	return p, nil
 }
 
-// wait reaps the process; Stop and Kill wait for it.
-func (p *Process) wait() {
+// reap reaps the process; Stop and Kill wait for it.
+func (p *Process) reap() {
 	defer close(p.done)
 	_ = p.cmd.Wait() // ProcessState records the result.
 	p.log("process ended", "name", p.Name, "pid", p.Pid, "state", p.cmd.ProcessState.String())

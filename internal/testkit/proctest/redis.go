@@ -45,13 +45,15 @@ func (f *Fleet) StartRedis(ctx context.Context, tools Tools, name string, args .
 		if err := p.checkRunning(); err != nil {
 			return Permanent(err)
 		}
-		return r.ping(ctx)
+		return r.checkResponds(ctx)
 	})
 	return r, err
 }
 
-// ping accepts any reply except LOADING, because a server with a password replies with an error.
-func (r *Redis) ping(ctx context.Context) error {
+// checkResponds sends PING and returns an error unless the server replies and has finished loading.
+// Other error replies count as success, because a server that requires a password answers PING with
+// an error.
+func (r *Redis) checkResponds(ctx context.Context) error {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", r.Addr())
 	if err != nil {
 		return err

@@ -78,7 +78,7 @@ func TestRedis_Answers(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.Kill()
-	if err := r.ping(t.Context()); err == nil {
+	if err := r.checkResponds(t.Context()); err == nil {
 		t.Error("a killed redis answers")
 	}
 }

@@ -37,7 +37,8 @@ func FindTools() Tools {
 	}
 }
 
-// findProgram searches PATH, and then the given paths, which an unprivileged user's PATH may lack.
+// findProgram searches PATH for a program, and then tries the given paths. They cover folders such
+// as /usr/sbin, which an unprivileged user's PATH may lack.
 func findProgram(name string, paths ...string) string {
 	if path, err := exec.LookPath(name); err == nil {
 		return path
@@ -95,7 +96,7 @@ func ReadStudies(dir string) ([]Study, error) {
 		if err != nil || !entry.Type().IsRegular() {
 			return err
 		}
-		d, ok := readInstance(path, entry)
+		d, ok := readUsableInstance(path, entry)
 		if !ok || seen[d.SOP] {
 			return nil
 		}
@@ -111,10 +112,10 @@ func ReadStudies(dir string) ([]Study, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read DICOM files: %w", err)
 	}
-	return sortStudies(byUID), nil
+	return studiesLargestFirst(byUID), nil
 }
 
-func readInstance(path string, entry fs.DirEntry) (idptest.Instance, bool) {
+func readUsableInstance(path string, entry fs.DirEntry) (idptest.Instance, bool) {
 	info, err := entry.Info()
 	if err != nil || info.Size() > maxInstanceBytes || strings.Contains(entry.Name(), "truncated") {
 		return idptest.Instance{}, false
@@ -128,7 +129,7 @@ func readInstance(path string, entry fs.DirEntry) (idptest.Instance, bool) {
 	return d, err == nil && plain
 }
 
-func sortStudies(byUID map[string]*Study) []Study {
+func studiesLargestFirst(byUID map[string]*Study) []Study {
 	out := make([]Study, 0, len(byUID))
 	for _, s := range byUID {
 		out = append(out, *s)

@@ -9,8 +9,9 @@ import (
 	"time"
 )
 
-// Proxy is a TCP proxy that injects network faults, which signals to the server's process cannot
-// simulate. It replaces the few features of toxiproxy that the tests would need.
+// Proxy is a TCP proxy that injects network faults. Such faults cannot be simulated by sending
+// signals to the server's process. Proxy provides the few features of toxiproxy that the tests
+// need.
 type Proxy struct {
 	Addr string // host:port
 
@@ -63,17 +64,17 @@ func (p *Proxy) Cut() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.cut = true
-	p.breakAll()
+	p.closeAllConnsLocked()
 }
 
 // Break closes the current connections. New connections work normally.
 func (p *Proxy) Break() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.breakAll()
+	p.closeAllConnsLocked()
 }
 
-func (p *Proxy) breakAll() {
+func (p *Proxy) closeAllConnsLocked() {
 	for c := range p.conns {
 		_ = c.Close()
 	}

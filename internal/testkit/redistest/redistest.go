@@ -70,7 +70,8 @@ func Prepare(t testing.TB, directives ...string) *Server {
 	s.args = []string{"--port", port, "--bind", "127.0.0.1", "--unixsocket", s.Socket, "--dir", dir, "--save", "", "--daemonize", "no"}
 	s.args = append(s.args, directivesToArgs(directives)...)
 	if s.Directive("cluster-enabled") == "yes" && s.Directive("cluster-port") == "" {
-		// The default is the port plus 10000, which another test or an outgoing connection may have.
+		// By default the cluster bus listens on port+10000, which another test or an outgoing
+		// connection may be using.
 		s.args = append(s.args, "--cluster-port", FreePort(t))
 	}
 	s.password = s.Directive("requirepass")
@@ -282,8 +283,9 @@ func (s *Server) FailSnapshots() {
 func (s *Server) Occupy(n int) {
 	s.t.Helper()
 	s.Do("CONFIG", "SET", "maxclients", strconv.Itoa(n))
-	// The connection of that command still counts until the server notices that it has closed. One
-	// of the new connections may be refused because of it, so retry, or a slot would stay free.
+	// The connection of the CONFIG SET command counts toward the limit until the server notices
+	// that it has closed. The server may therefore refuse one of the new connections. Retry until
+	// all n are open, or a slot would stay free.
 	for deadline := time.Now().Add(startTimeout); len(s.occupied) < n; {
 		conn, err := new(net.Dialer).DialContext(s.t.Context(), "unix", s.Socket)
 		if err != nil {

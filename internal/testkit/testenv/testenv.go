@@ -26,8 +26,9 @@ func SkipOrFail(t testing.TB, format string, args ...any) {
 	t.Skipf(format, args...)
 }
 
-// NeedsNewerOrthanc skips a test that the installed Orthanc is too old for. It fails the test if
-// ORTHANC_OAUTH_NEWEST_ORTHANC is set, so that no test is skipped in every version.
+// NeedsNewerOrthanc skips a test that the installed Orthanc is too old for. If
+// ORTHANC_OAUTH_NEWEST_ORTHANC is set, it fails the test instead, because a test that even the
+// newest Orthanc skips would never run.
 func NeedsNewerOrthanc(t testing.TB, reason string) {
 	t.Helper()
 	if os.Getenv("ORTHANC_OAUTH_NEWEST_ORTHANC") != "" {

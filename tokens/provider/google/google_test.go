@@ -106,8 +106,8 @@ func validFiles(t testing.TB, base string) map[string]credentialFile {
 
 func newCloud() *cloudtest.Cloud {
 	return &cloudtest.Cloud{
-		Accounts: map[string]cloudtest.Account{account: {KeyID: "k1", Key: &testKey().PublicKey}},
-		Refresh:  canary, Subject: canary,
+		Accounts:     map[string]cloudtest.Account{account: {KeyID: "k1", Key: &testKey().PublicKey}},
+		RefreshToken: canary, Subject: canary,
 	}
 }
 

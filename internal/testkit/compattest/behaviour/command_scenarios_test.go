@@ -10,7 +10,7 @@ var commandScenarios = []scenario{
 	},
 	{
 		name:  "commands exit with 0 on a working sidecar, and so does the sidecar",
-		steps: []step{instanceCommand("test pacs"), instanceCommand("status"), instanceCommand("servers"), instanceCommand("live"), instanceCommand("failures"), instanceCommand("members"), instanceCommand("doctor"), stop},
+		steps: []step{instanceCommand("test pacs"), instanceCommand("status"), instanceCommand("servers"), instanceCommand("live"), instanceCommand("failures"), instanceCommand("members"), instanceCommand("doctor"), stopInstance},
 		want:  []string{"step 1: exit code 0", "step 2: exit code 0", "step 7: exit code 0", "step 8: exit code 0"},
 	},
 	{
@@ -25,7 +25,7 @@ var commandScenarios = []scenario{
 	},
 	{
 		name:  "metrics count token requests",
-		steps: []step{query, metrics("dicomweb_oauth_token_acquisitions_total", "dicomweb_oauth_cache_misses_total")},
+		steps: []step{query, recordMetrics("dicomweb_oauth_token_acquisitions_total", "dicomweb_oauth_cache_misses_total")},
 		want:  []string{"step 2: metric dicomweb_oauth_token_acquisitions_total"},
 	},
 	{

@@ -36,7 +36,7 @@ const (
 	waitTimeout = time.Minute
 )
 
-// plainClient sends Accept-Encoding only if a scenario says so, and uses no proxy.
+// plainClient uses no proxy, and adds no Accept-Encoding header of its own.
 var plainClient = &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DisableCompression: true}}
 
 // A testEnv holds the servers, files and processes for running one scenario on one build.
@@ -61,7 +61,7 @@ type testEnv struct {
 
 	mu              sync.Mutex
 	tokens          []string // in the order in which they were granted
-	revoked         int      // how many of the first tokens the archive rejects
+	revoked         int      // the archive rejects tokens[:revoked]
 	archiveRequests int
 }
 
@@ -70,22 +70,22 @@ func newTestEnv(ctx context.Context, s scenario, build compattest.Build, tr *tra
 	if err != nil {
 		return nil, err
 	}
-	w := &testEnv{build: build, fleet: f, transcript: tr, placeholders: map[string]string{"{dir}": f.Dir()}}
-	w.archive = idptest.NewTarget(idptest.TargetConfig{})
-	w.useProvider(idptest.Options{}, idptest.Client{Secrets: []string{clientSecret}})
-	w.archiveServer = w.newServer("{archive}", w.serveArchive)
-	w.providerServer = w.newServer("{provider}", w.serveProvider)
+	e := &testEnv{build: build, fleet: f, transcript: tr, placeholders: map[string]string{"{dir}": f.Dir()}}
+	e.archive = idptest.NewTarget(idptest.TargetConfig{})
+	e.useProvider(idptest.Options{}, idptest.Client{Secrets: []string{clientSecret}})
+	e.archiveServer = e.newServer("{archive}", e.serveArchive)
+	e.providerServer = e.newServer("{provider}", e.serveProvider)
 	if s.setUp != nil {
-		s.setUp(w)
+		s.setUp(e)
 	}
-	for _, server := range w.servers {
+	for _, server := range e.servers {
 		server.Start()
 	}
-	if err := w.prepare(s); err != nil {
-		w.close()
+	if err := e.prepareInstance(s); err != nil {
+		e.close()
 		return nil, err
 	}
-	return w, nil
+	return e, nil
 }
 
 // newServer returns a loopback server that the testEnv starts and closes. The placeholder expands
@@ -105,8 +105,8 @@ func (e *testEnv) useProvider(opts idptest.Options, client idptest.Client) {
 	e.provider = e.idp
 }
 
-// prepare chooses the instance's ports, and writes its files and its environment.
-func (e *testEnv) prepare(s scenario) error {
+// prepareInstance chooses the instance's ports, and writes its files and its environment.
+func (e *testEnv) prepareInstance(s scenario) error {
 	for _, name := range []string{"{data}", "{admin}", "{closed}"} {
 		port, err := freeport.Take()
 		if err != nil {
@@ -122,32 +122,33 @@ func (e *testEnv) prepare(s scenario) error {
 	files := map[string]string{"users": user + ":" + string(hash), "password": password, "admin-token": adminToken, "client-secret": clientSecret}
 	maps.Copy(files, s.files)
 	if files["config.json"] == "" {
-		if files["config.json"], err = s.configuration(); err != nil {
+		if files["config.json"], err = s.configurationJSON(); err != nil {
 			return err
 		}
 	}
 	for name, text := range files {
-		if _, err := e.fleet.WriteFile(name, []byte(e.expand(text))); err != nil {
+		if _, err := e.fleet.WriteFile(name, []byte(e.expandPlaceholders(text))); err != nil {
 			return err
 		}
 	}
 	if s.host == plugin {
-		if err := json.Unmarshal([]byte(e.expand(files["config.json"])), &e.settings); err != nil {
+		if err := json.Unmarshal([]byte(e.expandPlaceholders(files["config.json"])), &e.settings); err != nil {
 			return err
 		}
 	}
-	// The proxy of the machine that runs the test must not take part.
+	// Clear the proxy variables, so that the instance does not use the proxy of the machine that
+	// runs the test.
 	for _, name := range []string{"http_proxy", "https_proxy", "all_proxy", "no_proxy"} {
 		e.env = append(e.env, name+"=", strings.ToUpper(name)+"=")
 	}
 	for _, variable := range s.env {
-		e.env = append(e.env, e.expand(variable))
+		e.env = append(e.env, e.expandPlaceholders(variable))
 	}
 	return nil
 }
 
-// configuration returns the text of the scenario's configuration file.
-func (s scenario) configuration() (string, error) {
+// configurationJSON returns the text of the scenario's configuration file.
+func (s scenario) configurationJSON() (string, error) {
 	var errs []error
 	merge := func(object map[string]any, members string) map[string]any {
 		errs = append(errs, json.Unmarshal([]byte("{"+members+"}"), &object))
@@ -166,21 +167,21 @@ func (s scenario) configuration() (string, error) {
 	return string(text), errors.Join(append(errs, err)...)
 }
 
-// expand replaces the placeholders in a text of a scenario:
+// expandPlaceholders replaces the placeholders in a text of a scenario:
 //
 //	{archive}, {provider}  host and port of these servers
 //	{data}, {admin}        host and port of the instance's listeners
 //	{closed}               host and port at which nothing listens
 //	{dir}                  the folder with config.json and the scenario's files
-func (e *testEnv) expand(text string) string {
+func (e *testEnv) expandPlaceholders(text string) string {
 	for placeholder, value := range e.placeholders {
 		text = strings.ReplaceAll(text, placeholder, value)
 	}
 	return text
 }
 
-// runSteps starts the instance and runs the steps. If the instance refuses to start, that is a
-// result and not an error.
+// runSteps starts the instance and runs the steps. If the instance refuses to start, runSteps
+// records that in the transcript and returns nil.
 func (e *testEnv) runSteps(ctx context.Context, s scenario) error {
 	var err error
 	switch s.host {
@@ -201,23 +202,25 @@ func (e *testEnv) runSteps(ctx context.Context, s scenario) error {
 		err := run(ctx, e)
 		cancel()
 		if err != nil {
-			// The next steps still run, and the transcript lacks the result of this one.
+			// The remaining steps still run. The failure shows because the transcript lacks this
+			// step's result.
 			e.transcript.addNote(fmt.Sprintf("step %d: failed: %v", number, err))
 		}
 	}
 	e.mu.Lock()
 	requests, tokens := e.archiveRequests, len(e.tokens)
 	e.mu.Unlock()
-	// How often a rejected token is tried again depends on its age, so this count is only a note.
+	// The number of retries with a rejected token depends on the token's age, so the request count
+	// can differ between runs. It is recorded as a note, which is not compared between builds.
 	e.transcript.addNote(fmt.Sprintf("archive requests: %d.", requests))
 	e.recordFact("tokens granted: %d.", tokens)
 	return nil
 }
 
 func (e *testEnv) startSidecar(ctx context.Context) (err error) {
-	e.data = proctest.Client{Base: e.expand("http://{data}"), User: user, Password: password, HTTP: plainClient}
-	e.admin = proctest.Client{Base: e.expand("http://{admin}"), Token: adminToken, HTTP: plainClient}
-	e.process, err = e.fleet.Start(proctest.Spec{Name: "sidecar", Path: e.build.Binary, Args: []string{"serve", e.expand("{dir}/config.json")}, Env: e.env})
+	e.data = proctest.Client{Base: e.expandPlaceholders("http://{data}"), User: user, Password: password, HTTP: plainClient}
+	e.admin = proctest.Client{Base: e.expandPlaceholders("http://{admin}"), Token: adminToken, HTTP: plainClient}
+	e.process, err = e.fleet.Start(proctest.Spec{Name: "sidecar", Path: e.build.Binary, Args: []string{"serve", e.expandPlaceholders("{dir}/config.json")}, Env: e.env})
 	if err != nil {
 		return err
 	}
@@ -225,13 +228,13 @@ func (e *testEnv) startSidecar(ctx context.Context) (err error) {
 		if !e.process.Running() {
 			return proctest.Permanent(&proctest.ExitedError{Name: e.process.Name, State: e.process.State()})
 		}
-		return e.ready(ctx)
+		return e.checkKeysReady(ctx)
 	})
 }
 
-// ready returns an error until the instance has prepared the keys of its servers, which
-// takes long on a busy machine.
-func (e *testEnv) ready(ctx context.Context) error {
+// checkKeysReady returns an error while the instance is still deriving the keys of its servers. On
+// a busy machine, that takes a long time.
+func (e *testEnv) checkKeysReady(ctx context.Context) error {
 	var status struct {
 		Data struct {
 			Pending int `json:"keys_pending"`
@@ -262,9 +265,9 @@ func (e *testEnv) startOrthanc(ctx context.Context) (err error) {
 	e.data, e.admin = e.orthanc.Client, e.orthanc.Client
 	return proctest.Eventually(ctx, waitTimeout, func(ctx context.Context) error {
 		if e.settings["DicomWebOAuth"] == nil && e.settings["DicomWeb"] == nil {
-			return e.ready(ctx) // The plugin is idle and registers no server.
+			return e.checkKeysReady(ctx) // The plugin is idle and registers no server.
 		}
-		return errors.Join(e.ready(ctx), e.orthanc.CheckServerRegistered(ctx, "pacs"))
+		return errors.Join(e.checkKeysReady(ctx), e.orthanc.CheckServerRegistered(ctx, "pacs"))
 	})
 }
 

@@ -115,7 +115,7 @@ var cloudScenarios = []scenario{
 		name:   "Azure: a managed identity asks for the DICOM service by default",
 		server: withoutClient + `, "ProviderType": "azuremanagedidentity"`,
 		env:    []string{"IDENTITY_ENDPOINT=http://{provider}/msi/token", "IDENTITY_HEADER=of-app-service"},
-		setUp:  func(w *testEnv) { w.provider = &cloudtest.Cloud{IdentityHeader: "of-app-service"} },
+		setUp:  func(e *testEnv) { e.provider = &cloudtest.Cloud{IdentityHeader: "of-app-service"} },
 		steps:  []step{query},
 		want:   []string{succeeds, "dicom.healthcareapis.azure.com"},
 	},
@@ -170,24 +170,25 @@ var cloudScenarios = []scenario{
 		name:    "the configuration's fingerprint stays the same",
 		server:  `"Url": "https://pacs.example/dicom-web/", "TokenEndpoint": "https://login.example/token", "ClientSecretFile": null, "ClientSecret": "` + clientSecret + `"`,
 		section: gossipSection,
-		steps:   []step{metrics("orthanc_oauth_config_fingerprint_info")},
+		steps:   []step{recordMetrics("orthanc_oauth_config_fingerprint_info")},
 		want:    []string{"metric orthanc_oauth_config_fingerprint_info"},
 	},
 }
 
 const gossipSection = `"CacheBackend": "gossip", "Gossip": {"BindAddr": "127.0.0.1", "BindPort": 0, "SecretKey": "q5Yk3mXl0VnB8sJt2RfE7uHc9WdA4zGp6LiO1xTbNyM="}`
 
-// gcloudLogin returns the file that gcloud writes. Its client is the same for all people.
+// gcloudLogin returns the credentials file that gcloud writes when a person signs in. The client id
+// and secret are the same for everybody; only the refresh token differs.
 func gcloudLogin(person string) string {
 	return `{"type": "authorized_user", "client_id": "gcloud", "client_secret": "secret-of-gcloud",
 		"refresh_token": "refresh-token-of-` + person + `", "token_uri": "http://{provider}/token"}`
 }
 
-func providerGrantsByRefreshToken(w *testEnv) {
-	w.provider = http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+func providerGrantsByRefreshToken(e *testEnv) {
+	e.provider = http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		grant := fmt.Sprintf(`{"access_token": "for-%s", "token_type": "Bearer", "expires_in": 3600}`, r.FormValue("refresh_token"))
-		respond(http.StatusOK, grant, "Content-Type: application/json")(rw, r)
+		fixedResponse(http.StatusOK, grant, "Content-Type: application/json")(rw, r)
 	})
 }
 
-func providerIsAWS(w *testEnv) { w.provider = &awstest.Cloud{Role: "orthanc"} }
+func providerIsAWS(e *testEnv) { e.provider = &awstest.Cloud{Role: "orthanc"} }

@@ -11,7 +11,7 @@ var pluginScenarios = []scenario{
 		host: plugin,
 		steps: []step{
 			sendStudy, request("POST /dicom-web/servers/pacs/qido", `{"Uri": "/studies", "Arguments": {"PatientID": "TEST"}}`), retrieveStudy,
-			adminCall("GET status", "status", "sending.state"), adminCall("GET servers", "servers.0.registered"), instanceCommand("test pacs"), stop,
+			adminCall("GET status", "status", "sending.state"), adminCall("GET servers", "servers.0.registered"), instanceCommand("test pacs"), stopInstance,
 		},
 		want:  []string{jobSucceeds, "step 2: status 200", "images retrieved: 1.", "tokens granted: 1.", "step 7: exit code 0"},
 		never: []string{clientSecret, "archive header Authorization: Basic"},
@@ -19,7 +19,7 @@ var pluginScenarios = []scenario{
 	{
 		name:  "Orthanc's study is sent again with a new token",
 		host:  plugin,
-		steps: []step{sendStudy, revoke, sendStudy},
+		steps: []step{sendStudy, revokeGrantedTokens, sendStudy},
 		want:  []string{"step 3: job succeeded: true", "tokens granted: 2."},
 	},
 	{
@@ -78,7 +78,7 @@ var pluginScenarios = []scenario{
 		name:   "a small Timeout ends the plugin's transfer",
 		host:   plugin,
 		server: `"Timeout": 1`,
-		setUp:  archiveIsSilent(longSilence),
+		setUp:  archiveRespondsAfter(longSilence),
 		steps:  []step{sendStudy},
 		want:   []string{"step 1: job succeeded: false"},
 		timed:  true,

@@ -27,7 +27,8 @@ var variablePart = regexp.MustCompile(`(?i)(boundary=|header (?:X-Request-Id|X-A
 // runs.
 func (e *testEnv) recordFact(format string, args ...any) {
 	text := variablePart.ReplaceAllString(fmt.Sprintf(format, args...), "$1$2*")
-	// The longest value comes first, because one port can be the beginning of another.
+	// Replace longer values first, because one address can be a prefix of another, as with ports
+	// 1234 and 12345.
 	for _, placeholder := range slices.SortedFunc(maps.Keys(e.placeholders), func(a, b string) int { return len(e.placeholders[b]) - len(e.placeholders[a]) }) {
 		text = strings.ReplaceAll(text, e.placeholders[placeholder], placeholder)
 	}
@@ -143,7 +144,7 @@ func describeMessage(header http.Header, body []byte) (lines []string) {
 	}
 	_, params, _ := mime.ParseMediaType(header.Get("Content-Type"))
 	if params["boundary"] == "" {
-		return append(lines, "body "+summarize(body))
+		return append(lines, "body "+textOrDigest(body))
 	}
 	parts := multipart.NewReader(bytes.NewReader(body), params["boundary"])
 	for number := 1; ; number++ {
@@ -151,13 +152,14 @@ func describeMessage(header http.Header, body []byte) (lines []string) {
 		if err != nil {
 			return append(lines, fmt.Sprintf("body ends after %d parts: %v", number-1, err))
 		}
-		content, _ := io.ReadAll(part) // A part that breaks off has another digest.
-		lines = append(lines, fmt.Sprintf("part %d: %s, %s", number, part.Header.Get("Content-Type"), summarize(content)))
+		content, _ := io.ReadAll(part) // A read error needs no check: a truncated part shows as a different digest.
+		lines = append(lines, fmt.Sprintf("part %d: %s, %s", number, part.Header.Get("Content-Type"), textOrDigest(content)))
 	}
 }
 
-// summarize returns a short text on one line, and the size and digest of any other content.
-func summarize(content []byte) string {
+// textOrDigest returns content as a single line if it is text of at most 2 KiB. Otherwise it returns
+// the size and the digest of the content.
+func textOrDigest(content []byte) string {
 	if len(content) <= 2048 && utf8.Valid(content) && !bytes.Contains(content, []byte{0}) {
 		return strings.Join(strings.Fields(string(content)), " ")
 	}

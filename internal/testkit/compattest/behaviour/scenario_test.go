@@ -38,7 +38,8 @@ type scenario struct {
 
 	// The scenario succeeds if its transcript contains each text of want and none of never.
 	want, never []string
-	// timed means that the other facts depend on the machine's speed, so they are not compared.
+	// timed marks a scenario whose transcript depends on the machine's speed. Only want and never
+	// are checked; the transcript is not compared with that of a released build.
 	timed bool
 
 	except *exception
@@ -52,8 +53,8 @@ type exception struct {
 	now     []string // replaces the scenario's want and never for the current build
 }
 
-// concurrentScenarios bounds the processes that run at once. Scenarios mostly wait, so more
-// of them run than t.Parallel would allow on a small machine.
+// concurrentScenarios limits how many scenarios run at once. Scenarios mostly wait, so this limit
+// is higher than that of t.Parallel on a small machine.
 const concurrentScenarios = 4
 
 // maxReportedProblems limits the errors reported for one scenario. The first errors name the cause,
@@ -62,7 +63,7 @@ const maxReportedProblems = 3
 
 func TestPromise_Behaviour(t *testing.T) {
 	t.Parallel()
-	runAll(t, slices.Concat(transferScenarios, tokenScenarios, commandScenarios, upgradeScenarios))
+	runScenariosOnAllBuilds(t, slices.Concat(transferScenarios, tokenScenarios, commandScenarios, upgradeScenarios))
 }
 
 func TestPromise_BehaviourInOrthanc(t *testing.T) {
@@ -70,21 +71,21 @@ func TestPromise_BehaviourInOrthanc(t *testing.T) {
 	if tools := proctest.FindTools(); tools.Orthanc == "" || tools.DicomWeb == "" {
 		testenv.SkipOrFail(t, "Orthanc or its DICOMweb plugin is missing: make deps installs them")
 	}
-	runAll(t, pluginScenarios)
+	runScenariosOnAllBuilds(t, pluginScenarios)
 }
 
-// These scenarios need fixed ports and an address that is not loopback, or they name hosts
-// that must not be contacted.
+// These scenarios run in their own network namespace. Some need fixed ports and an address that is
+// not loopback, and others name hosts that must not be contacted.
 func TestPromise_BehaviourInOwnNetwork(t *testing.T) {
 	t.Parallel()
 	compattest.Releases(t)
 	compattest.Current(t)
 	if testenv.InNetworkNamespace(t) {
-		runAll(t, slices.Concat(proxyScenarios, cloudScenarios))
+		runScenariosOnAllBuilds(t, slices.Concat(proxyScenarios, cloudScenarios))
 	}
 }
 
-func runAll(t *testing.T, scenarios []scenario) {
+func runScenariosOnAllBuilds(t *testing.T, scenarios []scenario) {
 	builds := append(compattest.Releases(t), compattest.Current(t))
 	slots := make(chan struct{}, concurrentScenarios)
 	var running sync.WaitGroup
@@ -92,14 +93,15 @@ func runAll(t *testing.T, scenarios []scenario) {
 		slots <- struct{}{}
 		running.Go(func() {
 			defer func() { <-slots }()
-			t.Run(s.name, func(t *testing.T) { s.compare(t, builds) })
+			t.Run(s.name, func(t *testing.T) { s.compareBuilds(t, builds) })
 		})
 	}
 	running.Wait()
 }
 
-// compare runs the scenario on all builds, of which the last is the current one.
-func (s scenario) compare(t *testing.T, builds []compattest.Build) {
+// compareBuilds runs the scenario on all builds, and fails the test if the current build falls
+// short of the released builds. The current build must be the last element of builds.
+func (s scenario) compareBuilds(t *testing.T, builds []compattest.Build) {
 	transcripts := make([]*transcript, len(builds))
 	var running sync.WaitGroup
 	for i, build := range builds {
@@ -107,7 +109,7 @@ func (s scenario) compare(t *testing.T, builds []compattest.Build) {
 	}
 	running.Wait()
 	last := len(builds) - 1
-	problems := s.evaluate(transcripts[:last], transcripts[last])
+	problems := s.findProblems(transcripts[:last], transcripts[last])
 	for _, problem := range problems[:min(len(problems), maxReportedProblems)] {
 		t.Errorf("scenario %q: %s", s.name, problem)
 	}
@@ -120,13 +122,13 @@ func (s scenario) compare(t *testing.T, builds []compattest.Build) {
 // is not mistaken for a released build on which the scenario does not succeed.
 func (s scenario) run(t *testing.T, build compattest.Build) *transcript {
 	tr := &transcript{build: build.Name}
-	w, err := newTestEnv(t.Context(), s, build, tr)
+	e, err := newTestEnv(t.Context(), s, build, tr)
 	if err != nil {
 		t.Errorf("scenario %q: set-up for %s: %v", s.name, build.Name, err)
 		return tr
 	}
-	defer w.close()
-	if err := w.runSteps(t.Context(), s); err != nil {
+	defer e.close()
+	if err := e.runSteps(t.Context(), s); err != nil {
 		t.Errorf("scenario %q: run on %s: %v", s.name, build.Name, err)
 	}
 	return tr

@@ -19,7 +19,7 @@ import (
 )
 
 // A step does one thing, and adds its result to the transcript.
-type step func(ctx context.Context, w *testEnv) error
+type step func(ctx context.Context, e *testEnv) error
 
 const studyUID = "1.2.826.0.1.3680043.10.1337.1"
 
@@ -29,8 +29,8 @@ var query = request("GET /pacs/studies", "")
 // request sends a request, such as "GET /pacs/studies", to the sidecar's DICOMweb port or to
 // Orthanc. Headers are written as "Name: value".
 func request(line, body string, headers ...string) step {
-	return func(ctx context.Context, w *testEnv) error {
-		res, response, err := w.send(ctx, w.data, line, w.expand(body), headers)
+	return func(ctx context.Context, e *testEnv) error {
+		res, response, err := e.sendAndRecordStatus(ctx, e.data, line, e.expandPlaceholders(body), headers)
 		if err != nil {
 			return err
 		}
@@ -42,8 +42,8 @@ func request(line, body string, headers ...string) step {
 		}
 		_ = json.Unmarshal(response, &failure) // Any other response leaves the codes empty.
 		if code := failure.Code + failure.Data.Code; code != "" {
-			w.recordStepFact("error code %s", code)
-			w.transcript.addNote("answer: " + string(response))
+			e.recordStepFact("error code %s", code)
+			e.transcript.addNote("answer: " + string(response))
 			response = nil // The wording of an error may change.
 		}
 		// Whether Orthanc sends these headers depends on its version and on the response's size.
@@ -51,7 +51,7 @@ func request(line, body string, headers ...string) step {
 			res.Header.Del(name)
 		}
 		for _, line := range describeMessage(res.Header, response) {
-			w.recordStepFact("answer %s", line)
+			e.recordStepFact("answer %s", line)
 		}
 		return nil
 	}
@@ -63,10 +63,10 @@ func upload(pixels int, headers ...string) step {
 }
 
 func uploadTo(path string, pixels int, headers ...string) step {
-	return func(ctx context.Context, w *testEnv) error {
+	return func(ctx context.Context, e *testEnv) error {
 		body := "--B\r\nContent-Type: application/dicom\r\n\r\n" + string(testImage(1, pixels).Raw) + "\r\n--B--\r\n"
 		kind := []string{`Content-Type: multipart/related; type="application/dicom"; boundary=B`, "Accept: application/dicom+json"}
-		return request("POST "+path, body, append(kind, headers...)...)(ctx, w)
+		return request("POST "+path, body, append(kind, headers...)...)(ctx, e)
 	}
 }
 
@@ -82,14 +82,14 @@ func testImage(number, pixels int) idptest.Instance {
 // adminCall calls an admin route, such as "GET status", and records the named fields of its data.
 // A field is a path such as "servers.0.name", and includes all that is below it.
 func adminCall(route string, fields ...string) step {
-	return func(ctx context.Context, w *testEnv) error {
-		_, response, err := w.send(ctx, w.admin, strings.Replace(route, " ", " /dicomweb-oauth/", 1), "", nil)
+	return func(ctx context.Context, e *testEnv) error {
+		_, response, err := e.sendAndRecordStatus(ctx, e.admin, strings.Replace(route, " ", " /dicomweb-oauth/", 1), "", nil)
 		if err != nil || len(fields) == 0 {
 			return err
 		}
 		var envelope struct{ Data any }
 		err = json.Unmarshal(response, &envelope)
-		w.recordFields("", envelope.Data, fields)
+		e.recordFields("", envelope.Data, fields)
 		return err
 	}
 }
@@ -112,21 +112,21 @@ func (e *testEnv) recordFields(path string, value any, fields []string) {
 	}
 }
 
-// metrics records the samples of the named metrics.
-func metrics(names ...string) step {
-	return func(ctx context.Context, w *testEnv) error {
-		_, response, err := w.send(ctx, w.admin, "GET /dicomweb-oauth/metrics", "", nil)
+// recordMetrics records the samples of the named metrics.
+func recordMetrics(names ...string) step {
+	return func(ctx context.Context, e *testEnv) error {
+		_, response, err := e.sendAndRecordStatus(ctx, e.admin, "GET /dicomweb-oauth/metrics", "", nil)
 		for line := range strings.Lines(string(response)) {
 			if end := strings.IndexAny(line, "{ "); end > 0 && slices.Contains(names, line[:end]) {
-				w.recordStepFact("metric %s", strings.TrimSpace(line))
+				e.recordStepFact("metric %s", strings.TrimSpace(line))
 			}
 		}
 		return err
 	}
 }
 
-// send makes a request and records its status.
-func (e *testEnv) send(ctx context.Context, to proctest.Client, line, body string, headers []string) (*http.Response, []byte, error) {
+// sendAndRecordStatus makes a request and records its status.
+func (e *testEnv) sendAndRecordStatus(ctx context.Context, to proctest.Client, line, body string, headers []string) (*http.Response, []byte, error) {
 	method, path, _ := strings.Cut(line, " ")
 	req, err := http.NewRequestWithContext(ctx, method, to.Base+path, strings.NewReader(body))
 	if err != nil {
@@ -144,7 +144,7 @@ func (e *testEnv) send(ctx context.Context, to proctest.Client, line, body strin
 	if req.Header.Get("Transfer-Encoding") == "chunked" {
 		req.ContentLength = -1
 	}
-	res, err := to.HTTP.Transport.RoundTrip(req) // The client would follow redirects.
+	res, err := to.HTTP.Transport.RoundTrip(req) // The transport is called directly, because the client would follow redirects.
 	if err != nil {
 		return nil, nil, err
 	}
@@ -159,9 +159,9 @@ func (e *testEnv) send(ctx context.Context, to proctest.Client, line, body strin
 
 // runCommand runs the build's own binary, and records its exit code.
 func runCommand(line string) step {
-	return func(ctx context.Context, w *testEnv) error {
-		name := fmt.Sprintf("step-%d", w.step.Load())
-		p, err := w.fleet.Start(proctest.Spec{Name: name, Path: w.build.Binary, Args: strings.Fields(w.expand(line)), Env: w.env})
+	return func(ctx context.Context, e *testEnv) error {
+		name := fmt.Sprintf("step-%d", e.step.Load())
+		p, err := e.fleet.Start(proctest.Spec{Name: name, Path: e.build.Binary, Args: strings.Fields(e.expandPlaceholders(line)), Env: e.env})
 		if err != nil {
 			return err
 		}
@@ -170,69 +170,70 @@ func runCommand(line string) step {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		w.recordStepFact("exit code %d", p.ExitCode())
-		w.transcript.addNote("output: " + p.Log(16<<10))
+		e.recordStepFact("exit code %d", p.ExitCode())
+		e.transcript.addNote("output: " + p.Log(16<<10))
 		return nil
 	}
 }
 
 // instanceCommand runs a command, such as "status", against the running instance.
 func instanceCommand(line string) step {
-	return func(ctx context.Context, w *testEnv) error {
+	return func(ctx context.Context, e *testEnv) error {
 		login := " --token-file {dir}/admin-token "
-		if w.orthanc != nil {
+		if e.orthanc != nil {
 			login = " --user " + user + " --password-file {dir}/password "
 		}
-		return runCommand(line+" --timeout "+waitTimeout.String()+login+w.admin.Base)(ctx, w)
+		return runCommand(line+" --timeout "+waitTimeout.String()+login+e.admin.Base)(ctx, e)
 	}
 }
 
 // editFile replaces a text in a file of the scenario.
 func editFile(name, old, replacement string) step {
-	return func(_ context.Context, w *testEnv) error {
-		text, err := os.ReadFile(w.expand("{dir}/" + name))
+	return func(_ context.Context, e *testEnv) error {
+		text, err := os.ReadFile(e.expandPlaceholders("{dir}/" + name))
 		if err == nil {
-			_, err = w.fleet.WriteFile(name, bytes.ReplaceAll(text, []byte(old), []byte(replacement)))
+			_, err = e.fleet.WriteFile(name, bytes.ReplaceAll(text, []byte(old), []byte(replacement)))
 		}
 		return err
 	}
 }
 
-// revoke makes the archive reject all tokens granted so far.
-func revoke(_ context.Context, w *testEnv) error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.revoked = len(w.tokens)
+// revokeGrantedTokens makes the archive reject all tokens granted so far.
+func revokeGrantedTokens(_ context.Context, e *testEnv) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.revoked = len(e.tokens)
 	return nil
 }
 
-// stop sends SIGTERM to the instance and records its exit code.
-func stop(ctx context.Context, w *testEnv) error {
-	if err := w.process.Signal(syscall.SIGTERM); err != nil {
+// stopInstance sends SIGTERM to the instance and records its exit code.
+func stopInstance(ctx context.Context, e *testEnv) error {
+	if err := e.process.Signal(syscall.SIGTERM); err != nil {
 		return err
 	}
 	select {
-	case <-w.process.Done():
-		w.recordStepFact("exit code %d", w.process.ExitCode())
+	case <-e.process.Done():
+		e.recordStepFact("exit code %d", e.process.ExitCode())
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-// study has one image, because Orthanc sends several in no fixed order.
+// study has only one image. Orthanc sends several images in no fixed order, which would make
+// transcripts differ.
 var study = proctest.Study{UID: studyUID, Instances: []idptest.Instance{testImage(1, 512)}}
 
 // sendStudy has Orthanc send a study to the archive, as a job.
-func sendStudy(ctx context.Context, w *testEnv) error {
-	err := w.orthanc.Stow(ctx, "pacs", study)
-	w.recordStepFact("job succeeded: %t", err == nil)
+func sendStudy(ctx context.Context, e *testEnv) error {
+	err := e.orthanc.Stow(ctx, "pacs", study)
+	e.recordStepFact("job succeeded: %t", err == nil)
 	return err
 }
 
 // retrieveStudy has Orthanc delete its study and fetch it from the archive.
-func retrieveStudy(ctx context.Context, w *testEnv) error {
-	images, err := w.orthanc.Retrieve(ctx, "pacs", study)
-	w.recordStepFact("images retrieved: %d.", images)
+func retrieveStudy(ctx context.Context, e *testEnv) error {
+	images, err := e.orthanc.Retrieve(ctx, "pacs", study)
+	e.recordStepFact("images retrieved: %d.", images)
 	return err
 }

@@ -22,8 +22,8 @@ var tokenScenarios = []scenario{
 	},
 	{
 		name: "by default the secret moves to the form if the provider refuses Basic",
-		setUp: func(w *testEnv) {
-			w.useProvider(idptest.Options{}, idptest.Client{Secrets: []string{clientSecret}, Styles: []string{"post"}})
+		setUp: func(e *testEnv) {
+			e.useProvider(idptest.Options{}, idptest.Client{Secrets: []string{clientSecret}, Styles: []string{"post"}})
 		},
 		steps: []step{query},
 		want:  []string{succeeds, "provider form client_secret=" + clientSecret},
@@ -39,7 +39,7 @@ var tokenScenarios = []scenario{
 	{
 		name:   "Issuer finds the token endpoint",
 		server: `"TokenEndpoint": null, "Issuer": "http://{provider}"`,
-		setUp:  providerPublishes,
+		setUp:  providerPublishesDiscovery,
 		steps:  []step{query},
 		want:   []string{succeeds, "provider received GET /.well-known/openid-configuration"},
 	},
@@ -75,7 +75,7 @@ var tokenScenarios = []scenario{
 	},
 	{
 		name:  "a rejected token is replaced",
-		steps: []step{query, revoke, query},
+		steps: []step{query, revokeGrantedTokens, query},
 		want:  []string{"step 3: status 200", "tokens granted: 2."},
 	},
 	{

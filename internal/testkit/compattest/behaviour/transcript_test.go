@@ -68,9 +68,9 @@ func (s scenario) regressions(released, current *transcript) []string {
 	return problems
 }
 
-// evaluate returns the problems with the current build, or with the scenario itself. The
+// findProblems returns the problems with the current build, or with the scenario itself. The
 // transcripts of the released builds come oldest first.
-func (s scenario) evaluate(released []*transcript, current *transcript) (problems []string) {
+func (s scenario) findProblems(released []*transcript, current *transcript) (problems []string) {
 	if len(s.want) == 0 {
 		return []string{"it wants nothing, so it cannot fail"}
 	}
@@ -81,7 +81,7 @@ func (s scenario) evaluate(released []*transcript, current *transcript) (problem
 	// If the released builds differ, the newest one decides.
 	reference := succeeded[len(succeeded)-1]
 	if s.except != nil {
-		return s.evaluateException(reference, current)
+		return s.findExceptionProblems(reference, current)
 	}
 	for _, problem := range s.regressions(reference, current) {
 		problems = append(problems, fmt.Sprintf("unlike %s, the current build %s", reference.build, problem))
@@ -89,7 +89,7 @@ func (s scenario) evaluate(released []*transcript, current *transcript) (problem
 	return problems
 }
 
-func (s scenario) evaluateException(reference, current *transcript) (problems []string) {
+func (s scenario) findExceptionProblems(reference, current *transcript) (problems []string) {
 	switch e := s.except; {
 	case e.reason == "" || len(e.now) == 0:
 		return []string{"its exception needs a reason, and the result that is right now"}
@@ -104,7 +104,7 @@ func (s scenario) evaluateException(reference, current *transcript) (problems []
 	return problems
 }
 
-func TestEvaluate(t *testing.T) {
+func TestFindProblems(t *testing.T) {
 	corrected := &exception{release: "old", reason: "it was wrong", now: []string{"403"}}
 	for _, c := range []struct {
 		name              string
@@ -127,7 +127,7 @@ func TestEvaluate(t *testing.T) {
 	} {
 		newTranscript := func(build, facts string) *transcript { return &transcript{build: build, facts: strings.Fields(facts)} }
 		s := scenario{want: []string{"200"}, never: []string{"leak"}, except: c.except}
-		got := strings.Join(s.evaluate([]*transcript{newTranscript("old", c.old), newTranscript("new", c.new)}, newTranscript("current", c.current)), "\n")
+		got := strings.Join(s.findProblems([]*transcript{newTranscript("old", c.old), newTranscript("new", c.new)}, newTranscript("current", c.current)), "\n")
 		if (got == "") != (c.problem == "") || !strings.Contains(got, c.problem) {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.problem)
 		}

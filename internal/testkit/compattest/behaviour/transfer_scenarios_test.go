@@ -101,7 +101,7 @@ var transferScenarios = []scenario{
 	},
 	{
 		name:  "by default an upload of 7 MiB is repeated with a new token",
-		steps: []step{query, revoke, upload(7 * mebibyte)},
+		steps: []step{query, revokeGrantedTokens, upload(7 * mebibyte)},
 		want:  []string{"step 3: status 200", "step 3: archive header Authorization: Bearer token-2"},
 	},
 	{

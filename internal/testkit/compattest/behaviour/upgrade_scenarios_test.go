@@ -14,8 +14,9 @@ const (
 	longSilence = 4 * time.Second
 )
 
-// upgradeScenarios are set-ups on which the released builds differ, and the points that the
-// changelog asks operators to check. The tables for proxies, clouds and the plugin have more.
+// upgradeScenarios cover the set-ups on which the released builds differ from each other, and the
+// points that the changelog asks operators to check. The scenario tables for proxies, clouds and
+// the plugin contain further cases of this kind.
 var upgradeScenarios = []scenario{
 	{
 		name:   "SMART: a strict server gets RS384 and the key's thumbprint",
@@ -49,10 +50,10 @@ var upgradeScenarios = []scenario{
 		steps:  []step{query},
 		want:   []string{succeeds, "assertion header alg=RS256"},
 	},
-	gatewayHeader("api-key"),
-	gatewayHeader("CF-Access-Client-Id"),
-	gatewayHeader("CF-Access-Client-Secret"),
-	gatewayHeader("Remote-AET"),
+	gatewayHeaderScenario("api-key"),
+	gatewayHeaderScenario("CF-Access-Client-Id"),
+	gatewayHeaderScenario("CF-Access-Client-Secret"),
+	gatewayHeaderScenario("Remote-AET"),
 	{
 		name:  "a gateway header that the configuration names as a user's token is dropped",
 		root:  `"Authorization": {"TokenHttpHeaders": ["api-key"], "TokenGetArguments": ["session"]}`,
@@ -80,14 +81,14 @@ var upgradeScenarios = []scenario{
 	{
 		name:   "a small Timeout does not end a sidecar's transfer",
 		server: `"Timeout": 1`,
-		setUp:  archiveIsSilent(longSilence),
+		setUp:  archiveRespondsAfter(longSilence),
 		steps:  []step{upload(512)},
 		want:   []string{succeeds},
 	},
 	{
 		name:   "a small Timeout ends a sidecar's silent transfer",
 		server: `"Timeout": 1`,
-		setUp:  archiveIsSilent(longSilence),
+		setUp:  archiveRespondsAfter(longSilence),
 		steps:  []step{upload(512)},
 		want:   []string{"step 1: status 504"},
 		timed:  true,
@@ -99,7 +100,7 @@ var upgradeScenarios = []scenario{
 	{
 		name:    "Proxy.TimeoutSeconds ends a sidecar's silent transfer",
 		section: `"Proxy": {"TimeoutSeconds": 1}`,
-		setUp:   archiveIsSilent(longSilence),
+		setUp:   archiveRespondsAfter(longSilence),
 		steps:   []step{upload(512)},
 		timed:   true,
 		want:    []string{"step 1: status 504"},
@@ -115,20 +116,20 @@ var upgradeScenarios = []scenario{
 		name:    "Timeout lengthens a sidecar's limit on silence",
 		section: `"Proxy": {"TimeoutSeconds": 1}`,
 		server:  `"Timeout": 60`,
-		setUp:   archiveIsSilent(2 * time.Second),
+		setUp:   archiveRespondsAfter(2 * time.Second),
 		steps:   []step{upload(512)},
 		want:    []string{succeeds},
 	},
 	{
 		name:    "ReplayBytes 0 switches repeated uploads off",
 		section: `"Proxy": {"ReplayBytes": 0}`,
-		steps:   []step{query, revoke, upload(512)},
+		steps:   []step{query, revokeGrantedTokens, upload(512)},
 		want:    []string{"step 3: status 502"},
 	},
 	{
 		name:    "ReplayBytes 0 means the default",
 		section: `"Proxy": {"ReplayBytes": 0}`,
-		steps:   []step{query, revoke, upload(512)},
+		steps:   []step{query, revokeGrantedTokens, upload(512)},
 		want:    []string{"step 3: status 200"},
 		except: &exception{
 			release: "1078049", now: []string{"step 3: status 502"},
@@ -196,8 +197,8 @@ var upgradeScenarios = []scenario{
 	},
 }
 
-// gatewayHeader is the scenario of a gateway in front of the archive that demands a header.
-func gatewayHeader(name string) scenario {
+// gatewayHeaderScenario is the scenario of a gateway in front of the archive that demands a header.
+func gatewayHeaderScenario(name string) scenario {
 	return scenario{
 		name:  "the gateway header " + name + " passes through a sidecar",
 		setUp: archiveRequiresHeader(name),
