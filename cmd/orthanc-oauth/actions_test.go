@@ -18,7 +18,7 @@ func TestActions_TestInvalidateAndClear(t *testing.T) {
 		code int
 		want string
 	}{
-		{[]string{"test", "pacs"}, exitOK, "token yes, archive yes"},
+		{[]string{"test", "pacs"}, exitOK, "token and query OK"},
 		{[]string{"invalidate", "pacs"}, exitOK, "done    valid for "},
 		{[]string{"clear"}, exitOK, "done"},
 		{[]string{"test", "other/name"}, exitFailed, "no server of this name is configured"},

@@ -1,4 +1,4 @@
-# What each of them means stands in values.schema.json, which helm holds them to.
+# values.schema.json describes each value, and Helm validates the values against it.
 oauth: {}
 clientSecrets: ""
 fleetSecret: ""

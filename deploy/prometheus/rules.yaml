@@ -1,44 +1,44 @@
-# Alerts of orthanc-oauth for Prometheus. Put the file's name into rule_files, and have
-# all instances of one fleet scraped by one job: alerts about a fleet go by job.
+# Prometheus alerts for orthanc-oauth. Add this file to rule_files. Scrape all instances of a
+# fleet in one job, because the fleet alerts group by the job label.
 # docs/operations/metrics.md says what to do about each alert.
 groups:
   - name: orthanc-oauth
     rules:
-      # A password that has changed silences every other alert.
+      # Without this alert, a changed password would silence all the others.
       - alert: OrthancOAuthNoMetrics
         expr: up == 0 and on (job) group by (job) (last_over_time(orthanc_oauth_build_info[1d]))
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} gives Prometheus no metrics: no other alert can tell of it"
-          description: "It is down, or does not accept the user or token of Prometheus. Its page of targets says which."
+          summary: "{{ $labels.instance }} cannot be scraped, so no other alert can fire for it"
+          description: "The instance is down or rejects the credentials of Prometheus. The Targets page of Prometheus shows the error."
 
       - alert: OrthancOAuthNoToken
         expr: orthanc_oauth_token_valid == 0 and orthanc_oauth_token_failing == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has no usable token for {{ $labels.server }}: every send to it fails"
-          description: "The reason: orthanc-oauth failures --server {{ $labels.server }}"
+          summary: "{{ $labels.instance }} has no usable token for {{ $labels.server }}, so all transfers to that server fail"
+          description: "To see the cause, run: orthanc-oauth failures --server {{ $labels.server }}"
 
       - alert: OrthancOAuthRenewalFails
         expr: orthanc_oauth_token_valid == 1 and orthanc_oauth_token_failing == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot renew its token for {{ $labels.server }}; nothing fails until it ends"
-          description: "The reason: orthanc-oauth status"
+          summary: "{{ $labels.instance }} cannot renew its token for {{ $labels.server }}; transfers will fail when the token expires"
+          description: "To see the cause, run: orthanc-oauth status"
 
       - alert: OrthancOAuthArchiveRefuses
         expr: orthanc_oauth_archive_ok == 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.server }} refuses the requests of {{ $labels.instance }}, or does not answer"
-          description: "The reason: orthanc-oauth failures --server {{ $labels.server }}"
+          summary: "{{ $labels.server }} rejects the requests of {{ $labels.instance }} or does not respond"
+          description: "To see the cause, run: orthanc-oauth failures --server {{ $labels.server }}"
 
-      # Not about instances that hardly send: each token costs one miss. Nor about an hour in
-      # which there was no token to be had: every request misses then, and other alerts tell.
+      # This alert ignores instances with few requests, because each new token costs one miss. It
+      # also ignores hours in which no token was available, which other alerts report.
       - alert: OrthancOAuthFewHits
         expr: |
           sum by (job, instance, server) (increase(orthanc_oauth_cache_hits_total{source="local"}[1h]))
@@ -50,10 +50,10 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} finds a token for {{ $labels.server }} at hand for {{ $value | humanizePercentage }} of its requests only"
-          description: "Tokens live for too short a time, or are refused before their end."
+          summary: "{{ $labels.instance }} had a cached token for only {{ $value | humanizePercentage }} of its requests to {{ $labels.server }}"
+          description: "The token lifetime is very short, or the archive rejects tokens before they expire. Run: orthanc-oauth doctor"
 
-      # It ends ten minutes after the last failure, not when the half hour has forgotten it.
+      # The second condition resolves the alert 10 minutes after the last failure instead of 30.
       - alert: OrthancOAuthErrors
         expr: |
           sum by (job, instance, server) (increase(dicomweb_oauth_transfers_total{result!="ok"}[30m]))
@@ -65,7 +65,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the requests of {{ $labels.instance }} to {{ $labels.server }} fail"
-          description: "The reasons: orthanc-oauth failures --server {{ $labels.server }}"
+          description: "To see the causes, run: orthanc-oauth failures --server {{ $labels.server }}"
 
       - alert: OrthancOAuthMembersMissing
         expr: |
@@ -74,8 +74,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "the fleet {{ $labels.job }} has {{ $value }} members, and had more within the last hour"
-          description: "An instance is down, or has been taken away on purpose."
+          summary: "the fleet {{ $labels.job }} has {{ $value }} instances, fewer than within the last hour"
+          description: "Start the missing instance. If it was removed on purpose, this alert resolves after an hour."
 
       - alert: OrthancOAuthFleetSplit
         expr: |
@@ -84,8 +84,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "instances of the fleet {{ $labels.job }} do not see each other: one knows {{ $value }} members only"
-          description: "Each part asks for tokens of its own. Open TCP and UDP of the gossip port between all instances."
+          summary: "instances of the fleet {{ $labels.job }} cannot all reach each other: one of them counts a fleet of only {{ $value }}"
+          description: "Each part of the fleet requests its own tokens. Open the gossip port (7946 by default) for TCP and UDP between all instances."
 
       # Only instances of the same version are compared, because a new default changes the
       # fingerprint of an unchanged file. The "or" keeps instances whose version is not scraped.
@@ -99,10 +99,10 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the instances of {{ $labels.job }} have {{ $value }} different configurations"
-          description: "Compare what orthanc-oauth check prints on each. Secrets, names and addresses of an instance do not count."
+          description: "Compare the output of orthanc-oauth check on each instance. Secrets and an instance's own name and addresses may differ."
 
-      # What no alert above tells: Redis away, a changed configuration or secret that cannot
-      # be used, a security log that cannot be written, a budget nearly used up.
+      # This alert covers the remaining problems: Redis is unreachable, a changed configuration or
+      # secret is unusable, the security log cannot be written, or the token budget is nearly used up.
       - alert: OrthancOAuthDegraded
         expr: |
           orthanc_oauth_healthy == 0
@@ -110,5 +110,5 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is not healthy, for a reason that no other alert has"
-          description: "The reason: orthanc-oauth status"
+          summary: "{{ $labels.instance }} is degraded for a reason that no other alert covers"
+          description: "To see the cause, run: orthanc-oauth status"

@@ -42,8 +42,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: o, instance: a}
             exp_annotations:
-              summary: "a gives Prometheus no metrics: no other alert can tell of it"
-              description: "It is down, or does not accept the user or token of Prometheus. Its page of targets says which."
+              summary: "a cannot be scraped, so no other alert can fire for it"
+              description: "The instance is down or rejects the credentials of Prometheus. The Targets page of Prometheus shows the error."
 
   - name: degraded, and no other alert says so
     interval: 1m
@@ -61,8 +61,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: o, instance: a}
             exp_annotations:
-              summary: "a is not healthy, for a reason that no other alert has"
-              description: "The reason: orthanc-oauth status"
+              summary: "a is degraded for a reason that no other alert covers"
+              description: "To see the cause, run: orthanc-oauth status"
 
   - name: the provider refuses, first while a token lives
     interval: 1m
@@ -75,16 +75,16 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: o, instance: a, server: pacs}
             exp_annotations:
-              summary: "a cannot renew its token for pacs; nothing fails until it ends"
-              description: "The reason: orthanc-oauth status"
+              summary: "a cannot renew its token for pacs; transfers will fail when the token expires"
+              description: "To see the cause, run: orthanc-oauth status"
       - {eval_time: 5m, alertname: OrthancOAuthNoToken}
       - eval_time: 15m
         alertname: OrthancOAuthNoToken
         exp_alerts:
           - exp_labels: {severity: critical, job: o, instance: a, server: pacs}
             exp_annotations:
-              summary: "a has no usable token for pacs: every send to it fails"
-              description: "The reason: orthanc-oauth failures --server pacs"
+              summary: "a has no usable token for pacs, so all transfers to that server fail"
+              description: "To see the cause, run: orthanc-oauth failures --server pacs"
 
   - name: the archive refuses
     interval: 1m
@@ -98,15 +98,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: o, instance: a, server: pacs}
             exp_annotations:
-              summary: "pacs refuses the requests of a, or does not answer"
-              description: "The reason: orthanc-oauth failures --server pacs"
+              summary: "pacs rejects the requests of a or does not respond"
+              description: "To see the cause, run: orthanc-oauth failures --server pacs"
       - eval_time: 40m
         alertname: OrthancOAuthErrors
         exp_alerts:
           - exp_labels: {severity: warning, job: o, instance: a, server: pacs}
             exp_annotations:
               summary: "2% of the requests of a to pacs fail"
-              description: "The reasons: orthanc-oauth failures --server pacs"
+              description: "To see the causes, run: orthanc-oauth failures --server pacs"
 
   - name: an outage that is over
     interval: 1m
@@ -120,7 +120,7 @@ tests:
           - exp_labels: {severity: warning, job: o, instance: a, server: pacs}
             exp_annotations:
               summary: "29.41% of the requests of a to pacs fail"
-              description: "The reasons: orthanc-oauth failures --server pacs"
+              description: "To see the causes, run: orthanc-oauth failures --server pacs"
       - {eval_time: 25m, alertname: OrthancOAuthErrors}
 
   - name: few hits, and too few requests to say so
@@ -140,8 +140,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: o, instance: a, server: pacs}
             exp_annotations:
-              summary: "a finds a token for pacs at hand for 90% of its requests only"
-              description: "Tokens live for too short a time, or are refused before their end."
+              summary: "a had a cached token for only 90% of its requests to pacs"
+              description: "The token lifetime is very short, or the archive rejects tokens before they expire. Run: orthanc-oauth doctor"
 
   - name: an instance goes, and is seen to
     interval: 1m
@@ -155,8 +155,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: o}
             exp_annotations:
-              summary: "the fleet o has 2 members, and had more within the last hour"
-              description: "An instance is down, or has been taken away on purpose."
+              summary: "the fleet o has 2 instances, fewer than within the last hour"
+              description: "Start the missing instance. If it was removed on purpose, this alert resolves after an hour."
       - {eval_time: 45m, alertname: OrthancOAuthFleetSplit}
 
   - name: a split from the start, and other configurations
@@ -172,15 +172,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: o}
             exp_annotations:
-              summary: "instances of the fleet o do not see each other: one knows 1 members only"
-              description: "Each part asks for tokens of its own. Open TCP and UDP of the gossip port between all instances."
+              summary: "instances of the fleet o cannot all reach each other: one of them counts a fleet of only 1"
+              description: "Each part of the fleet requests its own tokens. Open the gossip port (7946 by default) for TCP and UDP between all instances."
       - eval_time: 45m
         alertname: OrthancOAuthConfigurationsDiffer
         exp_alerts:
           - exp_labels: {severity: warning, job: o}
             exp_annotations:
               summary: "the instances of o have 2 different configurations"
-              description: "Compare what orthanc-oauth check prints on each. Secrets, names and addresses of an instance do not count."
+              description: "Compare the output of orthanc-oauth check on each instance. Secrets and an instance's own name and addresses may differ."
 
   - name: different fingerprints of different versions are no alert
     interval: 1m
@@ -210,4 +210,4 @@ tests:
           - exp_labels: {severity: warning, job: o}
             exp_annotations:
               summary: "the instances of o have 2 different configurations"
-              description: "Compare what orthanc-oauth check prints on each. Secrets, names and addresses of an instance do not count."
+              description: "Compare the output of orthanc-oauth check on each instance. Secrets and an instance's own name and addresses may differ."

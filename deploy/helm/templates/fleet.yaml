@@ -1,5 +1,5 @@
-# The name by which the instances find each other. It has to lead to those that are
-# not ready as well: who starts asks the others for a token before it is.
+# The instances find each other through this headless Service. It includes pods that are not
+# ready, because a starting instance contacts its peers before it becomes ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -13,8 +13,8 @@ spec:
     - {name: gossip, port: 7946, protocol: TCP}
     - {name: gossip-udp, port: 7946, protocol: UDP}
 ---
-# Gossip is for the fleet alone; HTTP and DICOM for this namespace and whom you allow.
-# What goes out is left open: it leads to the identity provider and the archives.
+# Only the fleet may use the gossip port. HTTP and DICOM are open to this namespace and to
+# allowFrom. Egress is not restricted, so the identity provider and the archives are reachable.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

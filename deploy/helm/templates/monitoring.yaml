@@ -5,7 +5,7 @@ metadata:
   name: {{ .Release.Name }}
   labels: {{- include "orthanc" . | nindent 4 }}
 spec:
-  jobLabel: app.kubernetes.io/instance # one job for the fleet: some alerts are about a fleet
+  jobLabel: app.kubernetes.io/instance # The fleet alerts need one job per fleet.
   selector:
     matchLabels: {{- include "orthanc" . | nindent 6 }}
   endpoints:

@@ -49,9 +49,9 @@ spec:
       serviceAccountName: {{ include "serviceAccount" . }}
       securityContext:
         runAsNonRoot: true
-        runAsUser: 10001 # the image's
+        runAsUser: 10001 # the image's user
         runAsGroup: 10001
-        fsGroup: 10001 # whose group can read the secrets below
+        fsGroup: 10001 # lets this group read the mounted secrets
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: sidecar
@@ -61,8 +61,8 @@ spec:
             - {name: admin, containerPort: 8044}
             - {name: gossip, containerPort: 7946, protocol: TCP}
             - {name: gossip-udp, containerPort: 7946, protocol: UDP}
-          # Neither asks for the status: a provider that is down takes no sidecar out of
-          # service, and a restart would not bring it back.
+          # The probes do not use the status route. An outage of the identity provider must not
+          # take the sidecar out of service, and a restart would not fix it.
           readinessProbe:
             tcpSocket: {port: https}
           livenessProbe:
@@ -71,8 +71,8 @@ spec:
             timeoutSeconds: 10
             failureThreshold: 6
           {{- if semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version }}
-          # The cluster needs a moment to lead requests elsewhere. The image has no program
-          # that sleeps, and older clusters do not do it for one.
+          # Kubernetes needs a moment to route requests to other pods. The image has no sleep
+          # program, and older clusters lack the built-in sleep action.
           lifecycle:
             preStop:
               sleep: {seconds: 5}
@@ -93,7 +93,7 @@ spec:
             defaultMode: 0400
         - name: tls
           secret:
-            secretName: {{ required "sidecar.tlsSecret: name a Secret of the type kubernetes.io/tls; patient data and passwords go over this connection" .Values.sidecar.tlsSecret }}
+            secretName: {{ required "sidecar.tlsSecret: set this to the name of a Secret of type kubernetes.io/tls, because the connection carries patient data and passwords" .Values.sidecar.tlsSecret }}
             defaultMode: 0400
         {{- include "secrets" (dict "root" . "keys" (list "gossip.key" "users" "admin.token")) | nindent 8 }}
 ---

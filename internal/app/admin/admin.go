@@ -107,20 +107,20 @@ func NewIdle(version, reason string) http.Handler {
 		Version: version,
 		Status:  func(context.Context) Status { return Status{Status: Idle, Reasons: []string{reason}} },
 		Reload: func(context.Context) (ReloadResult, error) {
-			return ReloadResult{}, problem.CallerError(http.StatusConflict, problem.CodeRequest, "needs a restart: the plugin is idle, "+reason, hintRestart)
+			return ReloadResult{}, problem.CallerError(http.StatusConflict, problem.CodeRequest, "reloading is not possible while the plugin is idle; it needs a restart: "+reason, hintRestart)
 		},
 		idleReason: reason,
 	})
 }
 
 // hintRestart is the advice for an idle plugin.
-const hintRestart = "restart Orthanc once the configuration is right"
+const hintRestart = "correct the configuration, then restart Orthanc"
 
 func (a *adminHandler) noRouteProblem() *problem.Problem {
 	if a.cfg.idleReason != "" {
 		return problem.CallerError(http.StatusNotFound, problem.CodeRequest, "the plugin is idle: "+a.cfg.idleReason, hintRestart)
 	}
-	return problem.CallerError(http.StatusNotFound, problem.CodeRequest, NoRoute, "GET "+routePrefix+"status tells how this instance is")
+	return problem.CallerError(http.StatusNotFound, problem.CodeRequest, NoRoute, "check the path; for example, GET "+routePrefix+"status returns the status of this instance")
 }
 
 // ServeHTTP implements http.Handler.
@@ -202,12 +202,12 @@ func (a *adminHandler) checkRequest(w http.ResponseWriter, r *http.Request, foun
 	}
 	if !slices.Contains(allow, r.Method) {
 		w.Header().Set("Allow", strings.Join(allow, ", "))
-		return problem.CallerError(http.StatusMethodNotAllowed, problem.CodeRequest, "this route answers "+strings.Join(allow, " and ")+" only", "send "+allow[0])
+		return problem.CallerError(http.StatusMethodNotAllowed, problem.CodeRequest, "this route accepts only "+strings.Join(allow, " and "), "repeat the request with the method "+allow[0])
 	}
 	if !found.public && a.cfg.Auth != nil {
 		if !a.cfg.Auth.isAuthenticated(r) {
 			w.Header().Set("WWW-Authenticate", `Bearer realm="orthanc-oauth"`)
-			return problem.CallerError(http.StatusUnauthorized, problem.CodeCredentials, "the admin token is required", "send Authorization: Bearer with the token in AdminTokenFile; for a browser, orthanc-oauth ui prints a link")
+			return problem.CallerError(http.StatusUnauthorized, problem.CodeCredentials, "the admin token is required", "send the token from AdminTokenFile in an Authorization: Bearer header; to log in with a browser, run orthanc-oauth ui --token-file FILE")
 		}
 		httpserver.Trust(r)
 	}
@@ -220,7 +220,7 @@ func (a *adminHandler) checkRequest(w http.ResponseWriter, r *http.Request, foun
 		a.rateLimitLog.Do(func() {
 			a.cfg.Log.Warn("too many POST requests; RateLimitRequests is reached", "endpoint", found.endpoint, "refused", a.unloggedRateLimited.Swap(0))
 		})
-		f := problem.CallerError(http.StatusTooManyRequests, problem.CodeRequest, "too many requests", "RateLimitRequests is reached; wait, or raise it")
+		f := problem.CallerError(http.StatusTooManyRequests, problem.CodeRequest, "too many requests", "the limit in RateLimitRequests is reached; wait and retry, or raise the limit")
 		f.RetryAfter = pause
 		return f
 	}

@@ -181,7 +181,7 @@ func TestAdmin_TestReportsTokenAndArchive(t *testing.T) {
 		status  int
 		summary string
 	}{
-		"taken":         {proxy.ProbeResult{Accepted: true, HTTPStatus: 200}, 200, "token yes, archive yes"},
+		"taken":         {proxy.ProbeResult{Accepted: true, HTTPStatus: 200}, 200, "token and query OK"},
 		"another Url":   {proxy.ProbeResult{Accepted: true, HTTPStatus: 404, Message: "answered 404"}, 200, "token yes, archive yes: it answered 404"},
 		"refused":       {proxy.ProbeResult{HTTPStatus: 403, Message: "refused", Status: 502}, 502, "token yes, archive no: refused"},
 		"does not come": {proxy.ProbeResult{Message: "silent", Status: 504}, 504, "token yes, archive no: silent"},
@@ -206,7 +206,7 @@ func TestAdmin_DoctorIs503WhileStopping(t *testing.T) {
 	})
 	w := serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/doctor", "")
 	wantEqual(t, "status", w.Code, http.StatusServiceUnavailable)
-	wantEqual(t, "what to do", strings.Join(parseErrorBody(t, w.Body.String()).Troubleshooting, "; "), "ask again when it has started")
+	wantEqual(t, "what to do", strings.Join(parseErrorBody(t, w.Body.String()).Troubleshooting, "; "), "retry after the instance has restarted")
 }
 
 func TestAdmin_WrongMethodIs405WithAllow(t *testing.T) {

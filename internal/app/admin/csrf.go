@@ -34,7 +34,7 @@ func checkCrossSite(r *http.Request) *problem.Problem {
 }
 
 func csrfProblem(status int, reason string) *problem.Problem {
-	return problem.CallerError(status, problem.CodeRequest, reason, "send the request from the same origin, or without a browser")
+	return problem.CallerError(status, problem.CodeRequest, reason, "use the instance's own web page, the orthanc-oauth command, or curl with no body or a JSON body")
 }
 
 // crossSiteReason returns why a request counts as cross-site, or "" if it does not. It relies on
@@ -83,9 +83,9 @@ func checkBody(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge):
-		return csrfProblem(http.StatusRequestEntityTooLarge, "the body is too large; none is needed")
+		return csrfProblem(http.StatusRequestEntityTooLarge, "the request body exceeds the limit of 64 KiB")
 	case err != nil:
-		return csrfProblem(http.StatusBadRequest, "the body could not be read")
+		return csrfProblem(http.StatusBadRequest, "the request body could not be read")
 	}
 	if (n > 0 || r.Header.Get("Origin") != "") && !isJSON(r.Header.Get("Content-Type")) {
 		return csrfProblem(http.StatusUnsupportedMediaType, "Content-Type must be application/json")
@@ -124,8 +124,8 @@ func sameHost(origin *url.URL, host string) bool {
 func CheckHost(known func(name string) bool, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if name := hostName(r.Host); name != "localhost" && !isIPAddress(name) && !known(name) {
-			f := problem.CallerError(http.StatusMisdirectedRequest, problem.CodeRequest, "the Host of the request is not a name of this service",
-				"use the address, or a name of its certificate; or add the name to Hosts")
+			f := problem.CallerError(http.StatusMisdirectedRequest, problem.CodeRequest, "the request's Host header is not a known name of this sidecar",
+				"use the sidecar's IP address or a name from its certificate, or add this name to the Hosts setting")
 			reply.Fail(w, "", "", f)
 			return
 		}

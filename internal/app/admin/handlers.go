@@ -51,8 +51,8 @@ func (a *adminHandler) serveFailures(w http.ResponseWriter, r *http.Request) {
 		last, err = strconv.Atoi(query.Get("last"))
 	}
 	if err != nil || len(server) > 1 || last < 0 {
-		a.respondWithProblem(w, "", problem.CallerError(http.StatusBadRequest, problem.CodeRequest, "the query is malformed, or names two servers",
-			"GET "+routePrefix+"failures?server=NAME, or without it for all servers; &last=N for the newest N"))
+		a.respondWithProblem(w, "", problem.CallerError(http.StatusBadRequest, problem.CodeRequest, "the query string is malformed or names more than one server",
+			"use GET "+routePrefix+"failures?server=NAME&last=N; both parameters are optional"))
 		return
 	}
 	list, err := a.cfg.Failures(strings.Join(server, ""))
@@ -69,7 +69,7 @@ func (a *adminHandler) serveDoctor(w http.ResponseWriter, r *http.Request) {
 	case err != nil: // The instance is stopping.
 		a.respondWithProblem(w, "", &problem.Problem{
 			Code: problem.CodeInternal, Message: err.Error(), Status: http.StatusServiceUnavailable,
-			Hints: []string{"ask again when it has started"},
+			Hints: []string{"retry after the instance has restarted"},
 		})
 	default:
 		a.respondOK(w, report)
@@ -146,7 +146,7 @@ func tokenProblem(ctx context.Context, server string, err error) *problem.Proble
 	}
 	f := problem.FromTokenError(server, err)
 	if f.RetryAfter > 0 {
-		f.Message += "; the pause lasts until " + time.Now().Add(f.RetryAfter).UTC().Format(time.TimeOnly) + " UTC"
+		f.Message += "; token requests are paused until " + time.Now().Add(f.RetryAfter).UTC().Format(time.TimeOnly) + " UTC"
 	}
 	return f
 }

@@ -23,10 +23,10 @@ func (a *adminHandler) serveLogin(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if !a.cfg.Auth.logIn(w, r) {
-		a.denyAccess(w, r, loginProblem("this link has been used, or is older than a minute"))
+		a.denyAccess(w, r, loginProblem("this login link has already been used or is more than a minute old"))
 		return
 	}
-	a.cfg.Log.Info("browser let in by a link", "event", "session_began", "address", httpauth.Address(r))
+	a.cfg.Log.Info("browser logged in with a login link", "event", "session_began", "address", httpauth.Address(r))
 	w.Header().Set("Location", "./") // It is relative, because a reverse proxy may have added a path prefix.
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(http.StatusSeeOther)
@@ -38,5 +38,5 @@ func (a *adminHandler) serveLogout(w http.ResponseWriter, r *http.Request) {
 }
 
 func loginProblem(reason string) *problem.Problem {
-	return problem.CallerError(http.StatusUnauthorized, problem.CodeCredentials, reason, "orthanc-oauth ui --token-file FILE prints a link")
+	return problem.CallerError(http.StatusUnauthorized, problem.CodeCredentials, reason, "to get a new login link, run orthanc-oauth ui --token-file FILE")
 }

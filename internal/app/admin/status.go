@@ -127,7 +127,7 @@ func (t *TestResult) AddServerProblem(worst *ServerProblem) {
 	if t.Status == "failure" || worst == nil || worst.StillWorks {
 		return
 	}
-	t.Status, t.Summary = "failure", t.Summary+", but the last images did not go out: "+worst.Cause
+	t.Status, t.Summary = "failure", t.Summary+", but the last upload failed: "+worst.Cause
 	t.Archive.Troubleshooting = append(t.Archive.Troubleshooting, worst.Advice)
 }
 
@@ -136,13 +136,13 @@ func (t *TestResult) AddProbe(a proxy.ProbeResult) {
 	t.Archive = &a
 	switch {
 	case a.Failure != nil && a.Failure.Side == problem.SideToken:
-		t.Status, t.Summary = "failure", "the archive refuses the token, and there is no other: "+a.Message
+		t.Status, t.Summary = "failure", "the archive rejects the token, and no other token is available: "+a.Message
 	case !a.Accepted:
-		t.Status, t.Summary = "failure", "token yes, archive no: "+a.Message
+		t.Status, t.Summary = "failure", "token OK, query failed: "+a.Message
 	case a.Message != "":
-		t.Summary = "token yes, archive yes: it " + a.Message
+		t.Summary = "token OK; the archive " + a.Message
 	default:
-		t.Summary = "token yes, archive yes"
+		t.Summary = "token and query OK"
 	}
 }
 

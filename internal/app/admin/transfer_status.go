@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -40,17 +41,17 @@ type ServerProblem struct {
 	StillWorks bool   `json:"still_works"`     // the cached token is still valid
 }
 
-// Effect describes the consequence for images, as the predicate of a sentence.
+// Effect describes the consequence for uploads.
 func (p *ServerProblem) Effect() string {
 	if p.StillWorks {
-		return "go out only until the token ends"
+		return "uploads will fail when the token expires"
 	}
-	return "do not go out"
+	return "uploads fail"
 }
 
 // String describes the problem in one line.
 func (p *ServerProblem) String() string {
-	parts := []string{"images " + p.Effect() + ": " + p.Cause, p.Advice, p.Detail, strings.TrimSuffix("since "+p.Since, "since ")}
+	parts := []string{p.Effect() + ": " + p.Cause, p.Advice, p.Detail, strings.TrimSuffix("since "+p.Since, "since ")}
 	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), "; ")
 }
 
@@ -97,28 +98,28 @@ func SummarizeSending(servers []ServerStatus) *SendingSummary {
 	}
 	switch {
 	case len(servers) == 0:
-		return &SendingSummary{State: SendingUnknown, Text: "No server is configured, so no images go out.", Advice: "add one to Servers"}
+		return &SendingSummary{State: SendingUnknown, Text: "No server is configured.", Advice: "add an archive to Servers in the configuration, or run orthanc-oauth init"}
 	case len(stopped) == len(servers)-idle && len(stopped) > 0:
-		return summarizeFailing(SendingStopped, "Images do not go out to ", stopped)
+		return summarizeFailing(SendingStopped, "Cannot send to %s.", stopped)
 	case len(stopped) > 0:
-		return summarizeFailing(SendingPartial, "Images do not go out to ", stopped)
+		return summarizeFailing(SendingPartial, "Cannot send to %s.", stopped)
 	case len(atRisk) > 0:
-		return summarizeFailing(SendingAtRisk, "Images go out, but soon not to ", atRisk)
+		return summarizeFailing(SendingAtRisk, "Uploads to %s will fail "+describeFirstExpiry(atRisk)+".", atRisk)
 	case idle == len(servers):
-		return &SendingSummary{State: SendingUnknown, Text: "Nothing has been sent since the start.", Advice: "Test shows whether a server would take images"}
+		return &SendingSummary{State: SendingUnknown, Text: "Nothing has been sent since the start.", Advice: "use Test, or orthanc-oauth test SERVER, to check the token and the connection"}
 	}
-	return &SendingSummary{State: SendingOK, Text: "Images go out."}
+	return &SendingSummary{State: SendingOK, Text: "Uploads are working."}
 }
 
 // summarizeFailing names the servers that have the same cause as the first server, and counts the
-// others.
-func summarizeFailing(state SendingState, prefix string, servers []ServerStatus) *SendingSummary {
+// others. The headline is a format with one verb for the names.
+func summarizeFailing(state SendingState, headline string, servers []ServerStatus) *SendingSummary {
 	var causes []NameGroup
 	for _, s := range servers {
 		causes = AddToGroup(causes, s.Name, s.Problem.Cause)
 	}
 	first, names := servers[0].Problem, causes[0].Names
-	text := prefix + AbbreviateNames(names) + ". " + Capitalize(first.Cause) + "."
+	text := fmt.Sprintf(headline, AbbreviateNames(names)) + " " + Capitalize(first.Cause) + "."
 	switch others := len(servers) - len(names); {
 	case others == 1:
 		text += " 1 more server fails for another reason."
@@ -126,6 +127,26 @@ func summarizeFailing(state SendingState, prefix string, servers []ServerStatus)
 		text += fmt.Sprintf(" %d more servers fail for other reasons.", others)
 	}
 	return &SendingSummary{State: state, Text: text, Advice: first.Advice, Detail: first.Detail}
+}
+
+// describeFirstExpiry says when the first of the servers' tokens expires, as in "in 57 min".
+func describeFirstExpiry(servers []ServerStatus) string {
+	first := slices.MinFunc(servers, func(a, b ServerStatus) int { return cmp.Compare(a.ExpiresIn, b.ExpiresIn) })
+	return "in " + FormatSeconds(first.ExpiresIn)
+}
+
+// FormatSeconds formats a duration in the largest unit that is still precise enough for a reader.
+func FormatSeconds(seconds int64) string {
+	const minute, hour, day = 60, 3600, 86400
+	switch {
+	case seconds < 2*minute:
+		return fmt.Sprintf("%d s", seconds)
+	case seconds < 2*hour:
+		return fmt.Sprintf("%d min", seconds/minute)
+	case seconds < 2*day:
+		return fmt.Sprintf("%d h", seconds/hour)
+	}
+	return fmt.Sprintf("%d days", seconds/day)
 }
 
 // Capitalize converts the first letter of a text to upper case.

@@ -48,9 +48,9 @@ func TestSummarizeSending_DescribesEachState(t *testing.T) {
 		servers []ServerStatus
 		want    SendingSummary
 	}{
-		"no server":        {nil, SendingSummary{State: SendingUnknown, Text: "No server is configured, so no images go out.", Advice: "add one to Servers"}},
-		"only queries":     {[]ServerStatus{modified(workingServer("a"), func(s *ServerStatus) { s.LastSent = "" })}, SendingSummary{State: SendingUnknown, Text: "Nothing has been sent since the start.", Advice: "Test shows whether a server would take images"}},
-		"nothing sent":     {[]ServerStatus{idle}, SendingSummary{State: SendingUnknown, Text: "Nothing has been sent since the start.", Advice: "Test shows whether a server would take images"}},
+		"no server":        {nil, SendingSummary{State: SendingUnknown, Text: "No server is configured.", Advice: "add an archive to Servers in the configuration, or run orthanc-oauth init"}},
+		"only queries":     {[]ServerStatus{modified(workingServer("a"), func(s *ServerStatus) { s.LastSent = "" })}, SendingSummary{State: SendingUnknown, Text: "Nothing has been sent since the start.", Advice: "use Test, or orthanc-oauth test SERVER, to check the token and the connection"}},
+		"nothing sent":     {[]ServerStatus{idle}, SendingSummary{State: SendingUnknown, Text: "Nothing has been sent since the start.", Advice: "use Test, or orthanc-oauth test SERVER, to check the token and the connection"}},
 		"all is well":      {[]ServerStatus{workingServer("a"), idle}, SendingSummary{State: SendingOK, Text: "Images go out."}},
 		"no token":         {[]ServerStatus{serverWithExpiredSecret("a", false), idle}, SendingSummary{SendingStopped, "Images do not go out to a. " + secret, "add one", "AADSTS7000222: expired"}},
 		"token ends":       {[]ServerStatus{workingServer("b"), serverWithExpiredSecret("a", true)}, SendingSummary{SendingAtRisk, "Images go out, but soon not to a. " + secret, "add one", "AADSTS7000222: expired"}},

@@ -66,10 +66,10 @@ func (l *Log) Err() error { return l.queue.Err() }
 func (l *Log) Close(ctx context.Context) error { return l.queue.Close(ctx) }
 
 func (l *Log) logFailure(err error) {
-	l.cfg.Log.Error("security log cannot be written; up to 1 MiB of events waits in memory, and transfers go on",
+	l.cfg.Log.Error("cannot write the security log; up to 1 MiB of events is kept in memory, and transfers continue",
 		"security_log", l.cfg.To, "error", err)
 }
 
 func (l *Log) logRecovery(lost int) {
-	l.logger.Warn("security log is written again", Key, "log_restored", "lost", lost)
+	l.logger.Warn("the security log is writable again", Key, "log_restored", "lost", lost)
 }

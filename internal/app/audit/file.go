@@ -23,7 +23,7 @@ const createDelay = 100 * time.Millisecond
 // 0600; an existing file keeps its mode.
 func (f logFile) appendLines(lines []byte, written int) (int, error) {
 	if info, err := os.Stat(string(f)); err == nil && !info.Mode().IsRegular() && info.Mode()&fs.ModeCharDevice == 0 {
-		return written, fmt.Errorf("%q is not a file; for standard output write %q", f, Stdout) // opening a pipe would block until it has a reader
+		return written, fmt.Errorf("%q is not a regular file; to log to standard output, set SecurityLog to %q", f, Stdout) // opening a pipe would block until it has a reader
 	}
 	w, err := os.OpenFile(string(f), os.O_WRONLY|os.O_APPEND, 0)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -89,7 +89,7 @@ func (q *Queue) Close(ctx context.Context) error {
 	return q.tasks.Close(ctx)
 }
 
-var errQueueFull = errors.New("it takes lines more slowly than they come, or not at all")
+var errQueueFull = errors.New("the log destination is too slow or has stopped accepting lines")
 
 // Write implements io.Writer: it queues one line, or counts it as lost.
 func (q *Queue) Write(line []byte) (int, error) {

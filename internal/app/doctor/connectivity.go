@@ -37,7 +37,7 @@ func (t Target) CheckConnection(ctx context.Context) []Finding {
 	ctx, attempt := netutil.WithProxyAttempt(ctx)
 	req, err := http.NewRequestWithContext(httptrace.WithClientTrace(ctx, trace.hooks()), http.MethodHead, t.URL, nil)
 	if err != nil {
-		return []Finding{t.failedFinding("connection", "the address cannot be read", "correct "+t.URLSetting)}
+		return []Finding{t.failedFinding("connection", "the address is not a valid URL", "correct "+t.URLSetting)}
 	}
 	u := &url.URL{Scheme: req.URL.Scheme, Host: req.URL.Host, Path: "/"}
 	req.URL = u
@@ -57,7 +57,7 @@ func (t Target) CheckConnection(ctx context.Context) []Finding {
 	}
 	defer resp.Body.Close()
 	attempt.Answered(resp)
-	findings := []Finding{{t.Role + " connection", StateOK, u.Host + " answers" + trace.addressSuffix(u) + through, ""}}
+	findings := []Finding{{t.Role + " connection", StateOK, u.Host + " responds" + trace.addressSuffix(u) + through, ""}}
 	if observed, fix := netutil.DNSHint(trace.slowDNSError(), t.URLSetting); observed != "" {
 		findings = append(findings, Finding{t.Role + " name", StateNote, observed, fix})
 	}
@@ -78,21 +78,21 @@ func (t Target) explainFailure(u *url.URL, trace *connectionTrace, err error) []
 	host := u.Hostname()
 	switch {
 	case op != nil && op.Op == "proxyconnect":
-		return []Finding{t.failedFinding("connection", "the HTTP proxy cannot be reached: "+rootCause(err), "correct Orthanc's HttpProxy, or http_proxy and https_proxy")}
+		return []Finding{t.failedFinding("connection", "the HTTP proxy cannot be reached: "+rootCause(err), "correct Orthanc's HttpProxy setting, or the environment variables http_proxy and https_proxy")}
 	case dnsProblem != "":
 		return []Finding{t.failedFinding("connection", dnsProblem, fix)}
 	case netutil.IsTLS(err):
-		fix := cmp.Or(t.expiredCertificateFix(err), netutil.TLSHint(err, t.Role, t.URLSetting, t.VerifySetting), "look at the certificate: openssl s_client -connect "+sanitize.ShellArgOrPlaceholder(hostPort(u), "host:port")+" -servername "+sanitize.ShellArgOrPlaceholder(host, "host"))
+		fix := cmp.Or(t.expiredCertificateFix(err), netutil.TLSHint(err, t.Role, t.URLSetting, t.VerifySetting), "to inspect the certificate, run openssl s_client -connect "+sanitize.ShellArgOrPlaceholder(hostPort(u), "host:port")+" -servername "+sanitize.ShellArgOrPlaceholder(host, "host"))
 		return []Finding{
-			{t.Role + " connection", StateOK, u.Host + " answers" + trace.addressSuffix(u), ""},
+			{t.Role + " connection", StateOK, u.Host + " responds" + trace.addressSuffix(u), ""},
 			t.failedFinding("certificate", "TLS fails: "+rootCause(err)+unknownIssuerSuffix(err), fix),
 		}
 	case netutil.IsTimeout(err):
-		return []Finding{t.failedFinding("connection", u.Host+" does not answer in time"+trace.addressSuffix(u), "open the firewalls between this machine and "+hostPort(u)+", and see that it runs")}
+		return []Finding{t.failedFinding("connection", u.Host+" did not respond before the timeout"+trace.addressSuffix(u), "check that "+hostPort(u)+" is running, and that the firewalls allow connections to it from this machine")}
 	case netutil.IsDial(err):
-		return []Finding{t.failedFinding("connection", u.Host+" cannot be reached: "+rootCause(err), "check that it is running at "+hostPort(u)+", and correct "+t.URLSetting+" if it is elsewhere")}
+		return []Finding{t.failedFinding("connection", u.Host+" cannot be reached: "+rootCause(err), "check that the "+t.Role+" is running at "+hostPort(u)+", or correct "+t.URLSetting)}
 	}
-	return []Finding{t.failedFinding("connection", u.Host+" gives no answer in HTTP", "correct the scheme and the port in "+t.URLSetting+", and look for a proxy or a firewall on the way")}
+	return []Finding{t.failedFinding("connection", u.Host+" accepts the connection but sends no HTTP response", "correct the scheme and the port in "+t.URLSetting+", and check whether a proxy or firewall interferes")}
 }
 
 // expiredCertificateFix returns advice if err reports a certificate that has expired or is not yet
@@ -101,7 +101,7 @@ func (t Target) expiredCertificateFix(err error) string {
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); !ok || invalid.Reason != x509.Expired {
 		return ""
 	}
-	return "ask the administrator of the " + t.Role + " to renew its certificate, or correct this machine's clock if that is wrong: timedatectl status"
+	return "ask the administrator of the " + t.Role + " to renew its certificate, and check this machine's clock (timedatectl status)"
 }
 
 // hostPort returns the host and port of u, using the scheme's default port if u has none.
@@ -142,12 +142,12 @@ func (t Target) certificateFinding(state *tls.ConnectionState) Finding {
 			firstToExpire = c
 		}
 	}
-	observed := fmt.Sprintf("%s, good for %s, until %s", tls.VersionName(state.Version), formatDuration(time.Until(firstToExpire.NotAfter)), firstToExpire.NotAfter.UTC().Format(time.DateOnly))
+	observed := fmt.Sprintf("%s, valid for %s, until %s", tls.VersionName(state.Version), formatDuration(time.Until(firstToExpire.NotAfter)), firstToExpire.NotAfter.UTC().Format(time.DateOnly))
 	if c := t.Transport.TLSClientConfig; c != nil && c.InsecureSkipVerify {
-		return Finding{t.Role + " certificate", StateNote, observed + "; it is not verified", "name the CA's file in " + t.VerifySetting + ", so that nobody can intercept the connection"}
+		return Finding{t.Role + " certificate", StateNote, observed + "; the certificate is not verified", "set " + t.VerifySetting + " to the CA's certificate file, so that the connection cannot be intercepted"}
 	}
 	if time.Now().After(renewalDueAt(firstToExpire)) {
-		return t.failedFinding("certificate", observed, fmt.Sprintf("ask the administrator of the %s to renew the certificate of %s before that day; after it every request fails", t.Role, firstToExpire.Subject.CommonName))
+		return t.failedFinding("certificate", observed, fmt.Sprintf("ask the administrator of the %s to renew the certificate of %s before it expires; after that, every request will fail", t.Role, firstToExpire.Subject.CommonName))
 	}
 	return Finding{t.Role + " certificate", StateOK, observed, ""}
 }
@@ -167,7 +167,7 @@ func (t Target) clockFindings(date string, sentAt, receivedAt time.Time) []Findi
 	localTime := sentAt.Add(receivedAt.Sub(sentAt) / 2)
 	skew := localTime.Sub(remoteTime.Add(500 * time.Millisecond)) // the Date header is truncated to whole seconds
 	if skew.Abs() < maxSkew {
-		return []Finding{{name, StateOK, "as here, to " + max(time.Second, skew.Abs().Round(time.Second)).String(), ""}}
+		return []Finding{{name, StateOK, "within " + max(time.Second, skew.Abs().Round(time.Second)).String() + " of this machine's clock", ""}}
 	}
 	direction := "ahead of"
 	if skew < 0 {
@@ -175,7 +175,7 @@ func (t Target) clockFindings(date string, sentAt, receivedAt time.Time) []Findi
 	}
 	return []Finding{{
 		name, StateFailed, fmt.Sprintf("this machine's clock is %s %s the %s's", skew.Abs().Round(time.Second), direction, t.Role),
-		"let the machine that is wrong take its time from the network; here: timedatectl status",
+		"enable time synchronization (NTP) on both machines; to check this machine, run timedatectl status",
 	}}
 }
 

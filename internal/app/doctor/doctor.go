@@ -155,7 +155,7 @@ func (d *Doctor) RunChecks(ctx context.Context) (report Report) {
 func (c Check) runWithTimeout(ctx context.Context, log *slog.Logger) (findings []Finding) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	findings = []Finding{{c.Name, StateNote, "could not be looked at: an internal error", "report it with what the log has of it"}}
+	findings = []Finding{{c.Name, StateNote, "not checked because of an internal error", "report this as a bug, and include the error from the log"}}
 	defer taskgroup.Recover(log, "check "+c.Name)
 	return c.Run(ctx)
 }
@@ -172,7 +172,7 @@ func (c Check) awaitFindings(deadline context.Context, result <-chan []Finding) 
 	case f := <-result: // arrived in time, while the run was waiting for another check
 		return f
 	default:
-		return []Finding{{c.Name, StateFailed, "no answer within " + hardTimeout.String(), "look for a file system or a host that hangs"}}
+		return []Finding{{c.Name, StateFailed, "the check did not finish within " + hardTimeout.String(), "check for a network mount or a remote host that does not respond"}}
 	}
 }
 

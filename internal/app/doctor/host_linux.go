@@ -43,17 +43,17 @@ const (
 )
 
 func diskSpaceFinding(folder string, free, size uint64) Finding {
-	observed := fmt.Sprintf("%.1f of %.1f GB are free in %s", float64(free)/1e9, float64(size)/1e9, folder)
+	observed := fmt.Sprintf("%.1f of %.1f GB free in %s", float64(free)/1e9, float64(size)/1e9, folder)
 	if free < minFreeBytes {
-		return Finding{"free disk", StateFailed, observed, "make room: df -h " + folder}
+		return Finding{"free disk", StateFailed, observed, "free up disk space, or Orthanc will soon reject incoming images; to see the usage, run df -h " + folder}
 	}
 	return Finding{"free disk", StateOK, observed, ""}
 }
 
 func openFilesFinding(open, limit uint64) Finding {
-	observed := fmt.Sprintf("%d are open, %d allowed", open, limit)
+	observed := fmt.Sprintf("%d open, limit %d", open, limit)
 	if limit < minOpenFileLimit || open > limit/10*8 {
-		return Finding{"open files", StateFailed, observed, "allow more: LimitNOFILE=65536 in the service's unit (systemctl edit orthanc), and restart"}
+		return Finding{"open files", StateFailed, observed, "raise the limit: run systemctl edit orthanc (or the sidecar's unit), add LimitNOFILE=65536 under [Service], and restart the service"}
 	}
 	return Finding{"open files", StateOK, observed, ""}
 }

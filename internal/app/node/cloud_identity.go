@@ -160,7 +160,7 @@ func CheckAccounts(conf *config.Config) (problems config.Errors) {
 		}
 		identity := [2]string{client.TokenEndpoint, client.ClientID}
 		if other, known := uses[identity]; err == nil && known && client.ClientID != "" && other.by != s.Account.CredentialSource() {
-			err = fmt.Errorf("has the account %q by %s, and server %q has it by %s; they share one token, so use one way for both",
+			err = fmt.Errorf("signs in to account %q with %s, but server %q signs in to it with %s; both servers share one token, so use the same method for both",
 				client.ClientID, s.Account.CredentialSource(), other.server, other.by)
 		}
 		if err != nil {

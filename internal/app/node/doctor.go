@@ -47,7 +47,7 @@ func (n *Node) doctorChecks() []doctor.Check {
 func (n *Node) checkConfiguration(context.Context) []doctor.Finding {
 	findings := []doctor.Finding{{
 		Name: "configuration", State: doctor.StateOK,
-		Observed: fmt.Sprintf("read without errors; servers: %d, backend: %s, version: %s", len(n.currentState().servers), n.currentState().conf.Backend, Version),
+		Observed: fmt.Sprintf("loaded without errors; servers: %d, backend: %s, version: %s", len(n.currentState().servers), n.currentState().conf.Backend, Version),
 	}}
 	if cause, fix := n.cfg.HostProblem(); cause != "" {
 		findings = append(findings, doctor.Finding{Name: "orthanc", State: doctor.StateFailed, Observed: cause, Fix: fix})
@@ -68,7 +68,7 @@ func (n *Node) checkFiles(context.Context) (findings []doctor.Finding) {
 	for _, e := range exposed {
 		f := doctor.Finding{Name: "file", State: doctor.StateFailed, Observed: e.Path + ": " + e.Description, Fix: e.Fix}
 		if slices.Contains(files, safefile.File{Path: e.Path, Secret: true}) {
-			f.Name, f.Fix = "secret file", e.Fix+"; and renew the secret if others may have read it"
+			f.Name, f.Fix = "secret file", e.Fix+"; then replace the secret if other users may have read it"
 		}
 		findings = append(findings, f)
 	}
@@ -78,7 +78,7 @@ func (n *Node) checkFiles(context.Context) (findings []doctor.Finding) {
 		case err != nil:
 			findings = append(findings, doctor.Finding{
 				Name: "secret file", State: doctor.StateFailed, Observed: file.Path + " cannot be checked: " + err.Error(),
-				Fix: "restore the file; the secret read earlier stays in use until a restart",
+				Fix: "restore the file before the next restart; until then the instance uses the secret that it read earlier",
 			})
 		default:
 			findings = append(findings, doctor.Finding{Name: "secret file", State: doctor.StateOK, Observed: file.Path + ": not readable by other users"})
@@ -106,7 +106,7 @@ func (s *serverState) checkArchiveConnection(ctx context.Context) []doctor.Findi
 // transportErr instead.
 func (s *serverState) checkConnection(ctx context.Context, transport *http.Transport, transportErr error, target doctor.Target) []doctor.Finding {
 	if transportErr != nil {
-		return []doctor.Finding{{Name: target.Role + " connection", State: doctor.StateFailed, Observed: transportErr.Error(), Fix: "correct the file named here in the settings of server " + s.conf.Name}}
+		return []doctor.Finding{{Name: target.Role + " connection", State: doctor.StateFailed, Observed: transportErr.Error(), Fix: "fix this file, or correct its path in the settings of server " + s.conf.Name}}
 	}
 	target.Transport = transport
 	return target.CheckConnection(ctx)
@@ -119,22 +119,22 @@ func (n *Node) checkToken(ctx context.Context, s *serverState) []doctor.Finding 
 	if err != nil {
 		f := problem.FromTokenError(s.conf.Name, err)
 		return []doctor.Finding{
-			{Name: "token", State: doctor.StateFailed, Observed: "none: " + f.Reason() + "; " + f.Err.Error(), Fix: f.AdviceLine()},
-			{Name: "archive", State: doctor.StateNote, Observed: "not tested, there is no token"},
+			{Name: "token", State: doctor.StateFailed, Observed: "no token: " + f.Reason() + "; " + f.Err.Error(), Fix: f.AdviceLine()},
+			{Name: "archive", State: doctor.StateNote, Observed: "not tested, because there is no token"},
 		}
 	}
 	findings := []doctor.Finding{{
 		Name: "token", State: doctor.StateOK,
-		Observed: fmt.Sprintf("good for %v, from %s", time.Until(t.Expiry()).Round(time.Second), t.Origin()),
+		Observed: fmt.Sprintf("valid for %v (source: %s)", time.Until(t.Expiry()).Round(time.Second), t.Origin()),
 	}}
 	claims, isJWT := doctor.ReadClaims(t.Reveal())
-	permissions := "the token is opaque, so its rights cannot be shown"
+	permissions := "the token is not a JWT, so its permissions cannot be shown"
 	if isJWT {
 		permissions = "the token is " + claims.String()
 		findings = append(findings, claimsFinding(claims))
 	}
 	if s.source.EndsEarly() {
-		findings = append(findings, doctor.Finding{Name: "token", State: doctor.StateFailed, Observed: "tokens are repeatedly refused before they expire", Fix: "let the instances share: CacheBackend gossip or redis; and give other programs a ClientId of their own"})
+		findings = append(findings, doctor.Finding{Name: "token", State: doctor.StateFailed, Observed: "the archive repeatedly rejects tokens before they expire", Fix: "set CacheBackend to gossip or redis so that all instances share one token, and give other programs their own ClientId"})
 	}
 	findings = append(findings, n.probeArchive(ctx, s, permissions))
 	if slices.ContainsFunc(findings, func(f doctor.Finding) bool { return f.State == doctor.StateFailed }) {
@@ -159,8 +159,8 @@ func claimsFinding(claims doctor.Claims) doctor.Finding {
 	f := doctor.Finding{Name: "token says", State: doctor.StateOK, Observed: claims.String()}
 	if !claims.Expires.IsZero() && claims.Expires.Before(time.Now()) {
 		f.State = doctor.StateFailed
-		f.Observed += "; it ended at " + claims.Expires.UTC().Format(time.RFC3339) + ", according to the token itself"
-		f.Fix = "set the clocks of this machine and of the provider; here: timedatectl status"
+		f.Observed += "; the token expired at " + claims.Expires.UTC().Format(time.RFC3339) + ", according to its exp claim"
+		f.Fix = "check the clocks of this machine (timedatectl status) and of the identity provider"
 	}
 	return f
 }
@@ -178,11 +178,11 @@ func (n *Node) probeArchive(ctx context.Context, s *serverState, permissions str
 	}
 	switch {
 	case ctx.Err() != nil:
-		f.Observed, f.Fix = "no answer in time", "find out why the archive is slow"
+		f.Observed, f.Fix = "the archive did not respond before the timeout", "check the archive's load and its log"
 	case probe.Accepted && probe.Message == "":
-		return doctor.Finding{Name: "archive", State: doctor.StateOK, Observed: "takes the token, and answers a query"}
+		return doctor.Finding{Name: "archive", State: doctor.StateOK, Observed: "accepted the token and responded to a test query"}
 	case probe.Accepted: // some archives support only uploads
-		f.State, f.Fix = doctor.StateNote, "if nothing arrives there either, correct Url: it is what stands before /studies"
+		f.State, f.Fix = doctor.StateNote, "this is normal for an archive that only accepts uploads; if uploads fail too, set Url to the part of the address before /studies"
 	case slices.Contains([]int{http.StatusUnauthorized, http.StatusForbidden}, probe.HTTPStatus):
 		f.Observed += "; " + permissions
 	}

@@ -27,15 +27,15 @@ func (b *gossipBackend) doctorChecks(n *Node) []doctor.Check {
 // clusterStateFixes holds advice for the cluster states that prevent sharing. A state has no entry
 // if its reason already includes the fix.
 var clusterStateFixes = map[string]string{
-	cluster.StateAlone:   "see what is said of the peers",
-	cluster.StateUnbound: "free the port (ss -tulpn), or set Gossip.BindPort, and the port in Gossip.Peers",
+	cluster.StateAlone:   "see the peer checks below",
+	cluster.StateUnbound: "stop the program that uses the port (ss -tulpn shows it), or choose another port in Gossip.BindPort and in the other instances' Gossip.Peers",
 }
 
 // checkMembers reports the cluster's own status, and the members whose key ring or server settings
 // differ from this instance's.
 func (b *gossipBackend) checkMembers(ctx context.Context, n *Node) []doctor.Finding {
 	st := b.Cluster.Status()
-	findings := []doctor.Finding{{Name: "address", State: doctor.StateOK, Observed: "others are told to reach this instance at " + st.Self.Addr}}
+	findings := []doctor.Finding{{Name: "address", State: doctor.StateOK, Observed: "peers connect to this instance at " + st.Self.Addr}}
 	state, reason := b.Cluster.Trouble()
 	switch {
 	case n.cfg.Standalone && state != cluster.StateUnbound:
@@ -43,12 +43,12 @@ func (b *gossipBackend) checkMembers(ctx context.Context, n *Node) []doctor.Find
 	case state != "":
 		return append(findings, doctor.Finding{Name: "members", State: doctor.StateFailed, Observed: state + ": " + reason, Fix: clusterStateFixes[state]})
 	}
-	findings = append(findings, doctor.Finding{Name: "members", State: doctor.StateOK, Observed: fmt.Sprintf("%d, this instance included", len(st.Members))})
+	findings = append(findings, doctor.Finding{Name: "members", State: doctor.StateOK, Observed: fmt.Sprintf("%d, including this instance", len(st.Members))})
 	for _, m := range st.Members {
 		if !slices.Equal(m.Fingerprints, st.Fingerprints) {
 			findings = append(findings, doctor.Finding{
-				Name: "secret key", State: doctor.StateNote, Observed: fmt.Sprintf("member %s has other keys in its ring, or in another order", m.Name),
-				Fix: "finish the rotation there: orthanc-oauth keyring show",
+				Name: "secret key", State: doctor.StateNote, Observed: fmt.Sprintf("%s has different gossip secrets, or has them in a different order", m.Name),
+				Fix: "finish rotating the gossip secret; to compare, run orthanc-oauth keyring show with the SecretKeyFile of each instance",
 			})
 		}
 	}
@@ -80,14 +80,14 @@ func (b *gossipBackend) checkTokenSharing(ctx context.Context, servers []*server
 func notSharingFinding(m cluster.Member, server, ownVersion string) doctor.Finding {
 	f := doctor.Finding{
 		Name: "configuration", State: doctor.StateFailed,
-		Observed: fmt.Sprintf("member %s shares no token for server %s: it has different settings", m.Name, server),
-		Fix:      "configure server " + server + " on both with the same TokenEndpoint, ClientId, client secret, Scope and Audience",
+		Observed: fmt.Sprintf("%s does not share tokens for server %s, because it has different settings", m.Name, server),
+		Fix:      "configure server " + server + " on both instances with the same TokenEndpoint, ClientId, client secret, Scope and Audience",
 	}
 	if m.Meta.Version != ownVersion {
 		f.State = doctor.StateNote
-		f.Observed = fmt.Sprintf("member %s shares no token for server %s; it runs version %s and this instance runs %s, so their settings are not compared",
+		f.Observed = fmt.Sprintf("%s does not share tokens for server %s; it runs version %s and this instance runs %s, so their settings are not compared",
 			m.Name, server, cmp.Or(m.Meta.Version, "unknown"), ownVersion)
-		f.Fix = "upgrade both to the same version; if they still share no token, " + f.Fix
+		f.Fix = "upgrade both instances to the same version; if they still do not share tokens, " + f.Fix
 	}
 	return f
 }
@@ -99,7 +99,7 @@ func (b *gossipBackend) checkPeers(ctx context.Context) []doctor.Finding {
 		return []doctor.Finding{{Name: "peers", State: doctor.StateFailed, Observed: err.Error(), Fix: "correct Gossip.Peers"}}
 	}
 	if len(probes) == 0 {
-		return []doctor.Finding{{Name: "peers", State: doctor.StateNote, Observed: "Gossip.Peers is empty: this instance shares nothing until another one names it", Fix: "name the other instances in Gossip.Peers"}}
+		return []doctor.Finding{{Name: "peers", State: doctor.StateNote, Observed: "Gossip.Peers is empty, so this instance shares tokens only if another instance lists it as a peer", Fix: "add the addresses of the other instances to Gossip.Peers"}}
 	}
 	var findings []doctor.Finding
 	for _, probe := range probes {
@@ -108,7 +108,7 @@ func (b *gossipBackend) checkPeers(ctx context.Context) []doctor.Finding {
 		}
 	}
 	if len(findings) == 0 {
-		return []doctor.Finding{{Name: "peers", State: doctor.StateFailed, Observed: "every address of Gossip.Peers is this instance's own", Fix: "name the other instances in Gossip.Peers"}}
+		return []doctor.Finding{{Name: "peers", State: doctor.StateFailed, Observed: "every address in Gossip.Peers points to this instance itself", Fix: "add the addresses of the other instances to Gossip.Peers"}}
 	}
 	return findings
 }
@@ -120,21 +120,21 @@ func peerFinding(probe *cluster.Look) doctor.Finding {
 	addr := probe.Addr.String()
 	switch {
 	case probe.Err == nil && probe.Packets == nil:
-		f.State, f.Observed = doctor.StateOK, addr+" answers over TCP and UDP, with the same secret key"
+		f.State, f.Observed = doctor.StateOK, addr+" responds over TCP and UDP and has the same gossip secret"
 	case probe.Err == nil:
-		f.Observed, f.Fix = addr+" answers over TCP but not over UDP", "open UDP in both directions as well, and check that the peer can reach this instance at Gossip.AdvertiseAddr"
+		f.Observed, f.Fix = addr+" responds over TCP but not over UDP", "open this port for UDP in both directions, and check that the peer can reach this instance at Gossip.AdvertiseAddr"
 	case probe.OtherKey:
-		f.Observed, f.Fix = addr+" has another secret key or ClusterName", "copy the file of SecretKeyFile from one to the other; orthanc-oauth keyring show tells them apart"
+		f.Observed, f.Fix = addr+" has a different gossip secret or ClusterName", "use the same Gossip.ClusterName and the same SecretKeyFile on both instances; to compare the files, run orthanc-oauth keyring show"
 	case dnsProblem != "":
 		f.Observed, f.Fix = dnsProblem, dnsFix
 	case !probe.Addr.IsValid():
-		f.Observed, f.Fix = probe.Err.Error(), "correct Gossip.Peers, or this machine's DNS"
+		f.Observed, f.Fix = probe.Err.Error(), "correct the name in Gossip.Peers, or check this machine's DNS settings"
 	case netutil.IsTimeout(probe.Err):
-		f.Observed, f.Fix = addr+" does not answer in time", "open TCP and UDP in the firewalls between the two, and check that the machine is running"
+		f.Observed, f.Fix = addr+" did not respond before the timeout", "check that the peer's machine is running, and open this port for TCP and UDP in the firewalls between the instances"
 	case netutil.IsDial(probe.Err):
-		f.Observed, f.Fix = addr+" refuses the connection", "start the instance there, or correct the port in Gossip.Peers"
+		f.Observed, f.Fix = addr+" refuses the connection", "start the instance at this address, or correct the port in Gossip.Peers"
 	default:
-		f.Observed, f.Fix = addr+" is not an instance of this fleet: "+probe.Err.Error(), "correct the port in Gossip.Peers: another program listens there"
+		f.Observed, f.Fix = addr+" is not an instance of this fleet: "+probe.Err.Error(), "another program listens on this port; correct the port in Gossip.Peers (the default is 7946)"
 	}
 	return f
 }
@@ -151,21 +151,21 @@ func (b *redisBackend) checkRedis(ctx context.Context) []doctor.Finding {
 	}
 	findings := []doctor.Finding{{Name: "redis", State: doctor.StateOK, Observed: "reads and writes work" + b.transportSuffix + "; version " + cmp.Or(info.Version, "unknown")}}
 	if info.Hidden {
-		return append(findings, doctor.Finding{Name: "redis memory", State: doctor.StateNote, Observed: "unknown: the Redis user may not send INFO, which is optional"})
+		return append(findings, doctor.Finding{Name: "redis memory", State: doctor.StateNote, Observed: "not checked, because the Redis user is not allowed to run INFO; token sharing does not need that command"})
 	}
 	return append(findings, redisMemoryFinding(info), redisPersistenceFinding(info))
 }
 
 func redisMemoryFinding(info redis.Inspection) doctor.Finding {
-	observed := fmt.Sprintf("%.1f MB are in use, without a limit", float64(info.Memory)/1e6)
+	observed := fmt.Sprintf("%.1f MB in use, no limit set", float64(info.Memory)/1e6)
 	if info.MaxMemory > 0 {
-		observed = fmt.Sprintf("%.1f of %.1f MB are in use, policy %s", float64(info.Memory)/1e6, float64(info.MaxMemory)/1e6, info.Policy)
+		observed = fmt.Sprintf("%.1f of %.1f MB in use, eviction policy %s", float64(info.Memory)/1e6, float64(info.MaxMemory)/1e6, info.Policy)
 	}
 	f := doctor.Finding{Name: "redis memory", State: doctor.StateOK, Observed: observed}
 	if info.Evicted > 0 {
 		f.State = doctor.StateFailed
 		f.Observed += fmt.Sprintf("; %d keys have been evicted since Redis started; an evicted token has to be requested again", info.Evicted)
-		f.Fix = "raise maxmemory, or give the fleet a Redis of its own"
+		f.Fix = "raise maxmemory in Redis, or use a dedicated Redis for this fleet"
 	}
 	return f
 }
@@ -173,9 +173,9 @@ func redisMemoryFinding(info redis.Inspection) doctor.Finding {
 func redisPersistenceFinding(info redis.Inspection) doctor.Finding {
 	switch {
 	case info.CannotWrite:
-		return doctor.Finding{Name: "redis disk", State: doctor.StateFailed, Observed: "its last snapshot failed; it may refuse writes", Fix: "look at Redis's disk and its log"}
+		return doctor.Finding{Name: "redis disk", State: doctor.StateFailed, Observed: "the last snapshot failed, so Redis may refuse writes", Fix: "check the free disk space of the Redis server and its log"}
 	case info.Persistent:
-		return doctor.Finding{Name: "redis disk", State: doctor.StateOK, Observed: "it keeps an append-only file; tokens in it are sealed"}
+		return doctor.Finding{Name: "redis disk", State: doctor.StateOK, Observed: "Redis writes an append-only file; the tokens in that file are encrypted"}
 	}
-	return doctor.Finding{Name: "redis disk", State: doctor.StateOK, Observed: "no append-only file, and none is needed"}
+	return doctor.Finding{Name: "redis disk", State: doctor.StateOK, Observed: "Redis writes no append-only file, which is fine for tokens"}
 }

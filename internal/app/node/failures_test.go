@@ -62,8 +62,8 @@ var failureCases = map[string]failureCase{
 	"archive's certificate":        {expired: true, side: "archive", cause: "no TLS with the archive: the server's certificate has expired"},
 	"archive down":                 {down: true, side: "archive", cause: "the archive is down, or Url has a wrong port"},
 	"upload too large":             {archive: respondWith(413, "CANARY"), side: "archive", cause: "the upload is larger than the archive, or a proxy in front of it, accepts"},
-	"archive's quota gone":         {archive: respondWith(429, "CANARY"), side: "archive", cause: "the archive's quota of requests is used up"},
-	"no DICOMweb at this address":  {archive: respondWith(404, "CANARY"), side: "archive", cause: "the archive has nothing at this address"},
+	"archive's quota gone":         {archive: respondWith(429, "CANARY"), side: "archive", cause: "the archive's rate limit is exceeded"},
+	"no DICOMweb at this address":  {archive: respondWith(404, "CANARY"), side: "archive", cause: "the archive found nothing at this URL"},
 	"a part of the instances only": {archive: respondWith(202, "CANARY"), side: "archive", cause: "the archive stored only some of the instances"},
 }
 

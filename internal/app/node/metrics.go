@@ -20,14 +20,14 @@ func newGaugeDesc(name, help string, labels ...string) *prometheus.Desc {
 
 // The metrics of statusCollector.
 var (
-	tokenValid   = newGaugeDesc("orthanc_oauth_token_valid", "1 while this instance holds a token that can be used, else 0; also 0 before the first request.", "server")
-	tokenExpires = newGaugeDesc("orthanc_oauth_token_expiry_seconds", "For how long the held token can still be used; 0 without one.", "server")
-	tokenFailing = newGaugeDesc("orthanc_oauth_token_failing", "1 while the last attempt to get a token has failed, else 0.", "server")
-	lastSuccess  = newGaugeDesc("orthanc_oauth_last_success_timestamp_seconds", "When the DICOMweb server last gave an answer that was neither a refusal nor a fault, as Unix time; 0 for never.", "server")
-	archiveOK    = newGaugeDesc("orthanc_oauth_archive_ok", "0 while a DICOMweb server refuses requests, does not answer, or stores no images, else 1.", "server")
-	configInfo   = newGaugeDesc("orthanc_oauth_config_fingerprint_info", "1; the fingerprint is the same on all instances of one version that are configured the same. Secrets are not in it.", "fingerprint")
-	healthy      = newGaugeDesc("orthanc_oauth_healthy", "1 while the status of this instance is healthy, 0 while it names reasons why not.")
-	buildInfo    = newGaugeDesc("orthanc_oauth_build_info", "1; what this instance runs.", "version", "goversion")
+	tokenValid   = newGaugeDesc("orthanc_oauth_token_valid", "1 if this instance has a valid token for the server, otherwise 0. It is also 0 before the first request.", "server")
+	tokenExpires = newGaugeDesc("orthanc_oauth_token_expiry_seconds", "Seconds until the cached token expires; 0 if there is no token.", "server")
+	tokenFailing = newGaugeDesc("orthanc_oauth_token_failing", "1 if the last token request failed, otherwise 0.", "server")
+	lastSuccess  = newGaugeDesc("orthanc_oauth_last_success_timestamp_seconds", "Unix time of the last successful transfer to or from the archive; 0 if there has been none.", "server")
+	archiveOK    = newGaugeDesc("orthanc_oauth_archive_ok", "0 if the archive rejects requests, does not respond or does not store uploads, otherwise 1.", "server")
+	configInfo   = newGaugeDesc("orthanc_oauth_config_fingerprint_info", "Always 1. Instances with the same version and configuration have the same fingerprint label. It does not cover secrets.", "fingerprint")
+	healthy      = newGaugeDesc("orthanc_oauth_healthy", "1 if the status of this instance is healthy, 0 if it is degraded or unhealthy.")
+	buildInfo    = newGaugeDesc("orthanc_oauth_build_info", "Always 1. The labels give the versions of orthanc-oauth and Go.", "version", "goversion")
 )
 
 // Describe implements prometheus.Collector.

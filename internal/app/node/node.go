@@ -214,7 +214,7 @@ func (n *Node) Servers() []config.Server { return slices.Clone(n.currentState().
 func (n *Node) Close(ctx context.Context) error {
 	n.closeOnce.Do(func() {
 		if n.startedAt.Load() != 0 {
-			n.cfg.Log.Info("orthanc-oauth stops", audit.Key, "stopped")
+			n.cfg.Log.Info("orthanc-oauth is stopping", audit.Key, "stopped")
 		}
 		n.tasks.Cancel()
 		n.watcher.polls.Cancel()

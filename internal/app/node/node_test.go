@@ -192,7 +192,7 @@ func TestNode_AppliesARotatedSecret(t *testing.T) {
 	if rec := queryStudies(n); rec.Code != http.StatusOK {
 		t.Fatalf("status %d: %s", rec.Code, rec.Body)
 	}
-	if !strings.Contains(logs.String(), "secret file changed and is in use") {
+	if !strings.Contains(logs.String(), "secret file changed; the new secret is in use") {
 		t.Errorf("the rotation is not logged:\n%s", logs)
 	}
 	// The old token stays in use until the new secret has yielded a token.
@@ -230,7 +230,7 @@ func TestNode_UnusableSecretFileKeepsTheOldSecretAndLogsOnce(t *testing.T) {
 		t.Errorf("mended, and the status is %+v", s)
 	}
 	waitForMetric(t, n, "orthanc_oauth_healthy", 1, 1)
-	if !strings.Contains(logs.String(), "secret file changed and is in use") {
+	if !strings.Contains(logs.String(), "secret file changed; the new secret is in use") {
 		t.Errorf("the mended file is not taken into use:\n%s", logs)
 	}
 }
@@ -505,7 +505,7 @@ func TestStatus_NamesTheArchiveThatRejectsRequests(t *testing.T) {
 	}
 	rec := httptest.NewRecorder()
 	n.Admin().ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/dicomweb-oauth/servers/archive/test", nil))
-	if rec.Code != http.StatusBadGateway || !strings.Contains(rec.Body.String(), "token yes, archive no: ") {
+	if rec.Code != http.StatusBadGateway || !strings.Contains(rec.Body.String(), "token OK, query failed: ") {
 		t.Errorf("test: %d %s", rec.Code, rec.Body)
 	}
 }

@@ -19,11 +19,11 @@ import (
 type RestartError struct{ Keys []string }
 
 // Error implements error.
-func (e *RestartError) Error() string { return "needs a restart: " + strings.Join(e.Keys, ", ") }
+func (e *RestartError) Error() string { return "changing these settings needs a restart: " + strings.Join(e.Keys, ", ") }
 
 var (
 	// errChangeInProgress is returned if Reload's context ends while it waits for another change.
-	errChangeInProgress = errors.New("another change is still under way")
+	errChangeInProgress = errors.New("another reload is still in progress")
 	errStopping         = errors.New("the instance is stopping")
 )
 
@@ -36,7 +36,7 @@ var (
 // The status shows the last error until a Reload succeeds.
 func (n *Node) Reload(ctx context.Context) (config.Change, error) {
 	if n.cfg.Reread == nil {
-		return config.Change{}, errors.New("this host has nothing to read again")
+		return config.Change{}, errors.New("this instance has no configuration file to reload")
 	}
 	leave, ok := n.tasks.Track("reload")
 	if !ok {
@@ -53,13 +53,13 @@ func (n *Node) Reload(ctx context.Context) (config.Change, error) {
 	n.files.WaitUntilStable(ctx) // include secret files that changed together with the configuration
 	change, err := n.applyConfigFiles()
 	if err != nil {
-		n.cfg.Log.Error("the configuration has changed and cannot be used; the old one stays in use", "error", ErrorLine(err))
+		n.cfg.Log.Error("cannot apply the changed configuration; the previous configuration stays in use", "error", ErrorLine(err))
 		next := *n.currentState()
 		next.reloadErr = err
 		n.state.Store(&next)
 		return change, err
 	}
-	requestid.Logger(ctx, n.cfg.Log).Info("the configuration was read again and is in use", audit.Key, "reloaded", "added", change.Added, "changed", change.Changed, "removed", change.Removed)
+	requestid.Logger(ctx, n.cfg.Log).Info("configuration reloaded", audit.Key, "reloaded", "added", change.Added, "changed", change.Changed, "removed", change.Removed)
 	n.logNewWarnings(oldWarnings)
 	if len(change.Added)+len(change.Changed) > 0 {
 		n.logSharing()
@@ -96,7 +96,7 @@ func (n *Node) applyConfigFiles() (change config.Change, err error) {
 		return change, err
 	}
 	if err := n.installServers(conf, servers); err != nil {
-		n.cfg.Log.Warn("the fleet could not be told of changed servers; their tokens are acquired by this instance alone", "error", err)
+		n.cfg.Log.Warn("cannot announce the changed servers to the fleet; this instance requests their tokens itself", "error", err)
 	}
 	n.proxy.AddTokenNames(conf.Orthanc.TokenNames)
 	if err := n.setUpstreams(); err != nil {
@@ -114,18 +114,18 @@ func (n *Node) reloadForAdmin(ctx context.Context) (admin.ReloadResult, error) {
 	if err == nil {
 		return admin.ReloadResult{Added: change.Added, Changed: change.Changed, Removed: change.Removed, Servers: len(n.currentState().servers)}, nil
 	}
-	f := problem.CallerError(http.StatusConflict, problem.CodeRequest, "nothing has changed: "+strings.ReplaceAll(err.Error(), "\n", "; "), "reload again")
+	f := problem.CallerError(http.StatusConflict, problem.CodeRequest, "the configuration was not applied: "+strings.ReplaceAll(err.Error(), "\n", "; "), "wait a few seconds, then reload again")
 	var restart *RestartError
 	switch {
 	case errors.Is(err, errChangeInProgress), errors.Is(err, errStopping):
 	case errors.As(err, &restart):
-		f.Hints = []string{"restart the instance, or take those keys back and reload; until then the old configuration is in use"}
+		f.Hints = []string{"restart Orthanc (or the sidecar), or undo the change and reload; until then the previous configuration stays in use"}
 	default:
 		f.Code, f.Status = string(config.InvalidValue), http.StatusUnprocessableEntity
 		if problems, ok := errors.AsType[config.Errors](err); ok {
 			f.Code = string(problems[0].Code)
 		}
-		f.Hints = []string{"correct the configuration (orthanc-oauth check FILE) and reload; until then the old one is in use"}
+		f.Hints = []string{"correct the configuration, verify it with orthanc-oauth check FILE, and reload; until then the previous configuration stays in use"}
 	}
 	return admin.ReloadResult{}, f
 }

@@ -113,7 +113,7 @@ func (s *secretWatcher) reloadChanged(ctx context.Context) {
 		sum, err := s.checksumFiles(w)
 		if err != nil {
 			if !w.unresponsive {
-				s.log.Warn("secret file cannot be read, its file system does not respond; keeping the current secret", "secret", w.name, "error", err)
+				s.log.Warn("cannot read a secret file because its file system does not respond; keeping the current secret", "secret", w.name, "error", err)
 			}
 			w.unresponsive = true
 			continue
@@ -123,7 +123,7 @@ func (s *secretWatcher) reloadChanged(ctx context.Context) {
 			s.applyChange(w, sum)
 		}
 		if w.applyErr != nil {
-			unusable = append(unusable, w.name+": the changed file cannot be used, the old one stays in use until a restart; "+w.applyErr.Error())
+			unusable = append(unusable, w.name+": the changed file cannot be used, so fix it before the next restart; until then its previous content stays in use; "+w.applyErr.Error())
 		}
 	}
 	s.unusable.Store(&unusable)
@@ -145,7 +145,7 @@ func (s *secretWatcher) applyChange(w *fileWatch, sum [sha256.Size]byte) {
 	w.sum, w.applyErr = sum, w.apply()
 	switch {
 	case w.applyErr == nil:
-		s.log.Info("secret file changed and is in use", audit.Key, "secret_changed", "secret", w.name)
+		s.log.Info("secret file changed; the new secret is in use", audit.Key, "secret_changed", "secret", w.name)
 	case isNewState:
 		s.log.Error("secret file changed but cannot be used; the old secret stays in use", audit.Key, "secret_not_usable", "secret", w.name, "error", w.applyErr)
 	}

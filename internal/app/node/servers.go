@@ -87,7 +87,7 @@ func (n *Node) installServers(conf *config.Config, servers []*serverState) error
 	return err
 }
 
-var errURL = errors.New("url cannot be parsed") // not expected: package config validates URLs
+var errURL = errors.New("the server's Url is not a valid URL") // not expected: package config validates URLs
 
 func (n *Node) newServer(conf config.Server) (s *serverState, err error) {
 	s = &serverState{node: n, conf: conf}

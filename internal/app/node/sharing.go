@@ -28,9 +28,9 @@ func (c *oauthClients) sharingPolicyFor(conf config.Server) (sharingPolicy, erro
 		}
 		s = sharingPolicy{secret, true, "shared with every instance that has this " + secretKind(conf) + c.fleetSecret.descriptionSuffix}
 	case conf.Account.AWS.UseInstanceProfile && aws.IsPod(os.Getenv):
-		s.description = "not shared: EKS Pod Identity does not say which role a session is of; IAM roles for service accounts (IRSA) do"
+		s.description = "not shared: EKS Pod Identity does not report the IAM role; to share tokens, use IAM roles for service accounts (IRSA)"
 	case conf.IsAccount() && !conf.Account.HasExplicitIdentity():
-		s.description = "not shared: the account has no name; " + accountNamingHint(conf)
+		s.description = "not shared: the configuration does not name the cloud account; to share tokens, " + accountNamingHint(conf)
 	case c.fleetSecret.load == nil:
 		s.description = c.fleetSecret.description
 	default:
@@ -41,7 +41,7 @@ func (c *oauthClients) sharingPolicyFor(conf config.Server) (sharingPolicy, erro
 		s = sharingPolicy{secret, true, c.fleetSecret.description}
 	}
 	if c.fleetSecret.memoryOnly {
-		s.shared, s.description = false, "not shared: CacheBackend is memory, so each instance asks for itself"
+		s.shared, s.description = false, "not shared: CacheBackend is memory, so each instance requests its own tokens"
 	}
 	return s, nil
 }
@@ -58,11 +58,11 @@ func secretKind(conf config.Server) string {
 func accountNamingHint(conf config.Server) string {
 	switch {
 	case conf.Provider == config.ProviderManagedIdentity:
-		return "set ManagedIdentity to a user-assigned one"
+		return "set ManagedIdentity to a user-assigned identity"
 	case conf.Provider == config.ProviderGoogle:
 		return "set ServiceAccount"
 	case conf.Account.AWS.Profile != "":
-		return "a profile's keys are whoever's this machine says, so use AccessKeyId or a role"
+		return "use AccessKeyId or a role instead of a profile, whose keys can differ between machines"
 	}
 	return "set RoleArn"
 }
@@ -90,9 +90,9 @@ func selectFleetSecret(conf *config.Config) fleetSecret {
 			description: "shared with every instance that has this EncryptionKey", descriptionSuffix: " and EncryptionKey",
 		}
 	case conf.Backend == config.BackendRedis:
-		return fleetSecret{description: "not shared through Redis: set EncryptionKey"}
+		return fleetSecret{description: "not shared: to share them through Redis, set EncryptionKey"}
 	case !ring.IsSet():
-		return fleetSecret{description: "not shared: set EncryptionKey, or a secret for Gossip"}
+		return fleetSecret{description: "not shared: to share them, set EncryptionKey or Gossip.SecretKeyFile"}
 	default:
 		return fleetSecret{
 			load: func() (config.Secret, error) {
@@ -102,7 +102,7 @@ func selectFleetSecret(conf *config.Config) fleetSecret {
 				}
 				return config.NewSecret(string(secrets[0])), nil
 			},
-			description: "shared under the cluster's secret: every member can read it; set EncryptionKey to keep it among those that have that",
+			description: "shared with every instance that has the gossip secret; to share with fewer instances, give only those an EncryptionKey",
 		}
 	}
 }

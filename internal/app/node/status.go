@@ -17,7 +17,7 @@ import (
 // transferStatus summarizes whether images can be sent to the servers.
 func (n *Node) transferStatus(servers []admin.ServerStatus) *admin.SendingSummary {
 	if cause, fix := n.cfg.HostProblem(); cause != "" {
-		return &admin.SendingSummary{State: admin.SendingStopped, Text: "Images do not go out. " + cause + ".", Advice: fix}
+		return &admin.SendingSummary{State: admin.SendingStopped, Text: "Cannot send images. " + cause + ".", Advice: fix}
 	}
 	return admin.SummarizeSending(servers)
 }
@@ -47,7 +47,7 @@ func (n *Node) statusWithServers(ctx context.Context) (s admin.Status, servers [
 		s.Reasons = append(s.Reasons, reason)
 	}
 	if state.reloadErr != nil {
-		degrade(admin.Degraded, "the configuration has changed and is not in use: "+ErrorLine(state.reloadErr))
+		degrade(admin.Degraded, "the changed configuration has not been applied: "+ErrorLine(state.reloadErr))
 	}
 	if cause, fix := n.cfg.HostProblem(); cause != "" {
 		degrade(admin.Degraded, cause+"; "+fix)
@@ -59,7 +59,7 @@ func (n *Node) statusWithServers(ctx context.Context) (s admin.Status, servers [
 		degrade(admin.Degraded, strings.TrimSuffix(state.conf.Backend+": "+s.Backend.State+"; "+s.Backend.Reason, "; "))
 	}
 	if err := n.audit.Err(); err != nil {
-		degrade(admin.Degraded, "security log: cannot be written; "+err.Error())
+		degrade(admin.Degraded, "cannot write the security log: "+err.Error())
 	}
 	for _, s := range state.servers {
 		if err := s.orthancCAError(); err != nil {
@@ -72,7 +72,7 @@ func (n *Node) statusWithServers(ctx context.Context) (s admin.Status, servers [
 			s.KeysPending++
 		}
 		if src.EndsEarly() {
-			degrade(admin.Degraded, "server "+src.Name()+": tokens are repeatedly refused before they expire; "+tokens.HintEndsEarly)
+			degrade(admin.Degraded, "server "+src.Name()+": the archive repeatedly rejects tokens before they expire; "+tokens.HintEndsEarly)
 		}
 		if st.Asked.Near() {
 			degrade(admin.Degraded, "server "+src.Name()+": "+st.Asked.String()+"; "+tokens.HintBudget)
@@ -215,7 +215,7 @@ func (n *Node) invalidateToken(ctx context.Context, name string) (admin.TestResu
 	t, repeated, err := s.source.Invalidate(ctx)
 	result := s.testResult(t)
 	if repeated {
-		result.Note = "the provider sent the same token again; end it there"
+		result.Note = "the identity provider issued the same token again; to get a different token, revoke this one at the identity provider"
 	}
 	return result, err
 }

@@ -20,8 +20,8 @@ const statusClientGone = 499
 // ClientGone returns the problem for a caller that disconnected before it got a response.
 func ClientGone(cause error) *Problem {
 	return &Problem{
-		Code: CodeConnection, Side: SideCaller, Message: "the client disconnected", Cause: "the client gave up before the DICOMweb server had answered",
-		Hints: []string{"Orthanc does so after Timeout of the server, or Proxy.TimeoutSeconds: raise it, or find out why the archive is slow"},
+		Code: CodeConnection, Side: SideCaller, Message: "the client disconnected", Cause: "the client closed the connection before the transfer was complete",
+		Hints: []string{"no action is needed if a user cancelled the transfer or Orthanc was stopping; otherwise see the client's log, and if that shows a timeout, check why the archive is slow"},
 		Err:   cause, Status: statusClientGone, Result: "client_gone",
 	}
 }

@@ -20,11 +20,11 @@ type Metrics struct {
 func NewMetrics(reg prometheus.Registerer) (*Metrics, error) {
 	m := &Metrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "dicomweb_oauth_http_requests_total", Help: "Requests answered.",
+			Name: "dicomweb_oauth_http_requests_total", Help: "HTTP requests handled, both transfers and admin requests.",
 		}, []string{"method", "endpoint", "status"}),
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "dicomweb_oauth_http_request_duration_seconds",
-			Help: "How long requests took, transfers included.",
+			Help: "Duration of HTTP requests, both transfers and admin requests.",
 			// The buckets range from an admin route to the upload of the largest study.
 			Buckets: []float64{.001, .005, .025, .1, .5, 2, 10, 60, 300, 1800},
 		}, []string{"method", "endpoint"}),

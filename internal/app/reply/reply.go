@@ -46,7 +46,7 @@ func JSON(w http.ResponseWriter, version string, status int, data any) {
 		Data:          data,
 	})
 	if err != nil {
-		http.Error(w, "encode answer", http.StatusInternalServerError)
+		http.Error(w, "cannot encode the response", http.StatusInternalServerError)
 		return
 	}
 	body := sanitize.Lines(string(text)) // The response may be printed to a terminal.

@@ -23,19 +23,19 @@ func studyProblem(cause, advice string) *problem.Problem {
 // The table is read-only.
 var problemsByStatus = map[int]*problem.Problem{
 	http.StatusAccepted: studyProblem(
-		"the archive stored only some of the instances, or changed them",
-		"see its log for the instances and the reason",
+		"the archive stored only some of the instances, or modified them",
+		"see the archive's log for the affected instances and the reason",
 	),
 	http.StatusBadRequest: studyProblem(
 		"the archive rejects the request or the images as invalid",
-		"see its log for the reason; try to send a single instance",
+		"see the archive's log for the reason, and try sending a single instance",
 	),
 	http.StatusNotFound: archiveProblem(
-		"the archive has nothing at this address",
+		"the archive found nothing at this URL",
 		"check that Url is the root of the DICOMweb service, the part before /studies; for a retrieval, check that the study exists",
 	),
 	http.StatusMethodNotAllowed: archiveProblem(
-		"the archive does not offer this service at this address",
+		"the archive does not allow this operation at this URL",
 		"check that Url is the root of the DICOMweb service, and that the archive allows this operation",
 	),
 	http.StatusNotAcceptable: archiveProblem(
@@ -44,7 +44,7 @@ var problemsByStatus = map[int]*problem.Problem{
 	),
 	http.StatusConflict: studyProblem(
 		"the archive has stored none of the instances",
-		"see its log for the reason: usually an unsupported SOP class, or a UID that another patient already has",
+		"see the archive's log for the reason; common causes are an unsupported SOP class or a UID that belongs to another patient",
 	),
 	http.StatusLengthRequired: archiveProblem(
 		"the archive requires the length of an upload in advance",
@@ -52,39 +52,39 @@ var problemsByStatus = map[int]*problem.Problem{
 	),
 	http.StatusRequestEntityTooLarge: studyProblem(
 		"the upload is larger than the archive, or a proxy in front of it, accepts",
-		"raise the limit there (nginx: client_max_body_size), or send the study series by series: each of Orthanc's jobs is one request",
+		"raise the upload limit of the archive or its proxy (nginx: client_max_body_size), or send each series as its own job",
 	),
 	http.StatusUnsupportedMediaType: studyProblem(
-		"the archive does not take this format or transfer syntax",
-		"have Orthanc transcode before it sends, or allow the syntax at the archive",
+		"the archive does not accept this format or transfer syntax",
+		"enable the transfer syntax in the archive, or transcode the study in Orthanc and send the result",
 	),
 	http.StatusRequestHeaderFieldsTooLarge: archiveProblem(
-		"the archive, or a proxy in front of it, takes no request header of this size, which is mostly the token's",
-		"raise the limit there, or have the identity provider put less into the token (groups, roles)",
+		"the archive, or a proxy in front of it, rejects the request header as too large, usually because of a long token",
+		"raise the header size limit of the archive or its proxy, or configure the identity provider to put fewer groups and roles into the token",
 	),
 	http.StatusTooManyRequests: archiveProblem(
-		"the archive's quota of requests is used up",
-		"send again later and less at a time, or raise the quota there",
+		"the archive's rate limit is exceeded",
+		"retry later with fewer parallel transfers (ConcurrentJobs in Orthanc), or raise the archive's rate limit",
 	),
 	http.StatusBadGateway: archiveProblem(
 		"a gateway in front of the archive cannot reach it",
 		"check that the archive itself is running",
 	),
 	http.StatusServiceUnavailable: archiveProblem(
-		"the archive is overloaded, or closed for maintenance",
-		"send again later; see its log or status page",
+		"the archive is overloaded or down for maintenance",
+		"retry later, and check the archive's log or status page",
 	),
 	http.StatusGatewayTimeout: archiveProblem(
-		"a gateway in front of the archive got no answer from it in time",
+		"a gateway in front of the archive timed out waiting for the archive",
 		"raise the gateway's timeout, or find out why the archive is slow",
 	),
 	http.StatusInsufficientStorage: archiveProblem(
 		"the archive's storage is full",
-		"free some space there",
+		"free up space in the archive",
 	),
 }
 
-const hintDuplicate = "see its log for the instance; if the archive has the right one, nothing is missing"
+const hintDuplicate = "no action is needed if the archive already has the same image; a corrected image needs a new UID, or the old image must be deleted from the archive first"
 
 // problemsByFailureReason explains why an archive has not stored an instance, by inclusive ranges
 // of DICOM failure reasons (PS3.18, I.2.2; PS3.4, B.2.3; PS3.7, annex C). The table is read-only.
@@ -92,15 +92,15 @@ var problemsByFailureReason = []struct {
 	from, to    int
 	explanation *problem.Problem
 }{
-	{0xA700, 0xA7FF, archiveProblem("it is out of resources", "free some space there, and send the study again")},
-	{0xA900, 0xA9FF, studyProblem("the content does not fit the SOP class", "have whoever made the instance correct it; the archive's log names it")},
-	{0xC122, 0xC122, studyProblem("it does not take the transfer syntax", "have Orthanc transcode before it sends, or allow the syntax at the archive")},
-	{0xC000, 0xCFFF, studyProblem("it cannot read the instance, which may be corrupt", "get the instance from the modality again; the archive's log names it")},
-	{0x0110, 0x0110, studyProblem("it failed to process the instance", "see its log for the reason")},
-	{dicomweb.ReasonDuplicate, dicomweb.ReasonDuplicate, studyProblem("it has an instance with this UID already", hintDuplicate)},
-	{dicomweb.ReasonDuplicateAzure, dicomweb.ReasonDuplicateAzure, studyProblem("it has an instance with this UID already", hintDuplicate)},
-	{0x0122, 0x0122, studyProblem("it does not support the SOP class", "allow the SOP class at the archive, or do not send such instances")},
-	{0x0124, 0x0124, archiveProblem("the client may not store it", "give the client the permission at the archive")},
+	{0xA700, 0xA7FF, archiveProblem("the archive is out of resources", "free up space in the archive, then send the study again")},
+	{0xA900, 0xA9FF, studyProblem("the instance's content does not match its SOP class", "find the instance in the archive's log, and have it corrected at the modality that created it")},
+	{0xC122, 0xC122, studyProblem("the archive does not accept the transfer syntax", "enable the transfer syntax in the archive, or transcode the study in Orthanc and send the result")},
+	{0xC000, 0xCFFF, studyProblem("the archive cannot read the instance, which may be corrupt", "find the instance in the archive's log, and send it from the modality again")},
+	{0x0110, 0x0110, studyProblem("the archive failed to process the instance", "see the archive's log for the reason")},
+	{dicomweb.ReasonDuplicate, dicomweb.ReasonDuplicate, studyProblem("the archive already has an instance with this UID", hintDuplicate)},
+	{dicomweb.ReasonDuplicateAzure, dicomweb.ReasonDuplicateAzure, studyProblem("the archive already has an instance with this UID", hintDuplicate)},
+	{0x0122, 0x0122, studyProblem("the archive does not support the SOP class", "enable the SOP class in the archive, or do not send such instances")},
+	{0x0124, 0x0124, archiveProblem("the client is not allowed to store the instance", "grant the client write permission in the archive")},
 }
 
 // ReasonIsAboutInstance reports whether a failure reason is about the instance itself, so that

@@ -138,7 +138,7 @@ func (h *archiveHealth) statusLocked() ArchiveStatus {
 	}
 	p := *f // The advice may be extended, and f is shared.
 	if h.requestStreak.last == nil {
-		p.Hints = append(slices.Clip(f.Advice()), "then send a study: only that clears this message")
+		p.Hints = append(slices.Clip(f.Advice()), "then resend a study; this message clears after the next successful upload")
 	}
 	s := ArchiveStatus{
 		State: ArchiveRefuses, Problem: &p, Failures: streak.count, Since: streak.since.UTC().Format(time.RFC3339),

@@ -44,8 +44,8 @@ func TestHealth_ReportsTheCauseThatStillApplies(t *testing.T) {
 }
 
 func TestHealth_UploadFailureAdvisesSendingAStudy(t *testing.T) {
-	const advice = "free some space there"
-	const extended = advice + "; then send a study: only that clears this message"
+	const advice = "free up space in the archive"
+	const extended = advice + "; then resend a study; this message clears after the next successful upload"
 	var h archiveHealth
 	h.recordFailure(archiveProblem("full", advice), true)
 	for range 2 { // Reading the status must not change the stored problem.

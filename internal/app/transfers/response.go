@@ -20,7 +20,7 @@ type Response struct {
 // does not confirm all instances.
 func (r Response) Explain(operation string) *problem.Problem {
 	f := r.bestExplanation()
-	f.Cause += fmt.Sprintf(" (it answered %s with %d", operation, r.Status)
+	f.Cause += fmt.Sprintf(" (%s returned HTTP %d", operation, r.Status)
 	if r.StoreResult != nil && r.StoreResult.Reason != 0 {
 		f.Cause += fmt.Sprintf(", reason %04X", r.StoreResult.Reason)
 	}
@@ -36,18 +36,18 @@ func (r Response) ExplainProbe(hasStored bool) (note string, f *problem.Problem)
 	if status < http.StatusBadRequest {
 		return "", nil
 	}
-	responded := fmt.Sprintf("answered %d (%s)", status, http.StatusText(status))
-	note, f = responded+" to a query, and did not refuse the token", r.bestExplanation()
+	responded := fmt.Sprintf("returned %d (%s)", status, http.StatusText(status))
+	note, f = responded+" for a test query, but did not reject the token", r.bestExplanation()
 	f.Status, f.Transient = http.StatusBadGateway, status == http.StatusTooManyRequests // An upload would wait and retry.
 	switch {
 	case status == http.StatusNotImplemented && hasStored:
 		return note, nil
 	case status >= http.StatusInternalServerError, f.Transient:
-		f.Message = responded + ": an error of the archive, the token is fine"
+		f.Message = "the archive " + responded + "; this is not a problem with the token"
 	case f.Cause == problemsByStatus[http.StatusRequestHeaderFieldsTooLarge].Cause:
-		f.Message = responded + ": the request header is too large"
+		f.Message = "the archive " + responded + ": the request header is too large"
 	case !hasStored && (status == http.StatusBadRequest || status == http.StatusNotFound || status == http.StatusGone):
-		f = archiveProblem("", "correct Url: it is the part before /studies")
+		f = archiveProblem("", "set Url to the part of the archive's address before /studies")
 		f.Code, f.RemoteStatus, f.Message = problem.CodeRequest, status, problemsByStatus[http.StatusNotFound].Cause+": it "+responded
 	default:
 		return note, nil
@@ -70,9 +70,9 @@ func (r Response) bestExplanation() *problem.Problem {
 	case status == http.StatusUnprocessableEntity:
 		explanation = problemsByStatus[http.StatusBadRequest]
 	case status >= http.StatusInternalServerError:
-		explanation = archiveProblem("the archive has an internal error", "see its log for the reason; send again once that is fixed")
+		explanation = archiveProblem("the archive has an internal error", "see the archive's log for the reason, and retry once the error is fixed")
 	default:
-		explanation = archiveProblem("the archive refuses the request", "see its log for the reason")
+		explanation = archiveProblem("the archive rejects the request", "see the archive's log for the reason")
 	}
 	f := *explanation
 	f.RemoteStatus = status
@@ -94,8 +94,8 @@ func explainStoreResult(v *dicomweb.StoreResult, detail *problem.Problem) *probl
 			confirmed = fmt.Sprintf("only %d", v.Stored)
 		}
 		return studyProblem(
-			fmt.Sprintf("the archive confirms %s of the %d instances of an upload, and does not say what became of the rest", confirmed, sent),
-			"see its log for the reason, and send the study again",
+			fmt.Sprintf("the archive confirmed %s of the %d instances of an upload, and its response does not mention the others", confirmed, sent),
+			"see the archive's log for the reason, and send the study again",
 		)
 	}
 	t := *problemsByStatus[http.StatusConflict]
