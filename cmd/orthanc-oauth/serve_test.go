@@ -298,7 +298,7 @@ func TestServe_OutlivesTheReaderOfItsLog(t *testing.T) {
 	p.cmd.Stdout = writer
 	p.start()
 	must(t, writer.Close())
-	eventually(t, p.hasLogged("security log cannot be written"))
+	eventually(t, p.hasLogged("cannot write the security log"))
 	must(t, p.get(t.Context()))
 }
 

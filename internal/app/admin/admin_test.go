@@ -182,9 +182,9 @@ func TestAdmin_TestReportsTokenAndArchive(t *testing.T) {
 		summary string
 	}{
 		"taken":         {proxy.ProbeResult{Accepted: true, HTTPStatus: 200}, 200, "token and query OK"},
-		"another Url":   {proxy.ProbeResult{Accepted: true, HTTPStatus: 404, Message: "answered 404"}, 200, "token yes, archive yes: it answered 404"},
-		"refused":       {proxy.ProbeResult{HTTPStatus: 403, Message: "refused", Status: 502}, 502, "token yes, archive no: refused"},
-		"does not come": {proxy.ProbeResult{Message: "silent", Status: 504}, 504, "token yes, archive no: silent"},
+		"another Url":   {proxy.ProbeResult{Accepted: true, HTTPStatus: 404, Message: "answered 404"}, 200, "token OK; the archive answered 404"},
+		"refused":       {proxy.ProbeResult{HTTPStatus: 403, Message: "refused", Status: 502}, 502, "token OK, query failed: refused"},
+		"does not come": {proxy.ProbeResult{Message: "silent", Status: 504}, 504, "token OK, query failed: silent"},
 	} {
 		h := newTestHandler(t, func(a *Config) {
 			a.Probe = func(context.Context, string) proxy.ProbeResult { return c.archive }

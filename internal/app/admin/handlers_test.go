@@ -29,7 +29,7 @@ func TestFailures_InvalidRequestsAreExplained(t *testing.T) {
 		{"HEAD", "", 200, ""},
 		{"GET", "?server=%1b[2J", 404, "no server of this name"},
 		{"GET", "?server=" + strings.Repeat("x", 1<<20), 404, "no server of this name"},
-		{"GET", "?server=a&server=b", 400, "names two servers"},
+		{"GET", "?server=a&server=b", 400, "names more than one server"},
 		{"GET", "?server=%zz", 400, "malformed"},
 		{"GET", "?server=a;b", 400, "malformed"},
 		{"POST", "", 405, "answers GET and HEAD only"},

@@ -51,13 +51,13 @@ func TestSummarizeSending_DescribesEachState(t *testing.T) {
 		"no server":        {nil, SendingSummary{State: SendingUnknown, Text: "No server is configured.", Advice: "add an archive to Servers in the configuration, or run orthanc-oauth init"}},
 		"only queries":     {[]ServerStatus{modified(workingServer("a"), func(s *ServerStatus) { s.LastSent = "" })}, SendingSummary{State: SendingUnknown, Text: "Nothing has been sent since the start.", Advice: "use Test, or orthanc-oauth test SERVER, to check the token and the connection"}},
 		"nothing sent":     {[]ServerStatus{idle}, SendingSummary{State: SendingUnknown, Text: "Nothing has been sent since the start.", Advice: "use Test, or orthanc-oauth test SERVER, to check the token and the connection"}},
-		"all is well":      {[]ServerStatus{workingServer("a"), idle}, SendingSummary{State: SendingOK, Text: "Images go out."}},
-		"no token":         {[]ServerStatus{serverWithExpiredSecret("a", false), idle}, SendingSummary{SendingStopped, "Images do not go out to a. " + secret, "add one", "AADSTS7000222: expired"}},
-		"token ends":       {[]ServerStatus{workingServer("b"), serverWithExpiredSecret("a", true)}, SendingSummary{SendingAtRisk, "Images go out, but soon not to a. " + secret, "add one", "AADSTS7000222: expired"}},
-		"archive down":     {[]ServerStatus{workingServer("b"), unreachableServer("a")}, SendingSummary{SendingPartial, "Images do not go out to a. The archive is down.", "start it", "NET-002: refused"}},
-		"two reasons":      {[]ServerStatus{unreachableServer("a"), serverWithExpiredSecret("b", false), unreachableServer("c")}, SendingSummary{SendingStopped, "Images do not go out to a, c. The archive is down. 1 more server fails for another reason.", "start it", "NET-002: refused"}},
-		"no token in time": {[]ServerStatus{serverWithTokenTimeout("a", false)}, SendingSummary{SendingStopped, "Images do not go out to a. No token in time.", "wait", "NET-001: no token in time"}},
-		"token came back":  {[]ServerStatus{serverWithTokenTimeout("a", true)}, SendingSummary{State: SendingOK, Text: "Images go out."}},
+		"all is well":      {[]ServerStatus{workingServer("a"), idle}, SendingSummary{State: SendingOK, Text: "Uploads are working."}},
+		"no token":         {[]ServerStatus{serverWithExpiredSecret("a", false), idle}, SendingSummary{SendingStopped, "Cannot send to a. " + secret, "add one", "AADSTS7000222: expired"}},
+		"token ends":       {[]ServerStatus{workingServer("b"), serverWithExpiredSecret("a", true)}, SendingSummary{SendingAtRisk, "Uploads to a will fail in 0 s. " + secret, "add one", "AADSTS7000222: expired"}},
+		"archive down":     {[]ServerStatus{workingServer("b"), unreachableServer("a")}, SendingSummary{SendingPartial, "Cannot send to a. The archive is down.", "start it", "NET-002: refused"}},
+		"two reasons":      {[]ServerStatus{unreachableServer("a"), serverWithExpiredSecret("b", false), unreachableServer("c")}, SendingSummary{SendingStopped, "Cannot send to a, c. The archive is down. 1 more server fails for another reason.", "start it", "NET-002: refused"}},
+		"no token in time": {[]ServerStatus{serverWithTokenTimeout("a", false)}, SendingSummary{SendingStopped, "Cannot send to a. No token in time.", "wait", "NET-001: no token in time"}},
+		"token came back":  {[]ServerStatus{serverWithTokenTimeout("a", true)}, SendingSummary{State: SendingOK, Text: "Uploads are working."}},
 	} {
 		for i := range c.servers {
 			c.servers[i].Problem = WorstProblem(&c.servers[i])

@@ -209,7 +209,7 @@ func TestLog_ReportsAWriteFailureOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	for path, want := range map[string]string{
-		"/dev/full": "no space left", filepath.Join(dir, "none", "log"): "no such file", pipe: "is not a file", dir: "is not a file",
+		"/dev/full": "no space left", filepath.Join(dir, "none", "log"): "no such file", pipe: "is not a regular file", dir: "is not a regular file",
 	} {
 		l, ordinary := openLog(t, path)
 		for range 100 {
@@ -224,7 +224,7 @@ func TestLog_ReportsAWriteFailureOnce(t *testing.T) {
 		if err := l.Close(t.Context()); err != nil {
 			t.Error(err)
 		}
-		if got := strings.Count(ordinary.String(), "cannot be written"); got != 1 {
+		if got := strings.Count(ordinary.String(), "cannot write the security log"); got != 1 {
 			t.Errorf("%s: said %d times:\n%s", path, got, ordinary)
 		}
 	}
@@ -293,7 +293,7 @@ func TestLog_NeverBlocksAndCountsDroppedEvents(t *testing.T) {
 		if len(lines)-1+lost != all || lost == 0 {
 			t.Errorf("%d lines and %d lost, of %d", len(lines), lost, all)
 		}
-		if got := strings.Count(ordinary.String(), "cannot be written"); got != 1 {
+		if got := strings.Count(ordinary.String(), "cannot write the security log"); got != 1 {
 			t.Errorf("said %d times", got)
 		}
 	})

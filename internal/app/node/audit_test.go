@@ -301,7 +301,7 @@ func TestAudit_AFullDiskStopsNothing(t *testing.T) {
 	if rec := queryStudies(n); rec.Code != http.StatusOK {
 		t.Errorf("status %d", rec.Code)
 	}
-	if got := strings.Count(logs.String(), "security log cannot be written"); got != 1 {
+	if got := strings.Count(logs.String(), "cannot write the security log"); got != 1 {
 		t.Errorf("said %d times:\n%s", got, logs)
 	}
 }

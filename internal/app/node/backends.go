@@ -21,7 +21,7 @@ type tokenBackend interface {
 	members() []cluster.Member // the fleet as this node sees it, itself included
 	clusterStatus(sources []*tokens.Source) admin.ClusterStatus
 	doctorChecks(n *Node) []doctor.Check // checks of token sharing
-	publishSummary(ctx context.Context, sends func() admin.SendingState)
+	publishSummary(ctx context.Context, summarize func() memberSummary)
 }
 
 func (n *Node) newBackend(conf *config.Config) (tokenBackend, error) {
@@ -40,7 +40,7 @@ type noCluster struct{}
 func (noCluster) members() []cluster.Member { return []cluster.Member{{Self: true}} }
 
 func (noCluster) clusterStatus([]*tokens.Source) admin.ClusterStatus        { return admin.ClusterStatus{} }
-func (noCluster) publishSummary(context.Context, func() admin.SendingState) {}
+func (noCluster) publishSummary(context.Context, func() memberSummary) {}
 
 // memoryBackend adapts the in-memory backend, which shares nothing, to tokenBackend.
 type memoryBackend struct {

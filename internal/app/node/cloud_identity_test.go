@@ -96,7 +96,7 @@ func TestCheckAccounts_RequiresOneAuthMethodPerAccount(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const want = `has the account "arn:aws:iam::123456789012:role/orthanc" by WebIdentityTokenFile, and server "a" has it by UseInstanceProfile; they share one token, so use one way for both`
+	const want = `signs in to account "arn:aws:iam::123456789012:role/orthanc" with WebIdentityTokenFile, but server "a" signs in to it with UseInstanceProfile; both servers share one token, so use the same method for both`
 	if problems := CheckAccounts(conf); len(problems) != 1 || problems[0].Message != want || problems[0].Server != "b" {
 		t.Errorf("%v", problems)
 	}

@@ -75,15 +75,20 @@ func (b *gossipBackend) checkTokenSharing(ctx context.Context, servers []*server
 }
 
 // notSharingFinding describes a member that shares no token for a server. The settings are blamed
-// only if the member runs the same version, because another version may read equal files
-// differently.
+// only if the member has derived its keys and runs the same version, because another version may
+// read equal files differently.
 func notSharingFinding(m cluster.Member, server, ownVersion string) doctor.Finding {
 	f := doctor.Finding{
 		Name: "configuration", State: doctor.StateFailed,
 		Observed: fmt.Sprintf("%s does not share tokens for server %s, because it has different settings", m.Name, server),
 		Fix:      "configure server " + server + " on both instances with the same TokenEndpoint, ClientId, client secret, Scope and Audience",
 	}
-	if m.Meta.Version != ownVersion {
+	switch {
+	case m.Meta.Version == ownVersion && isStarting(m):
+		f.State = doctor.StateNote
+		f.Observed = fmt.Sprintf("%s is still starting, and does not share tokens for server %s yet", m.Name, server)
+		f.Fix = "run orthanc-oauth doctor again in a minute"
+	case m.Meta.Version != ownVersion:
 		f.State = doctor.StateNote
 		f.Observed = fmt.Sprintf("%s does not share tokens for server %s; it runs version %s and this instance runs %s, so their settings are not compared",
 			m.Name, server, cmp.Or(m.Meta.Version, "unknown"), ownVersion)

@@ -140,10 +140,10 @@ var brokenSetUps = []struct {
 	}, "archive certificate", "renew its certificate"},
 	{"the archive's certificate is about to expire", envFault{archive: func(ca *idptest.CA) (*tls.Config, error) { return ca.ServerUntil(time.Now().Add(150 * time.Minute)) }}, func(_ *testing.T, env *doctorEnv) map[string]any {
 		return env.sectionWith(map[string]any{"VerifySSL": env.ca})
-	}, "archive certificate", "before that day"},
+	}, "archive certificate", "before it expires"},
 	{"the archive is down", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
 		return env.sectionWith(map[string]any{"Url": "http://" + closedAddr(t)})
-	}, "archive connection", "correct Url"},
+	}, "archive connection", "or correct Url"},
 	{"DNS does not know the archive", envFault{}, func(_ *testing.T, env *doctorEnv) map[string]any {
 		return env.sectionWith(map[string]any{"Url": "https://" + unresolvableHost + "/dicom-web"})
 	}, "archive connection", "getent hosts"},
@@ -159,20 +159,20 @@ var brokenSetUps = []struct {
 	{"`Peers` names this instance only", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
 		port := redistest.FreePort(t)
 		return env.gossipSection(port, "", "127.0.0.1:"+port)
-	}, "peers", "name the other instances"},
+	}, "peers", "add the addresses of the other instances"},
 	{"a peer is off", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
 		return env.gossipSection(redistest.FreePort(t), "", closedAddr(t))
-	}, "peer", "start the instance there"},
+	}, "peer", "start the instance at this address"},
 	{"a peer has another secret key", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
 		peerPort := redistest.FreePort(t)
 		startNode(t, env.gossipSection(peerPort, otherGossipKey))
 		return env.gossipSection(redistest.FreePort(t), "", "127.0.0.1:"+peerPort)
-	}, "peer", "copy the file of SecretKeyFile"},
+	}, "peer", "the same SecretKeyFile"},
 	{"the gossip port is taken", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
 		peerPort := redistest.FreePort(t)
 		startNode(t, env.gossipSection(peerPort, otherGossipKey))
 		return env.gossipSection(peerPort, "")
-	}, "members", "free the port"},
+	}, "members", "stop the program that uses the port"},
 	{"a member has another client secret", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
 		return env.joinDifferentMember(t, "ClientSecretFile", secretFile(t, newSecret))
 	}, "configuration", "the same TokenEndpoint, ClientId, client secret"},

@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/netx/netutil"
 	"orthanc-oauth/internal/util/taskgroup"
+	"orthanc-oauth/tokens"
 )
 
 // A member's summary is checked every summaryPollInterval. Every change is gossiped to the whole
@@ -21,16 +23,48 @@ import (
 const (
 	summaryPollInterval = 5 * time.Second
 	summaryCooldown     = 15 * time.Second
+	// startingPollInterval applies instead while the member is deriving its keys, which takes
+	// 0.13 s for each client.
+	startingPollInterval = 250 * time.Millisecond
 )
+
+// startingMark ends the note of a member that cannot share all its tokens yet. Older releases
+// ignore it.
+const startingMark = " starting"
+
+// memberSummary is what a member tells the fleet about itself.
+type memberSummary struct {
+	sending  admin.SendingState
+	starting bool // some keys are still being derived
+}
+
+func (n *Node) memberSummary(ctx context.Context) memberSummary {
+	return memberSummary{
+		sending:  n.transferStatus(n.serverStatus(ctx)).State,
+		starting: slices.ContainsFunc(n.tokens.Sources(), func(s *tokens.Source) bool { return s.Key() == "" }),
+	}
+}
+
+// isStarting reports whether a member of this version is still deriving its keys, or has not
+// published its first summary yet.
+func isStarting(m cluster.Member) bool {
+	return m.Meta.Note == "" || strings.HasSuffix(m.Meta.Note, startingMark)
+}
 
 // publishSummary keeps this member's cluster note up to date until ctx is done, so that the web UI
 // of other members can show it. The note holds the transfer state and the scheme and port of this
 // member's web UI, as in "yes https:8042".
-func (b *gossipBackend) publishSummary(ctx context.Context, transferState func() admin.SendingState) {
+func (b *gossipBackend) publishSummary(ctx context.Context, summarize func() memberSummary) {
 	for wait := time.Duration(0); taskgroup.Sleep(ctx, wait); {
-		wait = summaryPollInterval
-		if b.Cluster.SetNote(strings.TrimSpace(string(transferState()) + " " + b.uiEndpoint)) {
+		summary := summarize()
+		switch note := strings.TrimSpace(string(summary.sending) + " " + b.uiEndpoint); {
+		case summary.starting:
+			b.Cluster.SetNote(note + startingMark)
+			wait = startingPollInterval
+		case b.Cluster.SetNote(note):
 			wait = summaryCooldown
+		default:
+			wait = summaryPollInterval
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"orthanc-oauth/cluster"
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/testkit/memnet"
 )
 
@@ -36,7 +37,7 @@ func TestMemberSummary_FollowsTheTransferStateWithACooldown(t *testing.T) {
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			s.publishSummary(ctx, func() admin.SendingState { return state.Load().(admin.SendingState) })
+			s.publishSummary(ctx, func() memberSummary { return memberSummary{sending: state.Load().(admin.SendingState)} })
 		}()
 		wantSummary := func(want admin.SendingState) {
 			synctest.Wait()
@@ -55,6 +56,31 @@ func TestMemberSummary_FollowsTheTransferStateWithACooldown(t *testing.T) {
 		wantSummary(admin.SendingStopped)
 		cancel()
 		<-done
+	})
+}
+
+func TestDoctor_DoesNotBlameTheSettingsOfAStartingMember(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		member := newLoneMember(t, "https:65535")
+		var derived atomic.Bool
+		wantState := func(want doctor.State) {
+			t.Helper()
+			synctest.Wait()
+			self := member.Cluster.Self()
+			if f := notSharingFinding(self, "pacs", self.Meta.Version); f.State != want {
+				t.Errorf("finding %+v, want the state %q", f, want)
+			}
+		}
+		wantState(doctor.StateNote)
+		go member.publishSummary(t.Context(), func() memberSummary {
+			return memberSummary{sending: admin.SendingUnknown, starting: !derived.Load()}
+		})
+		time.Sleep(time.Minute)
+		wantState(doctor.StateNote)
+		derived.Store(true)
+		time.Sleep(startingPollInterval)
+		wantState(doctor.StateFailed)
 	})
 }
 

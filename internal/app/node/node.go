@@ -188,7 +188,7 @@ func (n *Node) Start() error {
 	}
 	n.tasks.Go("secret files", n.watcher.run)
 	n.tasks.Go("note", func(ctx context.Context) {
-		n.backend.publishSummary(ctx, func() admin.SendingState { return n.transferStatus(n.serverStatus(ctx)).State })
+		n.backend.publishSummary(ctx, func() memberSummary { return n.memberSummary(ctx) })
 	})
 	n.cfg.Log.Info("orthanc-oauth started", audit.Key, "started", "version", Version, "backend", n.currentState().conf.Backend, "servers", len(n.currentState().servers))
 	n.logSharing()

@@ -220,7 +220,7 @@ func TestNode_UnusableSecretFileKeepsTheOldSecretAndLogsOnce(t *testing.T) {
 	if rec := queryStudies(n); rec.Code != http.StatusOK {
 		t.Errorf("status %d with the old secret", rec.Code)
 	}
-	if s := n.status(t.Context()); s.Status != admin.Degraded || len(s.Reasons) != 1 || !strings.Contains(s.Reasons[0], "the old one stays in use") {
+	if s := n.status(t.Context()); s.Status != admin.Degraded || len(s.Reasons) != 1 || !strings.Contains(s.Reasons[0], "its previous content stays in use") {
 		t.Errorf("a restart would fail, and the status is %+v", s)
 	}
 	waitForMetric(t, n, "orthanc_oauth_healthy", 0, 0)
@@ -486,7 +486,7 @@ func TestStatus_NamesTheArchiveThatRejectsRequests(t *testing.T) {
 	if st.Status != "degraded" || len(st.Reasons) != 1 {
 		t.Fatalf("status %+v, want degraded with one reason", st)
 	}
-	for _, word := range []string{"server archive: images do not go out", "since 20", "AUTH-002", "403", "insufficient_scope"} {
+	for _, word := range []string{"server archive: uploads fail", "since 20", "AUTH-002", "403", "insufficient_scope"} {
 		if !strings.Contains(st.Reasons[0], word) {
 			t.Errorf("no %q in %q", word, st.Reasons[0])
 		}
@@ -588,7 +588,7 @@ func TestStatus_ReportsAProblemOfTheHost(t *testing.T) {
 	}
 	rec := httptest.NewRecorder()
 	n.Admin().ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/dicomweb-oauth/status", nil))
-	if !strings.Contains(rec.Body.String(), `"state":"no","text":"Images do not go out. No plugin.","do":"load it"`) {
+	if !strings.Contains(rec.Body.String(), `"state":"no","text":"Cannot send images. No plugin.","do":"load it"`) {
 		t.Errorf("images are said to go out: %s", rec.Body)
 	}
 	found := n.checkConfiguration(t.Context())

@@ -144,7 +144,7 @@ func TestStates_SixViewsAgree(t *testing.T) {
 			s.setArchiveResponse(409, json, rejectedInstance(0xA700), false)
 			s.sendStudies(1)
 		}, "out of resources"},
-		"Url is wrong": {admin.SendingStopped, func(s *transferScenario) { s.setArchiveResponse(404, html, "", true); s.sendStudies(1) }, "nothing at this address"},
+		"Url is wrong": {admin.SendingStopped, func(s *transferScenario) { s.setArchiveResponse(404, html, "", true); s.sendStudies(1) }, "nothing at this URL"},
 		"Url is wrong, and nothing has been sent": {admin.SendingStopped, func(s *transferScenario) { s.setArchiveResponse(404, html, "", true); s.runServerTest() }, ""},
 		"it breaks every connection": {admin.SendingStopped, func(s *transferScenario) {
 			s.sendStudies(1)
@@ -237,7 +237,7 @@ func TestStates_SixViewsAgree(t *testing.T) {
 			s.setArchiveResponse(404, json, "", true)
 			get(s.n, "/pacs/studies/1.2.3/series/4")
 			s.archiveHandler.Store(nil)
-		}, "nothing at this address"},
+		}, "nothing at this URL"},
 		"the provider is away for a while": {admin.SendingOK, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.idp.Always(idptest.Response{Kind: idptest.Raw, Status: 500})

@@ -44,10 +44,10 @@ func TestProbe_ExplainsFailures(t *testing.T) {
 	}{
 		"401": {respondWithError(401, `Bearer error_description="wrong audience"`, "text/plain", "the body"), false, 502, "wrong audience"},
 		"403": {respondWithError(403, "", "text/plain", ""), false, 502, "403"},
-		"404": {respondWith(404), false, 502, "nothing at this address"},
+		"404": {respondWith(404), false, 502, "nothing at this URL"},
 		"400": {respondWithError(400, "", "text/html", "<title>400 Request Header Or Cookie Too Large</title>"), false, 502, "request header"},
-		"406": {respondWith(406), true, 200, "did not refuse"},
-		"503": {respondWith(503), false, 502, "an error of the archive"},
+		"406": {respondWith(406), true, 200, "did not reject"},
+		"503": {respondWith(503), false, 502, "not a problem with the token"},
 	} {
 		r := newFixture(t, c.answer)
 		got := r.proxy.Probe(t.Context(), "pacs")

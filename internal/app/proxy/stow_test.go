@@ -41,12 +41,12 @@ func TestStow_FailedInstancesAreAFailureRegardlessOfStatus(t *testing.T) {
 	}{
 		"all":                         {200, stowResponse(storedItem+","+storedItem, ""), ""},
 		"all, and something changed":  {202, stowResponse(storedItem, ""), ""},
-		"some":                        {202, stowResponse(storedItem+","+storedItem, failedItem), "the archive has stored only 2 of the 3 instances of an upload: it is out of resources (it answered STOW with 202, reason A700)"},
-		"some, and a happy status":    {200, stowResponse(storedItem, failedItem+","+failedItem), "the archive has stored only 1 of the 3 instances of an upload: it is out of resources (it answered STOW with 200, reason A700)"},
-		"none, and a happy status":    {200, stowResponse("", failedItem), "the archive has stored none of the instances: it is out of resources (it answered STOW with 200, reason A700)"},
-		"none":                        {409, failedXMLResponse, "the archive has stored none of the instances: the archive does not support the SOP class (it answered STOW with 409, reason 0122)"},
-		"none, for an unknown reason": {409, stowResponse("", strings.ReplaceAll(failedItem, "42752", "7")), "the archive has stored none of the instances (it answered STOW with 409, reason 0007)"},
-		"a status and no word":        {202, "", "the archive stored only some of the instances, or modified them (it answered STOW with 202)"},
+		"some":                        {202, stowResponse(storedItem+","+storedItem, failedItem), "the archive has stored only 2 of the 3 instances of an upload: the archive is out of resources (STOW returned HTTP 202, reason A700)"},
+		"some, and a happy status":    {200, stowResponse(storedItem, failedItem+","+failedItem), "the archive has stored only 1 of the 3 instances of an upload: the archive is out of resources (STOW returned HTTP 200, reason A700)"},
+		"none, and a happy status":    {200, stowResponse("", failedItem), "the archive has stored none of the instances: the archive is out of resources (STOW returned HTTP 200, reason A700)"},
+		"none":                        {409, failedXMLResponse, "the archive has stored none of the instances: the archive does not support the SOP class (STOW returned HTTP 409, reason 0122)"},
+		"none, for an unknown reason": {409, stowResponse("", strings.ReplaceAll(failedItem, "42752", "7")), "the archive has stored none of the instances (STOW returned HTTP 409, reason 0007)"},
+		"a status and no word":        {202, "", "the archive stored only some of the instances, or modified them (STOW returned HTTP 202)"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newFixture(t, func(w http.ResponseWriter, _ *http.Request) {
@@ -103,11 +103,11 @@ func TestStow_UnconfirmedInstancesAreAFailure(t *testing.T) {
 		cause                  string // "" for a success
 	}{
 		"all":                {three, stowResponse(storedItem+","+storedItem+","+storedItem, ""), "", ""},
-		"two":                {three, stowResponse(storedItem+","+storedItem, ""), "", "the archive confirms only 2 of the 3 instances of an upload, and does not say what became of the rest (it answered STOW with 200)"},
-		"none":               {three, "", "", "the archive confirms none of the 3 instances of an upload, and does not say what became of the rest (it answered STOW with 200)"},
-		"one, and a failure": {three, stowResponse(storedItem, failedItem), "", "the archive has stored only 1 of the 3 instances of an upload: it is out of resources (it answered STOW with 200, reason A700)"},
-		"a nameless failure": {three, stowResponse(storedItem+","+storedItem, failedItemWithoutUID), "", "the archive has stored only 2 of the 3 instances of an upload: the archive cannot read the instance, which may be corrupt (it answered STOW with 200, reason C000)"},
-		"two, packed":        {three, gzipped(stowResponse(storedItem+","+storedItem, "")), "gzip", "the archive confirms only 2 of the 3 instances of an upload, and does not say what became of the rest (it answered STOW with 200)"},
+		"two":                {three, stowResponse(storedItem+","+storedItem, ""), "", "the archive confirmed only 2 of the 3 instances of an upload, and its response does not mention the others (STOW returned HTTP 200)"},
+		"none":               {three, "", "", "the archive confirmed none of the 3 instances of an upload, and its response does not mention the others (STOW returned HTTP 200)"},
+		"one, and a failure": {three, stowResponse(storedItem, failedItem), "", "the archive has stored only 1 of the 3 instances of an upload: the archive is out of resources (STOW returned HTTP 200, reason A700)"},
+		"a nameless failure": {three, stowResponse(storedItem+","+storedItem, failedItemWithoutUID), "", "the archive has stored only 2 of the 3 instances of an upload: the archive cannot read the instance, which may be corrupt (STOW returned HTTP 200, reason C000)"},
+		"two, packed":        {three, gzipped(stowResponse(storedItem+","+storedItem, "")), "gzip", "the archive confirmed only 2 of the 3 instances of an upload, and its response does not mention the others (STOW returned HTTP 200)"},
 		"not to be read":     {three, "compressed", "gzip", ""},
 		"metadata and bulk":  {strings.ReplaceAll(three, "application/dicom", "application/dicom+xml"), stowResponse(storedItem, ""), "", ""},
 		"not to be counted":  {"--edge\r\n\r\nDICM\r\n--edge--", stowResponse("", ""), "", ""},

@@ -42,12 +42,12 @@ func TestPage_ShowsWhetherImagesAreSent(t *testing.T) {
 		wantText, wantAdvice string
 		rows, bad            int
 	}{
-		"healthy":          {healthyScene(), desktop, "Images go out.", "", 4, 0},
-		"provider refuses": {failingScene(), desktop, "Images do not go out to azure. Entra ID: the client secret has expired. 1 more server fails", "Add one under Certificates", 4, 2},
-		"at night":         {failingScene(), darkDesktop, "Images do not go out to azure.", "Add one under Certificates", 4, 2},
-		"archives refuse":  {refusing, phone, "Images do not go out to azure, teleradiology, research, second-opinion. The archive does not accept the token.", "Check Scope", 4, 4},
-		"200 servers":      {largeScene(), desktop, "Images do not go out to clinic-006, clinic-036, clinic-066, clinic-096, clinic-126 and 2 more.", "Check Scope", 200, 7},
-		"no server":        {&nodeScene{}, phone, "No server is configured, so no images go out.", "Add one", 0, 0},
+		"healthy":          {healthyScene(), desktop, "Uploads are working.", "", 4, 0},
+		"provider refuses": {failingScene(), desktop, "Cannot send to azure. Entra ID: the client secret has expired. 1 more server fails", "Add one under Certificates", 4, 2},
+		"at night":         {failingScene(), darkDesktop, "Cannot send to azure.", "Add one under Certificates", 4, 2},
+		"archives refuse":  {refusing, phone, "Cannot send to azure, teleradiology, research, second-opinion. The archive does not accept the token.", "Check Scope", 4, 4},
+		"200 servers":      {largeScene(), desktop, "Cannot send to clinic-006, clinic-036, clinic-066, clinic-096, clinic-126 and 2 more.", "Check Scope", 200, 7},
+		"no server":        {&nodeScene{}, phone, "No server is configured.", "Add an archive", 0, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := openTab(t)
@@ -213,7 +213,7 @@ func TestPage_ButtonsWorkByKeyboard(t *testing.T) {
 	s.servers[0].Name = "a/b c?d%2F"
 	origin, at := serveScene(t, s)
 	b.loadPage(at, desktop)
-	for act, wantText := range map[string]string{"test": "Token yes, archive yes", "renew": "New token obtained"} {
+	for act, wantText := range map[string]string{"test": "Token and query OK", "renew": "New token obtained"} {
 		run(b, chromedp.Evaluate[chromedp.Void]("document.querySelector('button[data-act="+act+"]').focus()"))
 		run(b, chromedp.KeyEvent(" "))
 		b.waitUntil("document.querySelector('[data-is=result]').textContent === " + jsString(wantText))
@@ -243,7 +243,7 @@ func TestPage_ForwardsTheAuthorizationToken(t *testing.T) {
 	b := openTab(t)
 	b.loadPage(server.URL+"/dicomweb-oauth/ui?token=a%26b%3Dc%20%22%27%3Cd%3E", desktop)
 	run(b, chromedp.Evaluate[chromedp.Void]("document.querySelector('#servers button').click()"))
-	b.waitUntil("document.querySelector('[data-is=result]').textContent === 'Token yes, archive yes'")
+	b.waitUntil("document.querySelector('[data-is=result]').textContent === 'Token and query OK'")
 	b.wantNoErrors(server.URL)
 }
 
@@ -261,7 +261,7 @@ func TestPage_OpensWithAPasswordInItsAddress(t *testing.T) {
 	t.Cleanup(server.Close)
 	b := openTab(t)
 	b.loadPage(strings.Replace(server.URL, "://", "://pacs:word@", 1)+"/dicomweb-oauth/ui/", desktop)
-	if got := b.text("#sentence"); got != "Images go out." {
+	if got := b.text("#sentence"); got != "Uploads are working." {
 		t.Errorf("says %q", got)
 	}
 }
@@ -282,7 +282,7 @@ func TestPage_ReportsAnUnreachableInstance(t *testing.T) {
 		gone     bool
 		wantText string
 		stale    bool
-	}{{true, "This instance does not answer.", true}, {false, "Images go out.", false}} {
+	}{{true, "This instance does not answer.", true}, {false, "Uploads are working.", false}} {
 		gone.Store(c.gone)
 		b.advanceTime(6 * time.Second)
 		if got, stale := b.text("#sentence"), eval[bool](b, "document.body.matches('.stale')"); got != c.wantText || stale != c.stale {

@@ -108,7 +108,7 @@ func healthyScene() *nodeScene {
 	s.cluster = fleetOf(3)
 	s.failures = []transfers.Failure{{
 		Time: time.Now().Add(-26 * time.Hour), Server: "research", Operation: "STOW", RequestID: "5e90b7c2214fd8ab", Side: "archive",
-		Cause:  "the upload is larger than the archive, or a proxy in front of it, accepts (it answered STOW with 413)",
+		Cause:  "the upload is larger than the archive, or a proxy in front of it, accepts (STOW returned HTTP 413)",
 		Advice: "raise the limit there (nginx: client_max_body_size), or send the study series by series",
 		Size:   812_400_000, Sent: 104_900_000,
 	}}
