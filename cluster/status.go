@@ -95,7 +95,7 @@ func (c *Cluster) Trouble() (state, reason string) {
 	case c.hasJoined():
 		return StateAlone, "no other instance answers any more"
 	case c.joinErr != nil && strings.Contains(c.joinErr.Error(), errWrongKey.Error()): // memberlist does not wrap errors.
-		return StateAlone, "no other instance has answered yet; one has another secret key or cluster name" + c.transport.keyring.Load().base64Hint
+		return StateAlone, "no other instance has answered yet; one has a different gossip secret or cluster name" + c.transport.keyring.Load().base64Hint
 	}
 	if cause, _ := netutil.DNSHint(c.joinErr, "Gossip.Peers"); cause != "" {
 		return StateAlone, "no other instance has answered yet; " + cause

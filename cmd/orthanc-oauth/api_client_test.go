@@ -243,7 +243,7 @@ func TestInstanceClient_ExplainsFailedRequests(t *testing.T) {
 		{[]string{guarded, "--user", "admin", "--password-file", file("pw", "secret\n")}, "refuses this user, or the password in " + filepath.Join(dir, "pw")},
 		{[]string{guarded, "--token-file", file("token", "secret\n")}, "refuses the token in " + filepath.Join(dir, "token")},
 		{[]string{guarded, "--token-file", file("two", "a\nb\n")}, "more than one line"},
-		{[]string{idle.URL}, "the plugin is idle: no section; restart Orthanc"},
+		{[]string{idle.URL}, "the plugin is idle: no section; correct the configuration, then restart Orthanc"},
 	} {
 		if got := runCommand(t, "", append([]string{"servers"}, c.args...)...); got.code != exitFailed || !strings.Contains(got.out+got.errOut, c.want) {
 			t.Errorf("%v: want %q, got %+v", c.args, c.want, got)

@@ -46,7 +46,7 @@ func TestIncidents_CommandsWork(t *testing.T) {
 	must(t, err)
 	apart := page["The fleet has fallen apart"]
 	fleet[2].writeFile("gossip.key", runCommand(t, "", "keygen").out)
-	fleet.waitForOutput(t, apart[0], "has another secret key")
+	fleet.waitForOutput(t, apart[0], "has a different gossip secret")
 	fleet[2].writeFile("gossip.key", string(key))
 	fleet.waitForOutput(t, apart[1], "gossip   3  ")
 

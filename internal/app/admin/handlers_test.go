@@ -32,9 +32,9 @@ func TestFailures_InvalidRequestsAreExplained(t *testing.T) {
 		{"GET", "?server=a&server=b", 400, "names more than one server"},
 		{"GET", "?server=%zz", 400, "malformed"},
 		{"GET", "?server=a;b", 400, "malformed"},
-		{"POST", "", 405, "answers GET and HEAD only"},
-		{"DELETE", "?server=my%20pacs", 405, "answers GET and HEAD only"},
-		{"BREW", "", 405, "answers GET and HEAD only"},
+		{"POST", "", 405, "accepts only GET and HEAD"},
+		{"DELETE", "?server=my%20pacs", 405, "accepts only GET and HEAD"},
+		{"BREW", "", 405, "accepts only GET and HEAD"},
 		{"GET", "/x", 404, "no such route"},
 	} {
 		w := serveRequest(t, h, c.method, "/dicomweb-oauth/failures"+c.query, "")

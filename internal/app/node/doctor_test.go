@@ -163,7 +163,7 @@ var brokenSetUps = []struct {
 	{"a peer is off", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
 		return env.gossipSection(redistest.FreePort(t), "", closedAddr(t))
 	}, "peer", "start the instance at this address"},
-	{"a peer has another secret key", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
+	{"a peer has a different gossip secret", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
 		peerPort := redistest.FreePort(t)
 		startNode(t, env.gossipSection(peerPort, otherGossipKey))
 		return env.gossipSection(redistest.FreePort(t), "", "127.0.0.1:"+peerPort)
