@@ -4,9 +4,9 @@ package flood
 
 import "time"
 
-// Share divides the number of connections, and Time is how long they are held. Without the build
-// tag chaos, a tenth of the full flood is held for two seconds. That is too short for all excess
-// connections to time out, so more descriptors are allowed.
+// Share is the divisor of the number of connections, and Time is how long the connections are held.
+// Without the build tag chaos, a tenth of the full flood is held for two seconds. Not all excess
+// connections time out in two seconds, so maxDescriptors is higher than for the full flood.
 const (
 	Share          = 10
 	Time           = 2 * time.Second

@@ -4,8 +4,8 @@ package flood
 
 import "time"
 
-// Share divides the number of connections, and Time is how long they are held. The build tag chaos
-// selects the full flood.
+// Share is the divisor of the number of connections, and Time is how long the connections are held.
+// The build tag chaos selects the full flood.
 const (
 	Share          = 1
 	Time           = 15 * time.Second

@@ -27,11 +27,12 @@ import (
 type resourceServer struct {
 	name string
 	jwt  bool // it validates JWTs itself, so the token must be a JWT
-	// rejectsAfterBody means that it may read a whole upload before it rejects the token. An upload
-	// of unknown length, which is sent without Expect, is then lost. No other request may be.
+	// rejectsAfterBody means that the guard may read a whole upload before it rejects the token. An
+	// upload of unknown length is sent without Expect, so such a guard may cause it to fail. All
+	// other requests must still succeed.
 	rejectsAfterBody bool
-	// args returns the command that starts it. Its configuration template, if any, is in the folder
-	// guards.
+	// args returns the command that starts the guard. The guard's configuration template, if any,
+	// is in the folder guards.
 	args func(t *testing.T, w *testWorld, params map[string]any) []string
 }
 

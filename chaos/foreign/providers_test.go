@@ -91,8 +91,8 @@ func (p foreignProvider) serverName(kind string) string {
 	return strings.NewReplacer("@", "", "/", "-").Replace(p.name) + " " + kind
 }
 
-// tokenLifetimeSeconds is short enough for a renewal during the test, and above the 10 s below
-// which tokens are cached only briefly.
+// tokenLifetimeSeconds is short enough that a token is renewed during the test. It must exceed 10
+// s, because tokens with a shorter lifetime are cached only briefly.
 const tokenLifetimeSeconds = 12
 
 // gatedArchive is a DICOMweb server that accepts the tokens of one provider.
@@ -104,7 +104,7 @@ type gatedArchive struct {
 func newGatedArchive(t *testing.T, p foreignProvider, port int) gatedArchive {
 	t.Helper()
 	gate := idptest.NewGate(idptest.GateConfig{
-		State:   func(token string) idptest.TokenState { return p.tokenState(port, token) },
+		State:   func(token string) idptest.TokenState { return p.introspectToken(port, token) },
 		Handler: idptest.NewTarget(idptest.TargetConfig{Discard: true}),
 	})
 	s, err := idptest.Listen(gate, idptest.ServerOptions{})
@@ -113,8 +113,8 @@ func newGatedArchive(t *testing.T, p foreignProvider, port int) gatedArchive {
 	return gatedArchive{Gate: gate, url: s.URL + "/dicom-web/"}
 }
 
-// tokenState introspects a token at the provider (RFC 7662).
-func (p foreignProvider) tokenState(port int, token string) idptest.TokenState {
+// introspectToken introspects a token at the provider (RFC 7662).
+func (p foreignProvider) introspectToken(port int, token string) idptest.TokenState {
 	form := strings.NewReader(url.Values{"token": {token}}.Encode())
 	req, err := http.NewRequestWithContext(context.Background(), http.MethodPost, localURL(port)+p.introspectPath, form)
 	if err != nil {

@@ -23,8 +23,9 @@ type cooldownState struct {
 }
 
 // cooldownTable holds the cooldown of each server, sorted by name, followed by a shared cooldown
-// for tokens that a server had never accepted. Each has two slots, because ambiguous rejections,
-// which may concern the request rather than the token, have their own cooldown.
+// for tokens that a server had never accepted. Each cooldown has two slots: one for plain
+// rejections and one for ambiguous rejections. An ambiguous rejection may concern the request
+// rather than the token, so the product tracks it separately.
 type cooldownTable [10]cooldownState
 
 // Unpaced returns the violations of the replacement cooldown. If a server rejects a token that is
@@ -35,21 +36,21 @@ type cooldownTable [10]cooldownState
 // The record does not show which rejection caused an acquisition, so only an acquisition that no
 // rejection can explain is a violation. A fault resets all cooldowns, because leaders may change.
 func (t *Trail) Unpaced(reach Reach) (out []Breach) {
-	j := cooldownChecker{trail: t, reach: reach, possible: map[cooldownTable]bool{{}: true}}
-	j.sends = t.sendRecords()
+	checker := cooldownChecker{trail: t, reach: reach, possible: map[cooldownTable]bool{{}: true}}
+	checker.sends = t.sendRecords()
 	for _, s := range t.sendRecords() {
-		if !slices.Contains(j.servers, s.server) {
-			j.servers = append(j.servers, s.server)
+		if !slices.Contains(checker.servers, s.server) {
+			checker.servers = append(checker.servers, s.server)
 		}
 	}
-	slices.Sort(j.servers)
+	slices.Sort(checker.servers)
 	retries := t.acceptedRetries()
 	for _, g := range t.Given {
 		for len(retries) > 0 && retries[0].At < g.At {
-			j.resetCooldown(retries[0].server)
+			checker.resetCooldown(retries[0].server)
 			retries = retries[1:]
 		}
-		if b, violated := j.checkGrant(g); violated {
+		if b, violated := checker.checkGrantAgainstCooldown(g); violated {
 			out = append(out, b)
 		}
 	}
@@ -94,18 +95,18 @@ func (c *cooldownChecker) slotIndex(server string, ambiguous bool) int {
 
 func (c *cooldownChecker) resetCooldown(server string) {
 	next := map[cooldownTable]bool{}
-	for p := range c.possible {
+	for table := range c.possible {
 		for _, ambiguous := range []bool{false, true} {
-			p[c.slotIndex(server, ambiguous)], p[c.slotIndex("", ambiguous)] = cooldownState{}, cooldownState{}
+			table[c.slotIndex(server, ambiguous)], table[c.slotIndex("", ambiguous)] = cooldownState{}, cooldownState{}
 		}
-		next[p] = true
+		next[table] = true
 	}
 	c.possible = next
 }
 
-func (c *cooldownChecker) checkGrant(g Given) (b Breach, violated bool) {
+func (c *cooldownChecker) checkGrantAgainstCooldown(g Given) (b Breach, violated bool) {
 	inComponent := func(h Holder) bool { return h == g.Who || c.reach.Together(h, g.Who, g.At, g.At) }
-	held := c.trail.newestStamp(g.At+1, inComponent) // a token that has just arrived may be rejected at once
+	held := c.trail.newestStamp(g.At+1, inComponent) // The +1 includes a token that arrived at this very moment, because it may have been rejected at once.
 	token := c.trail.Tokens[held.Name]
 	if held.Gen == 0 || g.At >= token.Soft || token.Ended != 0 && token.Ended <= g.At || c.trail.isDeleted(held, g.At) {
 		return b, false // a new token was needed anyway
@@ -119,16 +120,16 @@ func (c *cooldownChecker) checkGrant(g Given) (b Breach, violated bool) {
 	}
 	c.lastReplacedAt = g.At
 	next := map[cooldownTable]bool{}
-	for p := range c.possible {
+	for table := range c.possible {
 		for _, i := range slots {
-			if g.At+cooldownSlack >= p[i].replacedAt+p[i].interval {
-				next[p.withReplacement(i, g.At)] = true
+			if g.At+cooldownSlack >= table[i].replacedAt+table[i].interval {
+				next[table.withReplacement(i, g.At)] = true
 			}
 		}
 	}
 	if violated = len(next) == 0; violated {
-		for p := range c.possible {
-			next[p.withReplacement(slots[0], g.At)] = true
+		for table := range c.possible {
+			next[table.withReplacement(slots[0], g.At)] = true
 		}
 		b = newBreach(g.At, "node %d (life %d) replaces generation %d, which is refused and good, too soon after another: %v", g.Who.Node, g.Who.Life, held.Gen, slices.Collect(maps.Keys(c.possible)))
 	}
@@ -141,9 +142,10 @@ func (c cooldownTable) withReplacement(i int, at time.Duration) cooldownTable {
 	return c
 }
 
-// candidateSlots returns the cooldowns that a replacement of held may be charged to: that of each
-// server that rejected the token, and the shared one if the rejected node had never seen that
-// server accept it.
+// candidateSlots returns the indexes of the cooldowns that could apply to a replacement of held.
+// These are the cooldown of each server that rejected the token, and possibly the shared cooldown.
+// The shared cooldown is a candidate if a server rejected the token from a node without having
+// accepted it from that node before.
 func (c *cooldownChecker) candidateSlots(held Stamp, at time.Duration, inComponent func(Holder) bool) (slots []int) {
 	type meeting struct {
 		who    Holder

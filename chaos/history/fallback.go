@@ -6,10 +6,12 @@ import "time"
 // one.
 const BackFor = 10 * time.Second
 
-// MayGoBack reports whether a node may send a server the token old although it holds a newer one.
-// That is allowed if the server began to reject the newer token with a 401 at most BackFor ago, has
-// not accepted it since it became the node's current token, and accepted the old token the last
-// time it was sent.
+// MayGoBack reports whether a node may send the token old to a server although the node holds a
+// newer token. That is allowed if all of these conditions hold:
+//
+//   - The server began to reject the newer token with a 401 at most BackFor ago.
+//   - The server has not accepted the newer token since it became the node's current token.
+//   - The server accepted the old token the last time that the node sent it.
 func (t *Trail) MayGoBack(who Holder, server, old string, at time.Duration) bool {
 	isHolder := func(h Holder) bool { return h == who }
 	before := t.responsesTo(who, server, old, 0, at)
@@ -26,9 +28,9 @@ func (t *Trail) MayGoBack(who Holder, server, old string, at time.Duration) bool
 	return false
 }
 
-// heldSince returns the last time, earlier than before, at which the named token replaced another
-// token at a node. This can happen more than once, because a provider may grant a token again that
-// the node once held and has forgotten.
+// heldSince returns when the named token last became a node's current token. Only arrivals earlier
+// than before count. A token can become current more than once, because a provider may grant a
+// token again that the node once held and has forgotten.
 func (t *Trail) heldSince(who Holder, name string, before time.Duration) (since time.Duration) {
 	var held Stamp
 	for _, c := range t.Came {
@@ -42,8 +44,9 @@ func (t *Trail) heldSince(who Holder, name string, before time.Duration) (since 
 	return since
 }
 
-// failedWithFallback reports whether r is an upload that was lost with a token that its node was
-// allowed to fall back to. The node cannot know that the provider has revoked that token.
+// failedWithFallback reports whether r is an upload that was lost because its node legitimately
+// fell back to the previous token. Such a loss is excused: the node cannot know that the provider
+// has revoked that token.
 func (t *Trail) failedWithFallback(r Request) bool {
 	return r.Lost() && t.MayGoBack(r.holder(), r.Server, r.Sent[0].Stamp.Name, r.Sent[0].At)
 }
@@ -57,7 +60,7 @@ type serverResponses struct {
 }
 
 // responsesTo summarizes a server's responses to the named token in the interval [from, before).
-func (t *Trail) responsesTo(who Holder, server, name string, from, before time.Duration) (w serverResponses) {
+func (t *Trail) responsesTo(who Holder, server, name string, from, before time.Duration) (summary serverResponses) {
 	var last time.Duration
 	for _, r := range t.Requests {
 		if r.holder() != who || r.Server != server {
@@ -67,14 +70,14 @@ func (t *Trail) responsesTo(who Holder, server, name string, from, before time.D
 			if s.Stamp.Name != name || s.At < from || s.At >= before {
 				continue
 			}
-			if s.Refused && !s.Doubts && (!w.rejected || s.At < w.firstRejectedAt) {
-				w.rejected, w.firstRejectedAt = true, s.At
+			if s.Refused && !s.Doubts && (!summary.rejected || s.At < summary.firstRejectedAt) {
+				summary.rejected, summary.firstRejectedAt = true, s.At
 			}
-			w.accepted = w.accepted || !s.Refused
+			summary.accepted = summary.accepted || !s.Refused
 			if s.At >= last {
-				last, w.lastWasRejection = s.At, s.Refused
+				last, summary.lastWasRejection = s.At, s.Refused
 			}
 		}
 	}
-	return w
+	return summary
 }

@@ -22,15 +22,17 @@ const (
 // samples a span of time.
 const Pace = 250 * time.Millisecond
 
-// Hops is how much earlier than the original a copy of a token may be considered expired. Each
+// Hops is the allowance for tokens that age in transit: a node may consider its copy of a token
+// expired up to this much earlier than the acquiring node does. The reason is that each peer
 // request that passes the token on subtracts its whole duration from the remaining lifetime.
 const Hops = 5 * time.Second
 
 const (
 	// backoffTail is how long the fleet may back off from the provider after a refusal.
 	backoffTail = 30 * time.Second
-	// settleTime is how long two nodes must have been connected to count as one component. An
-	// acquisition begins a moment before the provider counts it.
+	// settleTime is how long two nodes must have been connected to count as one component. The
+	// margin is needed because a node decides to acquire a token a moment before the provider
+	// records the request.
 	settleTime = time.Second
 )
 
@@ -111,9 +113,9 @@ func (j *Judge) Get(o Op) Verdict {
 		}
 	}
 	switch {
-	case o.Data && j.archiveUnreachable(o):
+	case o.Data && j.nodeNetworkDisturbed(o):
 		return Unreached
-	case o.Data && inDenial(j.Denials, o.Server, o.Begun, o.Over):
+	case o.Data && overlapsDenial(j.Denials, o.Server, o.Begun, o.Over):
 		return Denied
 	}
 	if o.Failed == "" {
@@ -122,9 +124,9 @@ func (j *Judge) Get(o Op) Verdict {
 	return j.judgeFailure(o)
 }
 
-// archiveUnreachable reports whether the node's own network was disturbed during the request or
+// nodeNetworkDisturbed reports whether the node's own network was disturbed during the request or
 // shortly before it, which explains a failure of the data path.
-func (j *Judge) archiveUnreachable(o Op) bool {
+func (j *Judge) nodeNetworkDisturbed(o Op) bool {
 	return slices.ContainsFunc(j.Time.During(o.Begun-AvailableBound, o.Over), func(m Moment) bool { return m.Disturbed(o.Node) })
 }
 
@@ -156,7 +158,7 @@ func (j *Judge) tokenHolders(o Op, at time.Duration) map[int]bool {
 	m, found := j.Time.At(at), map[int]bool{}
 	for n := range m.Component(o.Node) {
 		for _, g := range j.Book.Grants {
-			if g.Key == o.Key && g.Alive(at+Hops) && g.lentBy(n, m, at) {
+			if g.Key == o.Key && g.Alive(at+Hops) && g.isSharedBy(n, m, at) {
 				found[n] = true
 			}
 		}
@@ -174,7 +176,7 @@ func (j *Judge) Within(o Op) string {
 			continue
 		}
 		for n := range m.Component(o.Node) {
-			if g.lentBy(n, m, o.Over) {
+			if g.isSharedBy(n, m, o.Over) {
 				fmt.Fprintf(&out, "\n\tnode %d lends what node %d got at %v", n, g.Node, g.Served.Round(time.Millisecond))
 			}
 		}
@@ -243,18 +245,19 @@ func (j *Judge) findRenewedToken(g *Grant) *Grant {
 		if h.Key != g.Key || h == g || !h.Alive(g.Arrived) {
 			continue
 		}
-		if j.dueIn(j.stableComponent(g), h, g.Arrived) && !j.alreadyReplaced(h, g) {
+		if j.isDueAtAnyHolder(j.stableComponent(g), h, g.Arrived) && !j.alreadyReplaced(h, g) {
 			return h
 		}
 	}
 	return nil
 }
 
-// dueIn reports whether one of the nodes holds h and considers it due for renewal. A node subtracts
-// the time that it waited for a token from the lifetime, so the token seems due earlier there. For
-// the acquiring node, the difference is the transit time of its request. For a node that received a
-// copy, it also includes up to the time until that node first presented the token.
-func (j *Judge) dueIn(nodes map[int]bool, h *Grant, at time.Duration) bool {
+// isDueAtAnyHolder reports whether any of the nodes holds h and considers it due for renewal.
+//
+// A node subtracts the time that it waited for a token from the token's lifetime, so the token
+// becomes due earlier at that node. The acquiring node waited for the transit time of its request.
+// A node that received a copy may have waited longer, at most until it first presented the token.
+func (j *Judge) isDueAtAnyHolder(nodes map[int]bool, h *Grant, at time.Duration) bool {
 	m := j.Time.At(at)
 	for n := range nodes {
 		if !h.HeldIn(map[int]bool{n: true}, m, at) {
@@ -330,8 +333,9 @@ func (j *Judge) componentID(g *Grant) int {
 	return g.Node
 }
 
-// attributeToFaults attributes each extra acquisition to one fault that covers it. It picks the
-// fault with the fewest so far, so that an acquisition during overlapping faults is counted once.
+// attributeToFaults attributes each extra acquisition to one fault that was in effect at the time.
+// If several faults overlap, it picks the fault with the fewest extra acquisitions so far in that
+// component.
 func (j *Judge) attributeToFaults(found []Extra) {
 	for i := range found {
 		e := &found[i]

@@ -18,11 +18,11 @@ type Grant struct {
 
 	firstPresentedAt map[Holder]time.Duration
 	droppedAt        map[Holder]time.Duration // when each holder switched to another token
-	supersededAt     map[Holder]time.Duration // when each holder first did so; it may fall back to this token, but gives peers the other
+	supersededAt     map[Holder]time.Duration // when each holder first moved on to a newer token; it may still fall back to this token, but shares only the newer one with peers
 	rejectedFor      map[Holder]bool          // holders that got a 401 for this token
 	replacedBy       map[Holder]bool          // holders that presented another token after that 401
 	repeated         bool                     // the provider has granted the same bytes before
-	expiresAt        time.Duration            // taken from the first grant of these bytes, because later grants state whole seconds
+	expiresAt        time.Duration            // taken from the first grant of these bytes, because a repeated grant rounds the remaining lifetime to whole seconds
 	renewalOf        *Grant                   // the grant that this one renews, as far as the judge knows
 }
 
@@ -63,8 +63,8 @@ func (b *Book) Granted(g *Grant) {
 	}
 	b.Grants = append(b.Grants, g)
 	b.byToken[g.Token] = g
-	for _, w := range b.cooldowns {
-		w.recordGrant(g)
+	for _, cooldown := range b.cooldowns {
+		cooldown.recordGrant(g)
 	}
 }
 
@@ -121,12 +121,14 @@ func (b *Book) PresentedTo(server string, node int, key, token string, now time.
 	}
 }
 
-// lateGracePeriod is how long a node must have been running with an intact network for an expired
-// token to count as its own fault. It equals the longest time that a client waits.
+// lateGracePeriod is how long a node must have been running with an intact network before it is
+// blamed for presenting an expired token. It equals the longest time that a client waits, and thus
+// the longest time that a fault can delay a request.
 const lateGracePeriod = 15 * time.Second
 
-// recordExpiredUse records that an expired token was presented, unless the node was stopped after
-// it had handed the token out or the request was delayed by packet loss.
+// recordExpiredUse records that a node presented an expired token. It records nothing if the node
+// was stopped or its network was disturbed within lateGracePeriod, because the token may have
+// expired while the request was delayed.
 func (b *Book) recordExpiredUse(who Holder, g *Grant, now time.Duration) {
 	for _, m := range b.timeline.During(now-lateGracePeriod, now) {
 		if m.Life[who.Node] != who.Life || m.Disturbed(who.Node) {
@@ -136,11 +138,13 @@ func (b *Book) recordExpiredUse(who Holder, g *Grant, now time.Duration) {
 	b.Expired = append(b.Expired, fmt.Sprintf("node %d presented a token of %q %v after its end, at %v", who.Node, who.Key, now-g.expiresAt, now))
 }
 
-// recordTokenSwitch records that a holder now presents g. A client sends its requests one after the
-// other, so a token that was rejected and replaced must never come back. Falling back to the
-// holder's previous token does not count as a replacement. "Previous" refers to the order of
-// presentation: if a fault has caused two acquisitions, the provider may have granted that token
-// later.
+// recordTokenSwitch records that a holder now presents g, and detects the return of a revoked
+// token. A client sends its requests one after the other, so a token that was rejected and then
+// replaced must never come back.
+//
+// Falling back to the holder's previous token does not count as a replacement. "Previous" refers to
+// the order in which the holder presented the tokens, not the order in which they were granted. The
+// two can differ if a fault has caused two acquisitions.
 func (b *Book) recordTokenSwitch(who Holder, g *Grant, now time.Duration) {
 	if !slices.Contains(b.tokenOrder[who], g.Token) {
 		b.tokenOrder[who] = append(b.tokenOrder[who], g.Token)
@@ -169,8 +173,8 @@ func (g *Grant) Alive(at time.Duration) bool {
 }
 
 // Due reports whether the token may be renewed at the given time. A node with the default refresh
-// buffer renews when a fifth of the lifetime is left, or a third if the lifetime is under a minute,
-// and up to a twentieth of the lifetime earlier.
+// buffer renews when a fifth of the lifetime is left, or a third if the lifetime is under a minute.
+// Jitter can make the renewal up to a twentieth of the lifetime earlier.
 func (g *Grant) Due(at time.Duration) bool {
 	ahead := g.Life / 5
 	if g.Life < time.Minute {
@@ -193,8 +197,8 @@ func (g *Grant) HeldIn(nodes map[int]bool, m Moment, at time.Duration) bool {
 	return false
 }
 
-// lentBy reports whether node would give the token to a peer at the given time.
-func (g *Grant) lentBy(node int, m Moment, at time.Duration) bool {
+// isSharedBy reports whether node would give the token to a peer at the given time.
+func (g *Grant) isSharedBy(node int, m Moment, at time.Duration) bool {
 	passed, ever := g.supersededAt[Holder{node, m.Life[node], g.Key}]
 	return (!ever || passed > at) && g.HeldIn(map[int]bool{node: true}, m, at)
 }

@@ -31,7 +31,7 @@ func newBreach(at time.Duration, format string, args ...any) Breach {
 // newest that the node held when the request began.
 func (t *Trail) Unharmed(reach Reach) (out []Breach) {
 	for _, r := range t.Requests {
-		if r.Excused || r.Failed == "" && r.Took() <= t.latencyLimit(r) || r.deniedByServer() || inDenial(t.Denials, r.Server, r.Begun, r.Over) {
+		if r.Excused || r.Failed == "" && r.Took() <= t.latencyLimit(r) || r.deniedByServer() || overlapsDenial(t.Denials, r.Server, r.Begun, r.Over) {
 			continue
 		}
 		own := func(h Holder) bool { return h == r.holder() }
@@ -45,11 +45,11 @@ func (t *Trail) Unharmed(reach Reach) (out []Breach) {
 	return append(out, t.repeatedUploadLosses(reach)...)
 }
 
-// latencyLimit returns how long a request may take if no call to the provider is needed. A request
-// that cannot be replayed may also wait for a pending replacement, if its server has rejected a
-// token and has accepted none since.
+// latencyLimit returns how long a request may take if no call to the provider is needed. The limit
+// is higher for a request that cannot be replayed, if its server has rejected valid tokens earlier.
+// Such a request may wait for a pending replacement.
 func (t *Trail) latencyLimit(r Request) time.Duration {
-	if r.Once && inDenial(t.Denials, r.Server, 0, r.Begun) {
+	if r.Once && overlapsDenial(t.Denials, r.Server, 0, r.Begun) {
 		return HoldBound + second/2
 	}
 	return HeldBound
@@ -72,13 +72,13 @@ func (t *Trail) repeatedUploadLosses(reach Reach) (out []Breach) {
 	first := map[loss]time.Duration{}
 	for _, r := range t.Lost() {
 		last := r.Sent[len(r.Sent)-1]
-		if !t.Tokens[last.Stamp.Name].Supplanted || t.arrivedRevoked(r.holder(), last.Stamp.Name) || inDenial(t.Denials, r.Server, r.Begun, r.Over) {
+		if !t.Tokens[last.Stamp.Name].Supplanted || t.arrivedRevoked(r.holder(), last.Stamp.Name) || overlapsDenial(t.Denials, r.Server, r.Begun, r.Over) {
 			continue
 		}
 		key := loss{r.holder(), r.Server, last.Stamp.Name}
 		if at, before := first[key]; !before {
 			first[key] = r.Over
-		} else if last.At > at && last.At < min(at, r.Begun)+HoldBound && t.supplantedNearby(reach, last.Stamp.Name, r.holder(), last.At) {
+		} else if last.At > at && last.At < min(at, r.Begun)+HoldBound && t.replacementWasReachable(reach, last.Stamp.Name, r.holder(), last.At) {
 			out = append(out, newBreach(last.At, "node %d (life %d) loses another upload, of %v, to %s with generation %d, which has been replaced", r.Node, r.Life, r.Begun, r.Server, last.Stamp.Gen))
 		}
 	}
@@ -91,9 +91,10 @@ func (t *Trail) arrivedRevoked(who Holder, name string) bool {
 	return i >= 0 && t.Came[i].At > t.Tokens[name].Ended
 }
 
-// supplantedNearby reports whether the grant that revoked a token went to the node itself or, with
-// no fault active, to a node of its component.
-func (t *Trail) supplantedNearby(reach Reach, name string, who Holder, at time.Duration) bool {
+// replacementWasReachable reports whether the holder should have received the replacement of a token. That
+// is the case if the grant that revoked the token went to the holder itself, or went to a node of
+// its component while no fault was active.
+func (t *Trail) replacementWasReachable(reach Reach, name string, who Holder, at time.Duration) bool {
 	ended := t.Tokens[name].Ended
 	return slices.ContainsFunc(t.Given, func(g Given) bool {
 		return g.At == ended && g.Name != name && (g.Who == who || reach.Together(g.Who, who, ended, at) && reach.Calm(ended, at))
@@ -101,15 +102,16 @@ func (t *Trail) supplantedNearby(reach Reach, name string, who Holder, at time.D
 }
 
 // Replaced returns the violations of the promise Replaced. A node that holds a replacement for a
-// rejected token must never send the rejected one, and a second later no node of its component may.
-// During a fault, other nodes may send it until they learn of the replacement. A server that
-// accepts the old token may also receive it while it rejects the newer one; see MayGoBack.
+// rejected token must never send the rejected token. One second later, the same applies to every
+// node of its component. During a fault, the other nodes may keep sending the rejected token until
+// they learn of the replacement. MayGoBack describes one more exception: a server that rejects the
+// newer token may receive the old one.
 func (t *Trail) Replaced(reach Reach) (out []Breach) {
 	rejectedAt, reported := map[Stamp]time.Duration{}, map[Came]bool{}
 	for _, s := range t.sendRecords() {
 		at, before := rejectedAt[s.Stamp]
 		if before && at < s.At && !reported[Came{Who: s.who, Stamp: s.Stamp}] {
-			if reason := t.describeReplacement(reach, s, at); reason != "" && !t.MayGoBack(s.who, s.server, s.Stamp.Name, s.At) {
+			if reason := t.describeNewerToken(reach, s, at); reason != "" && !t.MayGoBack(s.who, s.server, s.Stamp.Name, s.At) {
 				reported[Came{Who: s.who, Stamp: s.Stamp}] = true
 				out = append(out, newBreach(s.At, "node %d (life %d) sends generation %d to %s, refused at %v: %s", s.who.Node, s.who.Life, s.Stamp.Gen, s.server, at, reason))
 			}
@@ -121,9 +123,9 @@ func (t *Trail) Replaced(reach Reach) (out []Breach) {
 	return out
 }
 
-// describeReplacement describes the newer token that should have been sent instead of s, or returns
+// describeNewerToken describes the newer token that should have been sent instead of s, or returns
 // "" if there was none.
-func (t *Trail) describeReplacement(reach Reach, s sendRecord, rejectedAt time.Duration) string {
+func (t *Trail) describeNewerToken(reach Reach, s sendRecord, rejectedAt time.Duration) string {
 	for _, c := range t.Came {
 		since := max(c.At, rejectedAt)
 		if since+Prompt >= s.At {

@@ -18,22 +18,22 @@ type serverCooldown struct {
 // Answered records whether a server accepted the token that a node presented. Accepting a different
 // token after a rejection ends the replacement cooldown.
 func (b *Book) Answered(server string, node int, key, token string, accepted bool, now time.Duration) {
-	w := b.cooldowns[server]
-	if w == nil {
-		w = &serverCooldown{key: key, rejectedTokens: map[int]string{}}
-		b.cooldowns[server] = w
+	cooldown := b.cooldowns[server]
+	if cooldown == nil {
+		cooldown = &serverCooldown{key: key, rejectedTokens: map[int]string{}}
+		b.cooldowns[server] = cooldown
 	}
-	if w.rejectionPending = !accepted; !accepted {
-		w.rejectedTokens[node] = token
+	if cooldown.rejectionPending = !accepted; !accepted {
+		cooldown.rejectedTokens[node] = token
 		return
 	}
-	if before, ok := w.rejectedTokens[node]; ok && before != token && w.interval > 0 {
-		w.interval = 0
-		for i := range w.spans {
-			w.spans[i].To = min(w.spans[i].To, now)
+	if before, ok := cooldown.rejectedTokens[node]; ok && before != token && cooldown.interval > 0 {
+		cooldown.interval = 0
+		for i := range cooldown.spans {
+			cooldown.spans[i].To = min(cooldown.spans[i].To, now)
 		}
 	}
-	delete(w.rejectedTokens, node)
+	delete(cooldown.rejectedTokens, node)
 }
 
 // recordGrant starts a cooldown if a rejection by this server may have caused the grant.
@@ -47,6 +47,6 @@ func (c *serverCooldown) recordGrant(g *Grant) {
 // rejectedDuringCooldown reports whether a request was rejected while no replacement could be
 // requested, because the server had not accepted the last replacement.
 func (b *Book) rejectedDuringCooldown(o Op) bool {
-	w := b.cooldowns[o.Server]
-	return w != nil && o.Code == rejectedCode && inDenial(w.spans, "", o.Begun, o.Over)
+	cooldown := b.cooldowns[o.Server]
+	return cooldown != nil && o.Code == rejectedCode && overlapsDenial(cooldown.spans, "", o.Begun, o.Over)
 }

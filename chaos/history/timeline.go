@@ -12,7 +12,7 @@ import (
 // Moment.
 type Moment struct {
 	At      time.Duration
-	Life    []int          // incarnation of each node; 0 if it is down or paused
+	Life    []int          // incarnation number of each node; 0 if the node is down or paused
 	Cut     map[int]int    // disconnected nodes, with the number of faults that disconnect them
 	Blocked map[[2]int]int // pairs (from, to) whose packets are dropped
 	Lossy   map[int]int    // nodes that lose packets

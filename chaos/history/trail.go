@@ -28,7 +28,7 @@ type Trail struct {
 // Token is the provider's record of a token that it granted.
 type Token struct {
 	Soft  time.Duration // no node considers it due for renewal before this time
-	Sure  time.Duration // every node considers it valid until this time; each hop ages it
+	Sure  time.Duration // every node considers it valid until this time, even a node whose copy has aged in transit
 	Hard  time.Duration // no node hands it out from this time on
 	Ended time.Duration // when the provider revoked it, or 0
 	// Supplanted is set if a provider that keeps one live token per client revoked this token by
@@ -179,14 +179,14 @@ func (t *Trail) newestStamp(at time.Duration, include func(Holder) bool) (best S
 		}
 	}
 	if at >= t.Tokens[best.Name].Hard {
-		return Stamp{} // the token that it replaced is gone, even if that would have lived longer
+		return Stamp{} // The newest token has expired. The node has discarded any older token, even one that would have lived longer.
 	}
 	return best
 }
 
 // isForgotten reports whether a clock jump has made the node consider the token of c expired. A
-// node checks for clock jumps once a second, and a token that arrives before the check is aged with
-// the others.
+// node checks for clock jumps only once a second, so a token that arrives up to a second after the
+// jump expires too.
 func (t *Trail) isForgotten(c Came, at time.Duration) bool {
 	return slices.ContainsFunc(t.Forgot, func(f Forgot) bool { return f.Who == c.Who && c.At <= f.At+second && f.At <= at })
 }
@@ -196,8 +196,8 @@ func (t *Trail) isDeleted(s Stamp, at time.Duration) bool {
 	return slices.ContainsFunc(t.Floors, func(f Floor) bool { return f.At <= at && s.Gen <= f.Gen })
 }
 
-// inDenial reports whether one of the server's denials overlaps the period.
-func inDenial(all []Denial, server string, from, to time.Duration) bool {
+// overlapsDenial reports whether one of the server's denials overlaps the period.
+func overlapsDenial(all []Denial, server string, from, to time.Duration) bool {
 	return slices.ContainsFunc(all, func(d Denial) bool {
 		return d.Server == server && d.From <= to && (d.To == 0 || from <= d.To)
 	})

@@ -50,7 +50,7 @@ type floodAttack struct {
 	name    string
 	count   int
 	workers int
-	step    func(s *floodClient, ctx context.Context)
+	step    func(fc *floodClient, ctx context.Context)
 }
 
 var floodAttacks = []floodAttack{
@@ -63,7 +63,7 @@ var floodAttacks = []floodAttack{
 }
 
 // run performs the attack until ctx is done and returns how many steps it completed.
-func (a floodAttack) run(ctx context.Context, s *floodClient) (done int) {
+func (a floodAttack) run(ctx context.Context, fc *floodClient) (done int) {
 	work := make(chan struct{}, a.count)
 	for range a.count {
 		work <- struct{}{}
@@ -77,7 +77,7 @@ func (a floodAttack) run(ctx context.Context, s *floodClient) (done int) {
 				if ctx.Err() != nil {
 					return
 				}
-				a.step(s, ctx)
+				a.step(fc, ctx)
 				mu.Lock()
 				done++
 				mu.Unlock()
@@ -164,12 +164,12 @@ func TestUnauthenticatedFlood_CostsLittleMemoryAndDelaysNoRequest(t *testing.T) 
 	tg := newTargetFleet(t, fleetOptions{keys: 24})
 	tg.warmCaches(t)
 	attacked, requester := tg.nodes[0], tg.nodes[2]
-	s := &floodClient{to: "127.0.0.1:" + strconv.Itoa(tg.gossipPorts[0]), junk: make([]byte, 1<<20)}
-	rand.Read(s.junk)
+	fc := &floodClient{to: "127.0.0.1:" + strconv.Itoa(tg.gossipPorts[0]), junk: make([]byte, 1<<20)}
+	rand.Read(fc.junk)
 	load := tg.startTraffic(t, tg.nodes[1], tg.nodes[2])
 	var results []floodResult
 	for _, a := range floodAttacks {
-		results = append(results, tg.measureFlood(t, a, s, attacked, requester))
+		results = append(results, tg.measureFlood(t, a, fc, attacked, requester))
 	}
 	sends := load.stopAndAssertSuccess(t)
 	silent := 0.0
@@ -188,7 +188,7 @@ func TestUnauthenticatedFlood_CostsLittleMemoryAndDelaysNoRequest(t *testing.T) 
 
 // measureFlood attacks one node while another makes uncached requests for keys that it does not
 // lead.
-func (tg *targetFleet) measureFlood(t *testing.T, a floodAttack, s *floodClient, attacked, requester *proctest.Sidecar) floodResult {
+func (tg *targetFleet) measureFlood(t *testing.T, a floodAttack, fc *floodClient, attacked, requester *proctest.Sidecar) floodResult {
 	t.Helper()
 	before, _, err := flood.Memory(attacked.Pid)
 	must(t, err)
@@ -197,7 +197,7 @@ func (tg *targetFleet) measureFlood(t *testing.T, a floodAttack, s *floodClient,
 	r := floodResult{attack: a.name, idleMiB: before, peakMiB: before}
 	var attacking sync.WaitGroup
 	if a.workers > 0 {
-		attacking.Go(func() { r.done = a.run(ctx, s) })
+		attacking.Go(func() { r.done = a.run(ctx, fc) })
 	}
 	keys := tg.keysNotLedBy(t, requester)
 	for _, key := range keys {
@@ -213,9 +213,9 @@ func (tg *targetFleet) measureFlood(t *testing.T, a floodAttack, s *floodClient,
 	return r
 }
 
-// measureRequests times one uncached and one cached request. For the first, the node deletes a
-// key's token and gets another from the key's leader, which queries its peers and then the
-// provider. That is more work than a normal cold request.
+// measureRequests times one uncached and one cached request. For the uncached request, the node
+// deletes a key's token and gets a new one from the key's leader. The leader queries its peers and
+// then the provider. That is more work than a normal request for a missing token.
 func (r *floodResult) measureRequests(ctx context.Context, requester *proctest.Sidecar, key string) {
 	began := time.Now()
 	_, err := requester.Do(ctx, http.MethodPost, "/dicomweb-oauth/servers/"+key+"/invalidate", "", nil)
@@ -232,9 +232,10 @@ func (r *floodResult) measureRequests(ctx context.Context, requester *proctest.S
 	}
 }
 
-// coldToWarmFactor is how much slower than a cached request an uncached one may be. It applies if
-// the machine is so busy that even cached requests, which no attack can affect, are slow. An
-// uncached request passes through the scheduler a few more times.
+// coldToWarmFactor is how many times slower than a cached request an uncached request may be. This
+// limit replaces maxColdLatency if the machine is so busy that even cached requests are slow,
+// although no attack can affect them. An uncached request suffers more from a busy machine, because
+// it waits for the scheduler a few more times.
 const coldToWarmFactor = 4
 
 // reportFloodResults logs the table and asserts the limits.

@@ -126,9 +126,9 @@ func (p *recordingProxy) relayPackets(ctx context.Context) {
 
 // replayAll sends all recorded traffic to the node again, from attackerAddress.
 func (p *recordingProxy) replayAll(ctx context.Context) (packets, streams int) {
-	s := &floodClient{to: p.to}
+	fc := &floodClient{to: p.to}
 	recorded, opened := p.snapshot()
-	if c, err := s.dial(ctx, "udp"); err == nil {
+	if c, err := fc.dial(ctx, "udp"); err == nil {
 		for _, b := range recorded {
 			_, _ = c.Write(b)
 			packets++
@@ -136,7 +136,7 @@ func (p *recordingProxy) replayAll(ctx context.Context) (packets, streams int) {
 		_ = c.Close()
 	}
 	for _, b := range opened {
-		s.withConn(ctx, func(c net.Conn) {
+		fc.withConn(ctx, func(c net.Conn) {
 			_, _ = c.Write(b)
 			_ = c.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
 			_, _ = io.Copy(io.Discard, c)

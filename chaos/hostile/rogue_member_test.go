@@ -44,7 +44,7 @@ func (tg *targetFleet) joinRogue(t *testing.T, secret []byte) *rogueMember {
 
 func (tg *targetFleet) joinRogueWith(t *testing.T, secret []byte, answer http.HandlerFunc, delegate cluster.Delegate) *rogueMember {
 	t.Helper()
-	in := &rogueMember{handler: answer, requestCounts: map[string]int{}, keys: map[string]bool{}}
+	member := &rogueMember{handler: answer, requestCounts: map[string]int{}, keys: map[string]bool{}}
 	var peers, keys []string
 	for _, port := range tg.gossipPorts {
 		peers = append(peers, "127.0.0.1:"+strconv.Itoa(port))
@@ -55,18 +55,18 @@ func (tg *targetFleet) joinRogueWith(t *testing.T, secret []byte, answer http.Ha
 		keys = append(keys, hex.EncodeToString(k[:]))
 	}
 	c, err := cluster.New(cluster.Config{
-		Name: "insider", BindAddr: attackerAddress, Peers: peers, Secrets: [][]byte{secret}, Keys: keys, Handler: in, Delegate: delegate,
+		Name: "insider", BindAddr: attackerAddress, Peers: peers, Secrets: [][]byte{secret}, Keys: keys, Handler: member, Delegate: delegate,
 		MAC: func(string, ...string) []byte { return []byte(rand.Text()) }, // it has no credential
 	})
 	must(t, err)
-	in.cluster = c
+	member.cluster = c
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 		defer cancel()
 		_ = c.Close(ctx) // the result does not matter
 	})
 	must(t, c.Start())
-	return in
+	return member
 }
 
 // forgedResponses are invalid responses that are sent in turn, regardless of the request.
@@ -182,10 +182,10 @@ func TestRogueMember_ForgedMessagesAreRefusedAndDisturbNoNode(t *testing.T) {
 	tg := newTargetFleet(t, fleetOptions{keys: 6})
 	tg.warmCaches(t)
 	warm := tg.idp.Counts().Total
-	in := tg.joinRogue(t, tg.ring[0])
+	member := tg.joinRogue(t, tg.ring[0])
 	var members []cluster.Member
 	must(t, proctest.Eventually(t.Context(), 20*time.Second, func(context.Context) error {
-		if members = in.cluster.Members(); len(members) != 4 {
+		if members = member.cluster.Members(); len(members) != 4 {
 			return errors.New("the rogue member has not joined yet")
 		}
 		return nil
@@ -193,14 +193,14 @@ func TestRogueMember_ForgedMessagesAreRefusedAndDisturbNoNode(t *testing.T) {
 	load := tg.startTraffic(t, tg.nodes...)
 	invalidateAllKeys(t, tg)
 	keys := tg.deriveKeys(t)
-	pushes := in.pushForgedEntries(t, members, keys)
-	forged := in.sendForgedRequests(t, members, keys)
+	pushes := member.pushForgedEntries(t, members, keys)
+	forged := member.sendForgedRequests(t, members, keys)
 	for i := range 200 {
-		in.cluster.Broadcast("lie"+strconv.Itoa(i), forgedDigest(in.cluster.Self().ID, keys[i%len(keys)]))
-		in.cluster.Broadcast("junk"+strconv.Itoa(i), append([]byte{1, 255}, make([]byte, i)...))
+		member.cluster.Broadcast("lie"+strconv.Itoa(i), forgedDigest(member.cluster.Self().ID, keys[i%len(keys)]))
+		member.cluster.Broadcast("junk"+strconv.Itoa(i), append([]byte{1, 255}, make([]byte, i)...))
 	}
 	sleep(t.Context(), 3*time.Second)
-	requests, _ := in.receivedRequests()
+	requests, _ := member.receivedRequests()
 	sends := load.stopAndAssertSuccess(t)
 	extra := tg.idp.Counts().Total - warm - len(tg.keys)
 	t.Logf("%d requests, 0 failed; the rogue member got %d requests after 400 forged digests; %d forged pushes, %d forged floors, rejection reports and confirmations; %d acquisitions beyond the %d expected",

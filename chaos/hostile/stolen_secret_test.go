@@ -105,8 +105,8 @@ func (s *stampListener) newestStamp() (gen uint64, id []byte) {
 }
 
 // awaitGeneration fails the test unless the listener learns the stamp of a token of at least this
-// generation. Without real stamps, the attacks would be weaker than they claim to be. A broadcast
-// can miss a member, so the wait covers several periodic state exchanges.
+// generation. Some attacks forge messages from the real stamp, and would be harmless without it. A
+// broadcast can miss a member, so the wait covers several periodic state exchanges.
 func (s *stampListener) awaitGeneration(t *testing.T, want uint64) {
 	t.Helper()
 	must(t, proctest.Eventually(t.Context(), time.Minute, func(context.Context) error {
@@ -238,21 +238,21 @@ func TestStolenGossipSecret_CausesNoFailureWithoutTheClientSecret(t *testing.T) 
 				t.Logf("| quiet | %d calls |", quiet)
 			}
 			listener := &stampListener{prefix: prefix}
-			in := tg.joinRogueWith(t, tg.ring[0], a.answer, listener)
+			member := tg.joinRogueWith(t, tg.ring[0], a.answer, listener)
 			conn, err := new(net.ListenConfig).ListenPacket(t.Context(), "udp", "127.0.0.1:0")
 			must(t, err)
 			defer conn.Close()
 			rogue, err := roguepeer.New(conn, tg.ring[0], "default")
 			must(t, err)
-			at := keyAttacker{rogueMember: in, key: key, stamps: listener, rogue: rogue}
+			attacker := keyAttacker{rogueMember: member, key: key, stamps: listener, rogue: rogue}
 			must(t, proctest.Eventually(t.Context(), 20*time.Second, func(context.Context) error {
-				if at.members = in.cluster.Members(); len(at.members) != 4 {
+				if attacker.members = member.cluster.Members(); len(attacker.members) != 4 {
 					return errors.New("the rogue member has not joined yet")
 				}
 				return nil
 			}))
 			listener.awaitGeneration(t, 1)
-			calls, sends, failed := tg.sendDuringAttack(t, func(ctx context.Context) { a.step(ctx, at) })
+			calls, sends, failed := tg.sendDuringAttack(t, func(ctx context.Context) { a.step(ctx, attacker) })
 			t.Logf("| %s | %d of %d gets failed, %d calls |", a.name, failed, sends, calls)
 			if failed > 0 {
 				t.Errorf("%d of %d gets failed", failed, sends)

@@ -14,17 +14,17 @@ import (
 // rejectionFaultKinds returns the faults in which an archive rejects valid tokens, or a token in
 // use is revoked or deleted.
 func rejectionFaultKinds() []faultKind {
-	const s = time.Second
-	down, slow, repeats := idptest.Response{Kind: idptest.Refuse, Status: 503, Error: "temporarily_unavailable"}, idptest.Response{Delay: 5 * s}, idptest.Response{Repeat: true}
+	const fi = time.Second
+	down, slow, repeats := idptest.Response{Kind: idptest.Refuse, Status: 503, Error: "temporarily_unavailable"}, idptest.Response{Delay: 5 * fi}, idptest.Response{Repeat: true}
 	return []faultKind{
-		{"archive refuses a good token", 4, 3 * s, 12 * s, false, rejectionFault(http.StatusUnauthorized, true, nil)},
-		{"the same, provider 503", 3, 3 * s, 8 * s, false, rejectionFault(http.StatusUnauthorized, true, &down)},
-		{"the same, provider slow", 3, 3 * s, 8 * s, false, rejectionFault(http.StatusUnauthorized, true, &slow)},
-		{"the same, provider repeats", 2, 3 * s, 12 * s, false, rejectionFault(http.StatusUnauthorized, true, &repeats)},
-		{"archive refuses everything", 2, 3 * s, 12 * s, false, rejectionFault(http.StatusUnauthorized, false, nil)},
-		{"archive forbids", 2, 3 * s, 12 * s, false, rejectionFault(http.StatusForbidden, true, nil)},
-		{"archive redirects to a login", 2, 3 * s, 12 * s, false, rejectionFault(http.StatusFound, true, nil)},
-		{"one live token per client", 2, 3 * s, 12 * s, false, (*faultInjector).providerKeepsOneToken},
+		{"archive refuses a good token", 4, 3 * fi, 12 * fi, false, rejectionFault(http.StatusUnauthorized, true, nil)},
+		{"the same, provider 503", 3, 3 * fi, 8 * fi, false, rejectionFault(http.StatusUnauthorized, true, &down)},
+		{"the same, provider slow", 3, 3 * fi, 8 * fi, false, rejectionFault(http.StatusUnauthorized, true, &slow)},
+		{"the same, provider repeats", 2, 3 * fi, 12 * fi, false, rejectionFault(http.StatusUnauthorized, true, &repeats)},
+		{"archive refuses everything", 2, 3 * fi, 12 * fi, false, rejectionFault(http.StatusUnauthorized, false, nil)},
+		{"archive forbids", 2, 3 * fi, 12 * fi, false, rejectionFault(http.StatusForbidden, true, nil)},
+		{"archive redirects to a login", 2, 3 * fi, 12 * fi, false, rejectionFault(http.StatusFound, true, nil)},
+		{"one live token per client", 2, 3 * fi, 12 * fi, false, (*faultInjector).providerKeepsOneToken},
 		{"token invalidated by hand", 3, 0, 0, false, (*faultInjector).invalidateToken},
 	}
 }
@@ -32,15 +32,15 @@ func rejectionFaultKinds() []faultKind {
 // rejectionFault returns a fault in which one archive of a key rejects valid tokens with the given
 // status: all tokens or, if onlyAccepted is set, those that it has accepted before. If a is not
 // nil, the provider gives that response meanwhile.
-func rejectionFault(status int, onlyAccepted bool, a *idptest.Response) func(s *faultInjector, ctx context.Context, p faultPlan) error {
-	return func(s *faultInjector, ctx context.Context, p faultPlan) error {
-		d := &s.w.services.gates[p.key][p.percent%archivesPerKey]
-		if !d.busy.TryLock() {
+func rejectionFault(status int, onlyAccepted bool, a *idptest.Response) func(fi *faultInjector, ctx context.Context, p faultPlan) error {
+	return func(fi *faultInjector, ctx context.Context, p faultPlan) error {
+		gate := &fi.w.services.gates[p.key][p.percent%archivesPerKey]
+		if !gate.busy.TryLock() {
 			return storm.ErrBusy
 		}
-		defer d.busy.Unlock()
+		defer gate.busy.Unlock()
 		reject := func() {
-			undo := s.w.services.startRejecting(d, idptest.GateScript{RejectStatus: status, RejectSeen: onlyAccepted})
+			undo := fi.w.services.startRejecting(gate, idptest.GateScript{RejectStatus: status, RejectSeen: onlyAccepted})
 			defer undo()
 			storm.Pause(ctx, p.duration)
 		}
@@ -48,8 +48,8 @@ func rejectionFault(status int, onlyAccepted bool, a *idptest.Response) func(s *
 			reject()
 			return nil
 		}
-		begin := func() error { s.w.services.setProviderAnswer(*a); reject(); return nil }
-		return s.Provider(ctx, 0, begin, func() error { s.w.services.setProviderAnswer(idptest.Response{}); return nil })
+		begin := func() error { fi.w.services.setProviderAnswer(*a); reject(); return nil }
+		return fi.Provider(ctx, 0, begin, func() error { fi.w.services.setProviderAnswer(idptest.Response{}); return nil })
 	}
 }
 

@@ -52,22 +52,22 @@ func faultKinds() []faultKind {
 		{"partition", 4, 3 * s, 15 * s, true, (*faultInjector).partitionFleet},
 		{"one-way drop", 4, 2 * s, 12 * s, true, (*faultInjector).dropOneDirection},
 		{"packet loss 1-30%", 4, 3 * s, 12 * s, true, (*faultInjector).losePackets},
-		{"way to the provider swallows", 4, 3 * s, 15 * s, true, (*faultInjector).dropProviderTraffic},
-		{"way to the provider resets", 4, 3 * s, 15 * s, true, (*faultInjector).resetProviderTraffic},
+		{"packets to the provider dropped", 4, 3 * s, 15 * s, true, (*faultInjector).dropProviderTraffic},
+		{"connections to the provider reset", 4, 3 * s, 15 * s, true, (*faultInjector).resetProviderTraffic},
 		{"provider slow", 3, 3 * s, 8 * s, false, (*faultInjector).providerSlow},
 		{"provider 429", 2, 2 * s, 5 * s, false, (*faultInjector).providerThrottles},
 		{"provider 503", 2, 2 * s, 5 * s, false, (*faultInjector).providerUnavailable},
 		{"provider resets", 2, 2 * s, 5 * s, false, (*faultInjector).providerResets},
-		{"provider down", 2, 2 * s, 6 * s, false, (*faultInjector).providerDown},
+		{"provider down", 2, 2 * s, 6 * s, false, (*faultInjector).stopProviderListening},
 		{"token revoked", 5, 0, 0, false, (*faultInjector).revokeTokens},
 	}
 }
 
 // newDeck returns a deck of all fault kinds. Network faults are included only if real is set, which
 // means that namespaces are available.
-func newDeck(rng *rand.Rand, real bool) *storm.Deck[faultKind] {
+func newDeck(rng *rand.Rand, hasNamespaces bool) *storm.Deck[faultKind] {
 	all := slices.Concat(faultKinds(), rejectionFaultKinds())
-	all = slices.DeleteFunc(all, func(k faultKind) bool { return k.needsNet && !real })
+	all = slices.DeleteFunc(all, func(k faultKind) bool { return k.needsNet && !hasNamespaces })
 	return storm.NewDeck(rng, all, func(k faultKind) int { return k.weight })
 }
 
@@ -184,9 +184,9 @@ func (fi *faultInjector) restartAll(_ context.Context, p faultPlan) error {
 	return forEachNode(reserved, func(n *nodeProcess) error { return n.start(fi.w.ctx) })
 }
 
-// adjustLink adds delta to the number of faults that want a bridge port or an interface down. The
+// adjustLinkDownCount adds delta to the number of faults that want a bridge port or an interface down. The
 // device is up only while that number is zero.
-func (fi *faultInjector) adjustLink(at netLocation, device string, delta int) error {
+func (fi *faultInjector) adjustLinkDownCount(at netLocation, device string, delta int) error {
 	fi.linkMu.Lock()
 	defer fi.linkMu.Unlock()
 	id := at.name + device
@@ -196,9 +196,9 @@ func (fi *faultInjector) adjustLink(at netLocation, device string, delta int) er
 	return at.runIP("link set " + device + " up")
 }
 
-// linkAdjuster returns a function that calls adjustLink.
+// linkAdjuster returns a function that calls adjustLinkDownCount.
 func (fi *faultInjector) linkAdjuster(at netLocation, device string, delta int) func() error {
-	return func() error { return fi.adjustLink(at, device, delta) }
+	return func() error { return fi.adjustLinkDownCount(at, device, delta) }
 }
 
 func (fi *faultInjector) unplugCable(ctx context.Context, p faultPlan) error {
@@ -297,12 +297,13 @@ func (fi *faultInjector) providerResets(ctx context.Context, p faultPlan) error 
 	return fi.scriptProvider(ctx, p, idptest.Response{Kind: idptest.Reset})
 }
 
-func (fi *faultInjector) providerDown(ctx context.Context, p faultPlan) error {
+func (fi *faultInjector) stopProviderListening(ctx context.Context, p faultPlan) error {
 	return fi.Provider(ctx, p.duration, func() error { fi.w.services.issuer.stop(); return nil }, func() error { return fi.w.services.issuer.start(fi.w.ctx) })
 }
 
-// minRevokeInterval is the shortest time between two revocations of a key. After a shorter time,
-// the fleet would correctly delay the second replacement (protocol.md, Rejected tokens).
+// minRevokeInterval is the shortest time between two revocations of a key. If they were closer
+// together, the fleet's replacement cooldown would correctly delay the second new token
+// (protocol.md, Rejected tokens).
 const minRevokeInterval = 45 * time.Second
 
 func (fi *faultInjector) revokeTokens(_ context.Context, p faultPlan) error {

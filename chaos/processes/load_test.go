@@ -39,7 +39,7 @@ const (
 func newLoadGenerator(ctx context.Context, w *testWorld) *loadGenerator {
 	ctx, end := context.WithCancel(ctx)
 	l := &loadGenerator{timeline: w.timeline, probe: newStallProbe(w), cancel: end}
-	l.clients.Go(func() { l.probe.run(ctx) })
+	l.clients.Go(func() { l.probe.probeUntilCanceled(ctx) })
 	for _, n := range w.nodes {
 		for _, key := range w.services.keys {
 			for _, suffix := range archiveSuffixes {

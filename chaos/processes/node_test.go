@@ -40,7 +40,7 @@ type nodeProcess struct {
 	place        netLocation
 	binary       string
 	file         string // path of its configuration
-	data         string // base URLs of the data path and, below, of the admin routes
+	data         string // base URL of the data path
 	admin        string
 	client       *http.Client
 	fleet        *proctest.Fleet
@@ -55,7 +55,7 @@ type nodePorts struct{ gossip, data, admin int }
 
 func (p nodePorts) addressesAt(place netLocation) (gossip, data, admin string) {
 	host := place.addr
-	api := host // without namespaces each node has its own loopback address; with them, its own 127.0.0.1
+	api := host // Without namespaces, each node listens on its own loopback address. In a namespace, it has 127.0.0.1 to itself.
 	if place.name != "" {
 		api = "127.0.0.1"
 	}
@@ -233,9 +233,9 @@ func (n *nodeProcess) getClusterView(ctx context.Context) (clusterView, error) {
 	return v.Data, err
 }
 
-// checkMembers returns an error unless n sees the given number of live members. It also returns the
+// checkMembersAndLeaderOrders returns an error unless n sees the given number of live members. It also returns the
 // leader order of each key, as n sees it.
-func (n *nodeProcess) checkMembers(ctx context.Context, all int) (orders string, err error) {
+func (n *nodeProcess) checkMembersAndLeaderOrders(ctx context.Context, all int) (orders string, err error) {
 	v, err := n.getClusterView(ctx)
 	if err != nil {
 		return "", err

@@ -23,7 +23,8 @@ import (
 )
 
 // peerObserver queries which tokens the nodes hold, as a peer would. It has the cluster secret and
-// the credentials but does not join, because as a member it would bridge partitions.
+// the credentials, but does not join the cluster. As a member, it would relay gossip between the
+// two sides of a partition.
 type peerObserver struct {
 	cluster *cluster.Cluster
 	manager *tokens.Manager

@@ -82,8 +82,8 @@ func (r *suiteRunner) wantsAnotherStorm() bool {
 	return r.w.timeline.Now() < *durationFlag
 }
 
-// awaitConvergence waits until the fleet has converged, and then until the last fault no longer
-// counts.
+// awaitConvergence waits until the fleet has converged, and fails the test if that takes too long.
+// It then waits for the rest of the last fault's tail (history.FaultTail), and for idleTime.
 func (r *suiteRunner) awaitConvergence(after string) {
 	r.t.Helper()
 	began := r.injector.Last()
@@ -103,8 +103,8 @@ func (r *suiteRunner) awaitConvergence(after string) {
 	storm.Pause(r.t.Context(), max(history.FaultTail-took, 0)+idleTime)
 }
 
-// idleTime is how long the fleet runs without faults after they have ceased to count, to show that
-// it then makes no extra acquisition.
+// idleTime is how long the fleet keeps running after the last fault's tail (history.FaultTail). No
+// extra acquisition is excused during this time.
 const idleTime = 6 * time.Second
 
 // resourceUsages returns the resource usage of every node.

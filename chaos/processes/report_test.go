@@ -30,7 +30,7 @@ func (r *suiteRunner) reportResults() {
 	r.reportFaults()
 	r.reportRequests(j)
 	r.reportAcquisitions(j)
-	r.reportTokens()
+	r.checkTokensAndLogs()
 }
 
 func (r *suiteRunner) logTable(rows func(w *tabwriter.Writer)) {
@@ -96,7 +96,8 @@ func (r *suiteRunner) reportRequests(j *history.Judge) {
 	})
 }
 
-// describeFaultsNear lists the faults that counted during a request.
+// describeFaultsNear lists the faults that were active during a request, or had ended at most
+// history.FaultTail before it.
 func (r *suiteRunner) describeFaultsNear(o history.Op) string {
 	var out strings.Builder
 	for _, f := range r.injector.Faults() {
@@ -162,14 +163,14 @@ func (r *suiteRunner) reportAcquisitions(j *history.Judge) {
 	}
 }
 
-// reportTokens checks that no unknown, expired or replaced token was sent and that no secret was
+// checkTokensAndLogs checks that no unknown, expired or replaced token was sent and that no secret was
 // logged.
-func (r *suiteRunner) reportTokens() {
+func (r *suiteRunner) checkTokensAndLogs() {
 	r.t.Helper()
-	for _, doors := range r.w.services.gates {
-		for i := range doors {
-			if c := doors[i].Counts(); c.Unknown > 0 || c.Missing > 0 {
-				r.t.Errorf("%s: the archive saw %d unknown and %d missing tokens", doors[i].name, c.Unknown, c.Missing)
+	for _, gates := range r.w.services.gates {
+		for i := range gates {
+			if c := gates[i].Counts(); c.Unknown > 0 || c.Missing > 0 {
+				r.t.Errorf("%s: the archive saw %d unknown and %d missing tokens", gates[i].name, c.Unknown, c.Missing)
 			}
 		}
 	}

@@ -60,33 +60,33 @@ var archiveSuffixes = [archivesPerKey]string{"", "-other"}
 var tokenLifetimes = map[string]time.Duration{"brief": 20 * time.Second, "short": time.Minute, "long": 20 * time.Minute}
 
 func newExternalServices(ctx context.Context, t *history.Timeline, where netLocation, conf *tls.Config, client idptest.Client) (*externalServices, error) {
-	o := &externalServices{
+	e := &externalServices{
 		timeline: t, location: where, tls: conf, keys: []string{"brief", "short", "long"},
 		idps: map[string]*idptest.IdP{}, gates: map[string]*[archivesPerKey]archiveGate{}, ledger: history.NewBook(t),
 		latest: map[history.Holder]time.Duration{},
 	}
 	nothing := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "[]") })
-	for _, key := range o.keys {
-		o.idps[key] = idptest.New(idptest.Options{Clients: []idptest.Client{client}, Lifetime: tokenLifetimes[key]})
-		o.gates[key] = new([archivesPerKey]archiveGate)
+	for _, key := range e.keys {
+		e.idps[key] = idptest.New(idptest.Options{Clients: []idptest.Client{client}, Lifetime: tokenLifetimes[key]})
+		e.gates[key] = new([archivesPerKey]archiveGate)
 		for i, suffix := range archiveSuffixes {
-			d := &o.gates[key][i]
-			d.name = key + suffix
-			d.Gate = idptest.NewGate(idptest.GateConfig{State: o.idps[key].State, Handler: nothing})
+			gate := &e.gates[key][i]
+			gate.name = key + suffix
+			gate.Gate = idptest.NewGate(idptest.GateConfig{State: e.idps[key].State, Handler: nothing})
 		}
 	}
-	o.issuer = &restartableServer{location: where, tls: conf, handler: http.HandlerFunc(o.serveToken)}
-	if err := o.issuer.start(ctx); err != nil {
+	e.issuer = &restartableServer{location: where, tls: conf, handler: http.HandlerFunc(e.serveToken)}
+	if err := e.issuer.start(ctx); err != nil {
 		return nil, err
 	}
 	for i := range archivesPerKey {
-		guard := func(w http.ResponseWriter, r *http.Request) { o.serveArchive(i, w, r) }
-		o.archive[i] = &restartableServer{location: where, tls: conf, handler: http.HandlerFunc(guard)}
-		if err := o.archive[i].start(ctx); err != nil {
+		guard := func(w http.ResponseWriter, r *http.Request) { e.serveArchive(i, w, r) }
+		e.archive[i] = &restartableServer{location: where, tls: conf, handler: http.HandlerFunc(guard)}
+		if err := e.archive[i].start(ctx); err != nil {
 			return nil, err
 		}
 	}
-	return o, nil
+	return e, nil
 }
 
 func (e *externalServices) close() {
@@ -98,9 +98,9 @@ func (e *externalServices) close() {
 	}
 }
 
-// nodeOf identifies the requesting node by its address. That works only with namespaces; otherwise
+// requestingNode identifies the requesting node by its address. That works only with namespaces; otherwise
 // it returns -1.
-func (e *externalServices) nodeOf(r *http.Request) int {
+func (e *externalServices) requestingNode(r *http.Request) int {
 	host, _, _ := net.SplitHostPort(r.RemoteAddr)
 	last, ok := strings.CutPrefix(host, subnet)
 	n, err := strconv.Atoi(last)
@@ -118,12 +118,12 @@ func (e *externalServices) serveToken(w http.ResponseWriter, r *http.Request) {
 		http.NotFound(w, r)
 		return
 	}
-	g := &history.Grant{Key: key, Node: e.nodeOf(r), Life: tokenLifetimes[key], Arrived: e.timeline.Now()}
+	g := &history.Grant{Key: key, Node: e.requestingNode(r), Life: tokenLifetimes[key], Arrived: e.timeline.Now()}
 	e.mu.Lock()
 	e.tokenRequests++
 	e.mu.Unlock()
 	tee := &teeWriter{ResponseWriter: w}
-	defer func() { e.recordGrant(g, tee.body.Bytes()) }() // a scripted reset panics
+	defer func() { e.recordGrant(g, tee.body.Bytes()) }() // The call is deferred because a scripted reset makes the handler panic.
 	idp.ServeHTTP(tee, r)
 }
 
@@ -193,8 +193,9 @@ func (s *statusWriter) WriteHeader(status int) {
 	s.ResponseWriter.WriteHeader(status)
 }
 
-// recordPresented records a token, unless its client has already sent a later request. That can
-// happen because the kernel delivers written data even after the process has given up or exited.
+// recordPresented records that a node presented a token. It records nothing and returns false if
+// the same client has already sent a later request. Such a stale request can arrive because the
+// kernel delivers written data even after the sender has given up or exited.
 func (e *externalServices) recordPresented(which, node int, key, token, begun string) (noted bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -220,16 +221,16 @@ func (e *externalServices) recordResponse(which, node int, key, token string, ac
 }
 
 // startRejecting makes a gate reject valid tokens as scripted, until undo is called.
-func (e *externalServices) startRejecting(d *archiveGate, s idptest.GateScript) (undo func()) {
+func (e *externalServices) startRejecting(gate *archiveGate, s idptest.GateScript) (undo func()) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	span := &history.Denial{Server: d.name, From: e.timeline.Now()}
+	span := &history.Denial{Server: gate.name, From: e.timeline.Now()}
 	e.denials = append(e.denials, span)
-	d.Script(s)
+	gate.Script(s)
 	return func() {
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		d.Script(idptest.GateScript{})
+		gate.Script(idptest.GateScript{})
 		span.To = e.timeline.Now()
 	}
 }
@@ -249,9 +250,12 @@ func (e *externalServices) revokeKey(key string) bool {
 	return e.idps[key].RevokeAll() > 0
 }
 
-// recordDelete records an operator's delete and returns a function to call after the node has
-// responded. The node first queries its peers for up to a second. A pending token that arrives in
-// that time is deleted too, which shows if another grant follows it before the response.
+// recordDelete records an operator's delete, and returns a function to call after the node has
+// responded.
+//
+// Before it deletes, the node queries its peers for up to a second. If a pending token arrives in
+// that time, the node deletes that token too and requests another. The returned function recognizes
+// this case by a second grant before the node's response, and records the additional delete.
 func (e *externalServices) recordDelete(key string) (answered func()) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

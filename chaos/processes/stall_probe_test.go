@@ -43,7 +43,7 @@ func newStallProbe(w *testWorld) *stallProbe {
 	}}
 }
 
-func (p *stallProbe) run(ctx context.Context) {
+func (p *stallProbe) probeUntilCanceled(ctx context.Context) {
 	for ctx.Err() == nil {
 		o := history.Op{Begun: p.timeline.Now()}
 		_ = p.request(ctx) // errors occur only at shutdown and do not matter

@@ -63,9 +63,9 @@ func lanHost(address string) hostConfig {
 	return hostConfig{cables: map[string]string{"eth0": "lan"}, ip: []string{"addr add " + address + " dev eth0"}, wantAddr: addr}
 }
 
-// threeHosts returns the hosts that make creates for the numbers 1 to 3.
-func threeHosts(make func(i int) hostConfig) []hostConfig {
-	return []hostConfig{make(1), make(2), make(3)}
+// threeHosts returns the hosts that newHost creates for the numbers 1 to 3.
+func threeHosts(newHost func(i int) hostConfig) []hostConfig {
+	return []hostConfig{newHost(1), newHost(2), newHost(3)}
 }
 
 func threeAddresses(pattern string) []string {
@@ -95,7 +95,7 @@ func networkCases() []networkCase {
 	}
 	return []networkCase{
 		{
-			name: "public address beside docker0", grants: 1, peers: threeAddresses("141.14.1.%d"), extraGossip: publicCIDR,
+			name: "public address and docker0", grants: 1, peers: threeAddresses("141.14.1.%d"), extraGossip: publicCIDR,
 			hosts: threeHosts(func(i int) hostConfig {
 				h := lanHost(fmt.Sprintf("141.14.1.%d/24", i))
 				h.earlyIP = dockerBridge
@@ -103,7 +103,7 @@ func networkCases() []networkCase {
 			}),
 		},
 		{
-			name: "public address beside docker0, and only one named", grants: 1, peers: []string{"141.14.1.1"}, extraGossip: publicCIDR,
+			name: "public address and docker0, with one peer listed", grants: 1, peers: []string{"141.14.1.1"}, extraGossip: publicCIDR,
 			hosts: threeHosts(func(i int) hostConfig {
 				h := lanHost(fmt.Sprintf("141.14.1.%d/24", i))
 				h.earlyIP = dockerBridge
@@ -121,7 +121,7 @@ func networkCases() []networkCase {
 			}),
 		},
 		{
-			name: "VPN with a /32 between sites of one address", grants: 1, peers: []string{"10.8.0.1"},
+			name: "VPN with a /32 between sites with the same LAN address", grants: 1, peers: []string{"10.8.0.1"},
 			hosts: threeHosts(func(i int) hostConfig {
 				return hostConfig{
 					cables: map[string]string{"eth0": "site" + strconv.Itoa(i), "wg0": "vpn"},
@@ -177,7 +177,7 @@ func networkCases() []networkCase {
 			hosts:       withProblems(threeHosts(behind), `member "n2" says it is at 192.168.1.2:7946`, `member "n2" says it is at 192.168.1.2:7946`, "cannot call this node at 192.168.1.2:7946 and sees it come from 141.14.1.99"),
 		},
 		{
-			name: "behind NAT, told", nat: true, grants: 1, peers: []string{"141.14.1.1", "141.14.1.2"},
+			name: "behind NAT, with AdvertiseAddr", nat: true, grants: 1, peers: []string{"141.14.1.1", "141.14.1.2"},
 			extraGossip: func(i int) map[string]any {
 				own := map[string]any{"AllowedCIDRs": []string{"0.0.0.0/0"}}
 				if i == 2 {
@@ -201,7 +201,7 @@ func networkCases() []networkCase {
 			},
 		},
 		{
-			name: "all told the bridge", peers: threeAddresses("10.20.0.%d"), extraGossip: sameForAll(map[string]any{"AdvertiseAddr": "172.17.0.1"}),
+			name: "all advertise the address of docker0", peers: threeAddresses("10.20.0.%d"), extraGossip: sameForAll(map[string]any{"AdvertiseAddr": "172.17.0.1"}),
 			hosts: withProblems(threeHosts(func(i int) hostConfig {
 				h := lanHost(fmt.Sprintf("10.20.0.%d/16", i))
 				h.earlyIP, h.wantAddr = dockerBridge, "172.17.0.1"
@@ -218,7 +218,7 @@ func networkCases() []networkCase {
 			},
 		},
 		{
-			name: "peers that are one's own", peers: []string{"10.20.0.1", "127.0.0.1"},
+			name: "only the node's own addresses as peers", peers: []string{"10.20.0.1", "127.0.0.1"},
 			hosts: withProblems([]hostConfig{lanHost("10.20.0.1/16")}, "every address of Peers is this node's own"),
 		},
 	}
@@ -381,7 +381,7 @@ func (f *networkFixture) startNodes(ctx context.Context) (err error) {
 	timeline := history.NewTimeline(len(f.places), nil)
 	for i, p := range f.places {
 		if i == 0 || p != f.places[0] {
-			if err := errors.Join(f.serve(ctx, p, issuerAddr, f.idp), f.serve(ctx, p, archiveAddr, gate)); err != nil {
+			if err := errors.Join(f.startLoopbackServer(ctx, p, issuerAddr, f.idp), f.startLoopbackServer(ctx, p, archiveAddr, gate)); err != nil {
 				return err
 			}
 		}
@@ -420,8 +420,8 @@ func (f *networkFixture) startNodes(ctx context.Context) (err error) {
 // otherwise derive different keys.
 const issuerAddr, archiveAddr = "127.0.0.1:8001", "127.0.0.1:8002"
 
-// serve serves a handler on the loopback interface of a location.
-func (f *networkFixture) serve(ctx context.Context, p netLocation, addr string, h http.Handler) error {
+// startLoopbackServer serves a handler on the loopback interface of a location.
+func (f *networkFixture) startLoopbackServer(ctx context.Context, p netLocation, addr string, h http.Handler) error {
 	l, err := p.listen(ctx, addr)
 	if err != nil {
 		return err

@@ -125,7 +125,7 @@ func (w *testWorld) checkConverged(ctx context.Context) error {
 	var mu sync.Mutex
 	orders := map[string][]int{}
 	err := forEachNode(w.nodes, func(n *nodeProcess) error {
-		order, err := n.checkMembers(ctx, len(w.nodes))
+		order, err := n.checkMembersAndLeaderOrders(ctx, len(w.nodes))
 		mu.Lock()
 		defer mu.Unlock()
 		orders[order] = append(orders[order], n.number)

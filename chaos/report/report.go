@@ -32,7 +32,7 @@ type Run struct {
 	Kinds     []Kind           `json:"kinds"`
 	Transfers map[string]Tally `json:"transfers"` // by kind of transfer
 	Controls  map[string]Tally `json:"controls"`  // the same transfers to the same archive without OAuth
-	Tokens    Tally            `json:"tokens"`    // results of POST .../test at each node
+	Tokens    Tally            `json:"tokens"`    // results of POST .../token at each node
 	Excused   map[string]int   `json:"excused"`   // failed transfers that the faults explain, by reason
 
 	Quiet        Quiet   `json:"quiet"`

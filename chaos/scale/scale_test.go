@@ -33,7 +33,7 @@ func TestScale(t *testing.T) {
 	}
 	byKeys := &resultTable{unit: "tokens that each of ten instances needs"}
 	for _, n := range parseNumbers(t, *keysFlag) {
-		t.Run(fmt.Sprint("tokens/", n), func(t *testing.T) { byKeys.add(n, slices.DeleteFunc(measureGossipFleet(t, 10, n), isMemory)) })
+		t.Run(fmt.Sprint("tokens/", n), func(t *testing.T) { byKeys.add(n, slices.DeleteFunc(measureGossipFleet(t, 10, n), isMemoryFigure)) })
 	}
 	t.Logf("\n%s\n%s", bySize, byKeys)
 	if *docsFlag != "" && !t.Failed() {
@@ -45,9 +45,10 @@ func TestScale(t *testing.T) {
 
 const memoryOfNode = "memory of a node, MiB"
 
-// isMemory reports whether f is the memory figure. That figure is meaningless for a fleet that runs
-// after a larger one, because it reuses the memory that the larger one left.
-func isMemory(f measuredFigure) bool { return f.name == memoryOfNode }
+// isMemoryFigure reports whether f is the memory figure. That figure is meaningless for a fleet
+// that runs after a larger fleet, because the new fleet reuses memory that the process has already
+// obtained.
+func isMemoryFigure(f measuredFigure) bool { return f.name == memoryOfNode }
 
 func parseNumbers(t *testing.T, list string) (all []int) {
 	for s := range strings.SplitSeq(list, ",") {

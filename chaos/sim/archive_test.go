@@ -59,9 +59,9 @@ func rejectOnly(g *tokenGrant) rejectionRule {
 	return func(_ *clientRequest, o *tokenGrant) bool { return o == g }
 }
 
-// everyThirdRequest simulates missing permissions. It rejects every third request of each instance,
+// rejectEveryThirdRequest simulates missing permissions. It rejects every third request of each instance,
 // however often that request is retried.
-func everyThirdRequest() rejectionRule {
+func rejectEveryThirdRequest() rejectionRule {
 	n, forbidden := make(map[*nodeInstance]int), make(map[*clientRequest]bool)
 	return func(q *clientRequest, _ *tokenGrant) bool {
 		if _, known := forbidden[q]; !known {
@@ -72,9 +72,9 @@ func everyThirdRequest() rejectionRule {
 	}
 }
 
-// everyThirdAttempt rejects every third attempt for no reason, so a retry of the same request is
+// rejectEveryThirdAttempt rejects every third attempt for no reason, so a retry of the same request is
 // accepted.
-func everyThirdAttempt() rejectionRule {
+func rejectEveryThirdAttempt() rejectionRule {
 	n := 0
 	return func(*clientRequest, *tokenGrant) bool { n++; return n%3 == 0 }
 }

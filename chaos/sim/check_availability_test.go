@@ -60,9 +60,10 @@ func (c *invariantChecker) checkRejectedRequest(g *clientRequest, healthy bool, 
 	c.checkFailedRequest(g, healthy, err)
 }
 
-// tokenRevokedBeforeArrival reports whether the rejected token had been revoked before the response
-// that granted it arrived. If that token was itself a replacement, the next replacement has to wait
-// for the cooldown.
+// tokenRevokedBeforeArrival reports whether the rejected token was already revoked when the
+// provider's response reached the node, and the request began soon after that grant. Such a request
+// may fail: if the token was itself a replacement, the next replacement has to wait for the
+// cooldown.
 func (r *clientRequest) tokenRevokedBeforeArrival() bool {
 	if len(r.attempts) == 0 {
 		return false
@@ -83,8 +84,7 @@ func (r *clientRequest) deniedByServer() bool {
 }
 
 // cooldownMayApply reports whether the request's server rejected a valid token so recently that a
-// replacement cooldown may still be in effect. Without history.Replaces, any server of the key
-// counts.
+// replacement cooldown may still be in effect.
 func (c *invariantChecker) cooldownMayApply(g *clientRequest) bool {
 	for n, s := range c.w.servers[g.key] {
 		if at, ever := c.deniedAt[s]; ever && at >= g.startedAt-backend.MaxPace && (n == g.to || !history.Replaces) {
@@ -94,10 +94,10 @@ func (c *invariantChecker) cooldownMayApply(g *clientRequest) bool {
 	return false
 }
 
-// replacementUnconfirmed reports whether a rejected token was replaced so recently that the
-// request's server is still in its cooldown, and no node has confirmed that the server accepts the
-// replacement. That happens if the replacement was requested by an upload, which is not retried, or
-// by an unreachable node.
+// replacementUnconfirmed reports whether the request's server may still be in the cooldown of a
+// recent replacement. The cooldown ends early only if a node confirms that the server accepts the
+// replacement, which takes a successful retry. No confirmation arrives if the replacement was
+// requested by an upload, which is not retried, or by an unreachable node.
 func (c *invariantChecker) replacementUnconfirmed(g *clientRequest) bool {
 	var last *tokenGrant
 	rejected := false
@@ -111,7 +111,7 @@ func (c *invariantChecker) replacementUnconfirmed(g *clientRequest) bool {
 		rejected = rejected || o.reported
 	}
 	return last != nil && !slices.ContainsFunc(c.w.records[g.key].requests, func(r finishedRequest) bool {
-		return r.to == g.to && r.succeededOnRetry() && r.attempts[len(r.attempts)-1].g.grantedAt >= last.grantedAt && (r.in == g.in || !c.fleetFaultBetween(last.grantedAt, c.w.now()))
+		return r.to == g.to && r.succeededOnRetry() && r.attempts[len(r.attempts)-1].g.grantedAt >= last.grantedAt && (r.in == g.in || !c.networkOrNodeFaultBetween(last.grantedAt, c.w.now()))
 	})
 }
 
@@ -148,7 +148,7 @@ func (c *invariantChecker) checkFailedRequest(g *clientRequest, healthy bool, er
 	c.w.events.add(g.in.String(), "get of key %d failed after %v: %v", g.key, c.w.now()-g.startedAt, err)
 	reach := c.w.componentOf(g.in)
 	topologyStable := c.topologyChangedAt <= g.startedAt
-	ownConnectionCounts := topologyStable || !c.lossySince(g.startedAt) // a partition during packet loss costs seconds per node that is tried
+	ownConnectionCounts := topologyStable || !c.lossySince(g.startedAt) // During packet loss, a partition costs seconds for each peer that the node tries, so the request may time out first.
 	if healthy {
 		for i := range reach {
 			if c.w.idp.reachableFrom(i) && (topologyStable || ownConnectionCounts && i == g.in.node.i) && (c.w.idp.reachableSince[i] == 0 || c.w.idp.reachableSince[i] <= g.startedAt-reconnectTimeout) {
@@ -173,14 +173,16 @@ func (c *invariantChecker) lossySince(since time.Duration) bool {
 // discoveryTime is how long nodes may take to notice that they can reach each other.
 const discoveryTime = 3 * time.Second
 
-// repeatedRevokedToken reports whether the provider has granted a token again that the servers now
-// reject. A node that holds this token serves nothing, and is in no hurry to request another.
+// repeatedRevokedToken reports whether the provider has granted a token of key k more than once,
+// and that token is now revoked. Failures are then excused: a node that holds this token cannot
+// serve requests, and waits for the cooldown before it requests another.
 func (c *invariantChecker) repeatedRevokedToken(k int) bool {
 	return slices.ContainsFunc(c.w.idp.grants, func(g *tokenGrant) bool { return g.key == k && g.repeated && g.revoked })
 }
 
-// canRequestFrom reports whether the instance in can request a token from h: it knows h as a
-// member, and neither has only just become reachable.
+// canRequestFrom reports whether the instance in can be expected to get a token from h. That
+// requires that h is in its member list, and that both have had time to discover each other since
+// their start and since the last change of the topology.
 func (c *invariantChecker) canRequestFrom(in, h *nodeInstance) bool {
 	if in == h {
 		return true
@@ -201,7 +203,7 @@ func (c *invariantChecker) findReachableToken(g *clientRequest, reach map[int]bo
 	const minRemaining = 10 * time.Second
 	lookupTime := 3 * c.w.longestRoundTrip(g.in) // time to connect and make one request
 	if c.lossySince(g.startedAt - discoveryTime) {
-		lookupTime += discoveryTime // the offer may be lost, and a refused node queries its peers every 3 s
+		lookupTime += discoveryTime // The digest that announces the token may be lost. A node whose token request was refused then finds the token only when it queries its peers, every 3 s.
 	}
 	for _, t := range c.w.idp.grants {
 		if t.key != g.key || t.revoked || t.deleted || t.inFlight || t.arrivedAt+lookupTime >= g.startedAt || c.w.now() >= surelyValidUntil(t)-minRemaining {

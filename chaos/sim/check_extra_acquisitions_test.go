@@ -30,12 +30,12 @@ func (c *invariantChecker) checkGrant(g *tokenGrant) {
 // returns "" if it did not.
 func (c *invariantChecker) redundancyReason(requester *nodeInstance, old *tokenGrant, reach map[int]bool) string {
 	for h := range old.holders {
-		if !h.dead && reach[h.node.i] && h.node.pauses == 0 && c.canMeet(requester, h, reach) {
+		if !h.dead && reach[h.node.i] && h.node.pauses == 0 && c.canDiscoverEachOther(requester, h, reach) {
 			return fmt.Sprintf("%v holds %v", h, old)
 		}
 	}
 	switch {
-	case old.inFlight && !old.requester.dead && reach[old.requester.node.i] && old.requester.node.pauses == 0 && c.canMeet(requester, old.requester, reach):
+	case old.inFlight && !old.requester.dead && reach[old.requester.node.i] && old.requester.node.pauses == 0 && c.canDiscoverEachOther(requester, old.requester, reach):
 		return fmt.Sprintf("%v is on its way to %v", old, old.requester)
 	case old.lost && !old.counted:
 		old.counted = true
@@ -44,9 +44,9 @@ func (c *invariantChecker) redundancyReason(requester *nodeInstance, old *tokenG
 	return ""
 }
 
-// canMeet reports whether two instances that can reach each other are able to find out: either they
-// have already met, or both can reach a seed node.
-func (c *invariantChecker) canMeet(a, b *nodeInstance, reach map[int]bool) bool {
+// canDiscoverEachOther reports whether two instances that can reach each other are able to discover each other.
+// They are if one already has the other as a member, or if both can reach a seed node.
+func (c *invariantChecker) canDiscoverEachOther(a, b *nodeInstance, reach map[int]bool) bool {
 	if c.w.idp.recentlySingleToken(c.w.now()) && !c.hasMember(a, b) && !c.hasMember(b, a) {
 		return false // until they meet, each keeps revoking the other's token
 	}
@@ -59,9 +59,9 @@ func (c *invariantChecker) canMeet(a, b *nodeInstance, reach map[int]bool) bool 
 	return c.hasMember(a, b) || c.hasMember(b, a)
 }
 
-// attributeExtras charges every extra acquisition to a fault, at most one per key, fault and
-// component. Among the faults in effect it picks the one that ends first, because this greedy
-// choice explains the most acquisitions.
+// attributeExtras charges every extra acquisition to a fault, and records a violation if no fault
+// can be charged. A fault can be charged once per key and component. Among the faults in effect,
+// the one that ends first is charged, which leaves the others available for later acquisitions.
 func (c *invariantChecker) attributeExtras() {
 	charged := make(map[string]int)
 	slices.SortStableFunc(c.extras, func(a, b extraAcquisition) int { return cmp.Compare(a.at, b.at) })

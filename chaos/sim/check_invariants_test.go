@@ -119,7 +119,7 @@ func expiryMargin(life time.Duration) time.Duration {
 // earliestRefreshAt returns the earliest time at which a node may consider a grant due for renewal.
 func earliestRefreshAt(g *tokenGrant) time.Duration {
 	if g.repeated {
-		return 0 // nodes keep requesting it, in case a longer-lived token is available
+		return 0 // A repeated token is always due: nodes keep requesting a token, in case the provider has a longer-lived one.
 	}
 	share := g.lifetime / 5
 	if g.lifetime < time.Minute {
@@ -172,9 +172,9 @@ func (w *simWorld) recordFill(in *nodeInstance, k int, a *fillAttempt, e backend
 	}
 }
 
-// longestTry is half of the time that a refusal may take to arrive. No bound on the backoff is
-// shorter.
-const longestTry = backend.FlightBudget / 2
+// minBackoffBase is the smallest value from which the upper bound of the next jittered backoff is
+// computed. It is half of backend.FlightBudget, the time that a refusal may take to arrive.
+const minBackoffBase = backend.FlightBudget / 2
 
 func (c *invariantChecker) recordRefusal(in *nodeInstance, k int, err error) {
 	c.w.events.add(in.String(), "key %d refused: %v", k, err)
@@ -185,7 +185,7 @@ func (c *invariantChecker) recordRefusal(in *nodeInstance, k int, err error) {
 	now := c.w.now()
 	pause := r.RetryAfter
 	if pause <= 0 {
-		c.backoffBound[k] = min(3*max(c.backoffBound[k], longestTry), backend.MaxBackoff)
+		c.backoffBound[k] = min(3*max(c.backoffBound[k], minBackoffBase), backend.MaxBackoff)
 		pause = c.backoffBound[k]
 	}
 	c.backoffBound[k] = max(c.backoffBound[k], min(pause, backend.MaxBackoff)) // the next jittered backoff starts from this one
@@ -196,7 +196,7 @@ func (c *invariantChecker) recordRefusal(in *nodeInstance, k int, err error) {
 	if !r.Own() {
 		c.lastRefusal[k] = providerRefusal{
 			at: now, minBackoff: cmp.Or(r.RetryAfter, backend.MinBackoff), requester: in,
-			component: c.w.componentOf(in), strict: !c.fleetFaultAt(now), providerOrdered: r.Reach == backend.ProviderRefused,
+			component: c.w.componentOf(in), strict: !c.networkOrNodeFaultAt(now), providerOrdered: r.Reach == backend.ProviderRefused,
 		}
 	}
 }
@@ -212,7 +212,7 @@ func (c *invariantChecker) checkBackoff(in *nodeInstance, k int) {
 	switch {
 	case !ok, !r.strict, now < r.at+50*time.Millisecond+4*c.w.o.delay, now >= r.at+r.minBackoff-50*time.Millisecond:
 	case !r.providerOrdered && c.deleteStartedAt[k] >= r.at: // a delete overrides such a backoff and ends it
-	case in.startedAt > r.at, !r.component[in.node.i], c.fleetFaultBetween(r.at, r.at+refusalSpreadTime), c.clockJumped(now):
+	case in.startedAt > r.at, !r.component[in.node.i], c.networkOrNodeFaultBetween(r.at, r.at+refusalSpreadTime), c.anyClockJumpedBy(now):
 	default:
 		c.addViolation(backedOff, "%v asks for key %d %v after %v was refused for %v", in, k, now-r.at, r.requester, r.minBackoff)
 	}
@@ -279,7 +279,8 @@ func (w *simWorld) recordDeleteStart(k int) {
 	}
 }
 
-// markDeleted marks the grants that were in flight when a delete began and arrived before it ended.
+// markDeleted marks the grants of key k that a floor covers. Unlike recordDeleteStart, it includes
+// the grants that were in flight when the delete began and arrived before it ended.
 func (c *invariantChecker) markDeleted(k int, floor uint64) {
 	for _, g := range c.w.idp.grants {
 		g.deleted = g.deleted || g.key == k && g.gen > 0 && g.gen <= floor && g.grantedAt <= c.deleteStartedAt[k]+backend.FlightBudget
@@ -307,9 +308,8 @@ func (g *tokenGrant) newerThan(o *tokenGrant) bool {
 	return g.gen > o.gen || g.gen == o.gen && bytes.Compare(g.id[:], o.id[:]) > 0
 }
 
-// trackRegression records it if an instance goes back to an older token while the newer one is
-// live. All servers of a key are tracked together; without history.Replaces, each server's cached
-// token would advance separately.
+// trackRegression records a regression if an instance goes back to an older token while the newer
+// token is live. All servers of a key are tracked together, under the key's first server.
 func (c *invariantChecker) trackRegression(in *nodeInstance, to *fakeArchive, g *tokenGrant) {
 	first := to
 	if history.Replaces {
@@ -321,8 +321,8 @@ func (c *invariantChecker) trackRegression(in *nodeInstance, to *fakeArchive, g 
 		if last == nil || g != last.g {
 			in.served[first] = &servedToken{at: now, g: g}
 		}
-	case g.repeated || last.g.repeated: // the generation of a repeated token rises
-	case last.at < now && !last.g.revoked && !last.g.deleted && now < surelyValidUntil(last.g) && !c.clockJumped(now):
+	case g.repeated || last.g.repeated: // A repeated token gets a new generation with each grant, so its order proves nothing.
+	case last.at < now && !last.g.revoked && !last.g.deleted && now < surelyValidUntil(last.g) && !c.anyClockJumpedBy(now):
 		c.regressions = append(c.regressions, tokenRegression{now, in, to, g, last.g})
 	}
 }

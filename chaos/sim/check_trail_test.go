@@ -163,7 +163,7 @@ func (h *topologyHistory) Together(a, b history.Holder, from, to time.Duration) 
 
 // Calm implements history.Reach.
 func (h *topologyHistory) Calm(from, to time.Duration) bool {
-	return !h.w.judge.fleetFaultBetween(from, to)
+	return !h.w.judge.networkOrNodeFaultBetween(from, to)
 }
 
 // trailBreaches returns the violations that the Trail of a key finds, by invariant.
@@ -174,8 +174,7 @@ func (w *simWorld) trailBreaches(key int) map[invariantName][]history.Breach {
 	}
 }
 
-// checkTrails records the violations found in the Trail of every key, except those of the given
-// invariants.
+// checkTrails records the violations found in the Trail of every key.
 func (w *simWorld) checkTrails(except ...invariantName) {
 	for k := range w.records {
 		for invariant, breaches := range w.trailBreaches(k) {
@@ -191,8 +190,8 @@ func (w *simWorld) checkTrails(except ...invariantName) {
 
 // countLostUploads counts the uploads that were rejected and could not be replayed.
 func (w *simWorld) countLostUploads() (n int) {
-	for k, notes := range w.records {
-		n += len(notes.buildTrail(k).Lost())
+	for k, record := range w.records {
+		n += len(record.buildTrail(k).Lost())
 	}
 	return n
 }

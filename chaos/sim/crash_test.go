@@ -22,13 +22,13 @@ func TestCrash_OfALeaderAtEveryMoment(t *testing.T) {
 		for at := time.Duration(0); at < leadTime; at += *stepFlag * slowdown {
 			t.Run(fmt.Sprintf("%v/%v", how, at), func(t *testing.T) {
 				t.Parallel()
-				endLeaderAt(t, how, at)
+				checkLeaderStopAt(t, how, at)
 			})
 		}
 	}
 }
 
-func endLeaderAt(t *testing.T, how stopMode, at time.Duration) {
+func checkLeaderStopAt(t *testing.T, how stopMode, at time.Duration) {
 	o := healthyFleet(5).modified(func(o *fleetOptions) { o.latency = 20 * time.Millisecond })
 	var err error
 	var took time.Duration
@@ -42,7 +42,7 @@ func endLeaderAt(t *testing.T, how stopMode, at time.Duration) {
 			w.instantFault(how.String(), false, func() { first.stop(how) })
 		})
 		began := w.now()
-		err = last.get(0)
+		err = last.queryFirstServer(0)
 		took = w.now() - began
 		time.Sleep(5 * time.Second)
 		first.start()

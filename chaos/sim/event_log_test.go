@@ -77,16 +77,16 @@ func dropTimeAttr(groups []string, a slog.Attr) slog.Attr {
 }
 
 type logSink struct {
-	h   *eventLog
-	who string
+	events *eventLog
+	who    string
 }
 
 func (s logSink) Write(p []byte) (int, error) {
-	s.h.add(s.who, "log %s", bytes.TrimSpace(p))
-	s.h.mu.Lock()
-	defer s.h.mu.Unlock()
-	if s.h.logs.Len() < 8<<20 {
-		s.h.logs.Write(p)
+	s.events.add(s.who, "log %s", bytes.TrimSpace(p))
+	s.events.mu.Lock()
+	defer s.events.mu.Unlock()
+	if s.events.logs.Len() < 8<<20 {
+		s.events.logs.Write(p)
 	}
 	return len(p), nil
 }

@@ -19,7 +19,7 @@ func rejectTokenFault(style rejectionStyle, change func(p *fakeProvider)) func(*
 		}
 		s := w.servers[k][n]
 		w.setServerStyle(s, style)
-		undo, restore := w.startRejecting(k, n, rejectOnly(g)), w.changeIdP(change)
+		undo, restore := w.startRejecting(k, n, rejectOnly(g)), w.changeIdPTemporarily(change)
 		return fmt.Sprintf("%v %v", s, g), func() { undo(); restore(); w.setServerStyle(s, unauthorized) }
 	}
 }
@@ -88,23 +88,24 @@ func deleteFault(w *simWorld, r *rand.Rand) (string, func()) {
 	return fmt.Sprintf("key %d through %v, all: %v", k, in, all), noUndo
 }
 
-// changeIdP applies change to the provider. The returned function restores the failure mode,
-// latency and caches, except those that another fault has changed since.
-func (w *simWorld) changeIdP(change func(p *fakeProvider)) (restore func()) {
-	var is fakeProvider
-	w.setIdP(func(p *fakeProvider) { change(p); is = *p })
+// changeIdPTemporarily applies change to the provider. The returned function restores the failure
+// mode, the latency and the number of caches. It leaves a setting alone if another fault has
+// changed it since.
+func (w *simWorld) changeIdPTemporarily(change func(p *fakeProvider)) (restore func()) {
+	var changed fakeProvider
+	w.setIdP(func(p *fakeProvider) { change(p); changed = *p })
 	return func() {
 		w.setIdP(func(p *fakeProvider) {
-			if p.failure == is.failure {
+			if p.failure == changed.failure {
 				p.failure = idpFailure{}
 			}
-			if p.latency == is.latency {
+			if p.latency == changed.latency {
 				p.latency = w.o.latency
 			}
-			if p.caches == is.caches {
+			if p.caches == changed.caches {
 				p.caches = 0
 			}
-			p.unreachable = p.unreachable && !is.unreachable
+			p.unreachable = p.unreachable && !changed.unreachable
 		})
 	}
 }

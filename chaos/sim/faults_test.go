@@ -77,17 +77,19 @@ func (c *invariantChecker) faultsInEffect(at time.Duration) (out []*fault) {
 	return out
 }
 
-// fleetFaultAt reports whether a fault of the network or of a node counts at the given time.
-func (c *invariantChecker) fleetFaultAt(at time.Duration) bool { return c.fleetFaultBetween(at, at) }
+// networkOrNodeFaultAt reports whether a fault of the network or of a node counts at the given time.
+func (c *invariantChecker) networkOrNodeFaultAt(at time.Duration) bool {
+	return c.networkOrNodeFaultBetween(at, at)
+}
 
-func (c *invariantChecker) fleetFaultBetween(from, to time.Duration) bool {
+func (c *invariantChecker) networkOrNodeFaultBetween(from, to time.Duration) bool {
 	return slices.ContainsFunc(c.w.faults, func(f *fault) bool {
 		return !f.onIdP && f.began <= to && (f.ended < 0 || from <= f.ended+faultTail)
 	})
 }
 
-// clockJumped reports whether any clock has jumped by the given time.
-func (c *invariantChecker) clockJumped(at time.Duration) bool {
+// anyClockJumpedBy reports whether any clock has jumped by the given time.
+func (c *invariantChecker) anyClockJumpedBy(at time.Duration) bool {
 	return slices.ContainsFunc(c.w.faults, func(f *fault) bool { return f.kind == "clock" && f.began <= at })
 }
 
@@ -257,8 +259,8 @@ func (n *simNode) jumpClock(step time.Duration) {
 		delete(g.holders, n.in) // the node considers them expired
 	}
 	if n.in != nil {
-		for _, notes := range n.w.records {
-			notes.clockJumps = append(notes.clockJumps, history.Forgot{At: n.w.now(), Who: n.in.holder()})
+		for _, record := range n.w.records {
+			record.clockJumps = append(record.clockJumps, history.Forgot{At: n.w.now(), Who: n.in.holder()})
 		}
 	}
 }
@@ -284,7 +286,7 @@ func restartAll(w *simWorld, _ *rand.Rand) (string, func()) {
 	}
 	w.mu.Lock()
 	for _, g := range w.idp.grants {
-		g.lost = false // no surviving node has lost anything
+		g.lost = false // No node survived that could have kept a copy, so the token does not count as lost.
 	}
 	w.mu.Unlock()
 	for _, n := range w.nodes {

@@ -32,7 +32,7 @@ func (w *simWorld) requestConcurrently(callers int) {
 	var all sync.WaitGroup
 	for _, in := range w.runningInstances() {
 		for range callers {
-			all.Go(func() { in.get(0) })
+			all.Go(func() { in.queryFirstServer(0) })
 		}
 	}
 	all.Wait()
@@ -66,12 +66,12 @@ func measureWaitAfterKill(t *testing.T, seed uint64) float64 {
 	w := simulate(t, seededFleet(seed, 6).modified(func(o *fleetOptions) { o.requestInterval = 0 }), func(w *simWorld) {
 		time.Sleep(3 * time.Second)
 		order := w.leaderOrder(0)
-		order[1].get(0)
+		order[1].queryFirstServer(0)
 		time.Sleep(time.Second)
 		w.withFault("kill", false, time.Second, func() func() {
 			order[0].node.stop(kill)
 			began := w.now()
-			order[5].get(0)
+			order[5].queryFirstServer(0)
 			took = w.now() - began
 			return func() { order[0].node.start() }
 		})
@@ -92,7 +92,7 @@ func measureWaitAfterPause(t *testing.T, seed uint64) float64 {
 		w.withFault("pause", false, 10*time.Second, func() func() {
 			order[0].node.addPause(1)
 			began := w.now()
-			order[1+int(seed)%5].get(0)
+			order[1+int(seed)%5].queryFirstServer(0)
 			took = w.now() - began
 			return func() { order[0].node.addPause(-1) }
 		})
@@ -137,9 +137,9 @@ func measureSlowLinkCost(t *testing.T, seed uint64) float64 {
 		w.withFault("slow-link", false, 20*time.Second, func() func() {
 			undo := w.addLinkFault(&linkFault{delay: 300 * time.Millisecond, affects: func(i, j int) bool { return i == far.i || j == far.i }})
 			time.Sleep(5 * time.Second)
-			w.tasks.Go(func() { w.leaderOrder(0)[1].get(0) })
+			w.tasks.Go(func() { w.leaderOrder(0)[1].queryFirstServer(0) })
 			time.Sleep(100 * time.Millisecond)
-			far.runningInstance().get(0)
+			far.runningInstance().queryFirstServer(0)
 			return undo
 		})
 	})
@@ -178,7 +178,7 @@ func measureRenewalLosses(lag time.Duration, single bool) func(t *testing.T, see
 var figureRows = []measuredFigure{
 	{name: "50 nodes x 20 callers, cold: acquisitions", atMost: 3, typical: 1, runs: 12, run: measureColdStart},
 	{name: "50 nodes refused at once: acquisitions", atMost: 1, runs: 12, run: measureMassRejection},
-	{name: "10 nodes, the provider takes 5 s to replace what it ended: uploads lost", atMost: maxLostUploads, typical: 7, runs: 20, run: measureLostUploads},
+	{name: "10 nodes, the provider takes 5 s to replace a revoked token: uploads lost", atMost: maxLostUploads, typical: 7, runs: 20, run: measureLostUploads},
 	{name: "3 nodes, archives 5 s behind the provider: uploads lost in 4 min", atMost: 40, runs: 8, run: measureRenewalLosses(5*time.Second, false)},
 	{name: "3 nodes, one live token per client: uploads lost in 4 min", atMost: 20, runs: 8, run: measureRenewalLosses(0, true)},
 	{name: "leader killed, copy alive: wait of the next get", atMost: 100, unit: "ms", runs: 100, run: measureWaitAfterKill},
@@ -195,14 +195,14 @@ func TestFigures_AreWithinWhatIsPromised(t *testing.T) {
 		for i, f := range figureRows {
 			t.Run(f.name, func(t *testing.T) {
 				t.Parallel()
-				table[i] = f.measure(t)
+				table[i] = f.measureAndCheckLimit(t)
 			})
 		}
 	})
 	t.Logf("\n%s", strings.Join(table, "\n"))
 }
 
-func (f measuredFigure) measure(t *testing.T) string {
+func (f measuredFigure) measureAndCheckLimit(t *testing.T) string {
 	runs := max(1, f.runs/slowdown)
 	values := make([]float64, runs)
 	for i := range values {

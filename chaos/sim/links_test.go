@@ -33,14 +33,14 @@ type linkTable struct {
 func newLinkTable(w *simWorld) linkTable { return linkTable{w: w, current: make(map[[2]int]linkState)} }
 
 // add activates a fault and returns a function that ends it.
-func (l *linkTable) add(t *linkFault) (undo func()) {
+func (l *linkTable) add(f *linkFault) (undo func()) {
 	l.w.mu.Lock()
-	l.active = append(l.active, t)
+	l.active = append(l.active, f)
 	l.w.mu.Unlock()
 	l.apply()
 	return func() {
 		l.w.mu.Lock()
-		l.active = slices.DeleteFunc(l.active, func(o *linkFault) bool { return o == t })
+		l.active = slices.DeleteFunc(l.active, func(o *linkFault) bool { return o == f })
 		l.w.mu.Unlock()
 		l.apply()
 	}
@@ -48,11 +48,11 @@ func (l *linkTable) add(t *linkFault) (undo func()) {
 
 func (l *linkTable) wantedState(from, to int) linkState {
 	s := linkState{delay: l.w.o.delay}
-	for _, t := range l.active {
-		if t.affects(from, to) {
-			s.cut = s.cut || t.cut
-			s.loss = max(s.loss, t.loss)
-			s.delay += t.delay
+	for _, f := range l.active {
+		if f.affects(from, to) {
+			s.cut = s.cut || f.cut
+			s.loss = max(s.loss, f.loss)
+			s.delay += f.delay
 		}
 	}
 	return s

@@ -103,7 +103,7 @@ func (n *simNode) start() *nodeInstance {
 	w.mu.Unlock()
 	in.host = w.net.Host(addrOf(n.i))
 	in.ctx, in.cancel = context.WithCancel(context.Background())
-	if err := in.assemble(); err != nil {
+	if err := in.buildAndStartManager(); err != nil {
 		panic(err) // a bug in the simulation itself
 	}
 	w.mu.Lock()
@@ -120,7 +120,7 @@ func (n *simNode) start() *nodeInstance {
 	return in
 }
 
-func (in *nodeInstance) assemble() (err error) {
+func (in *nodeInstance) buildAndStartManager() (err error) {
 	w, log := in.node.w, in.node.w.events.newLogger(in.String())
 	member, err := gossip.NewMember(cluster.Config{
 		Name: in.node.String(), BindAddr: addrOf(in.node.i), BindPort: 7946, Peers: w.seedAddresses(),

@@ -33,7 +33,7 @@ const (
 
 var plantedFaults = []plantedFault{
 	{
-		name: "no rejoin", run: "Scripts/11_of_two",
+		name: "no rejoin", run: "Scripts/11_when_halves_meet",
 		edits: []sourceEdit{{"cluster/join.go", "\ttargets, onlyOwn := c.joinTargets(seeds, resync)\n", "\tif c.hasJoined() {\n\t\treturn\n\t}\n\ttargets, onlyOwn := c.joinTargets(seeds, resync)\n"}},
 	},
 	{
@@ -45,7 +45,7 @@ var plantedFaults = []plantedFault{
 		edits: []sourceEdit{{gossipDir + "replication.go", "\tif purpose < peekToSupersede {\n", "\tif purpose >= peekToRead {\n"}},
 	},
 	{
-		name: "no hop limit", run: "Scripts/the_leader_has_lost_its_way",
+		name: "no hop limit", run: "Scripts/the_leader_cannot_reach_the_provider",
 		edits: []sourceEdit{{
 			gossipDir + "handler.go",
 			"failure := g.reachability.Lost(req.key); failure != nil {\n\t\t\terr = failure // fail fast, so that the peer tries the next member\n",
@@ -67,7 +67,7 @@ var plantedFaults = []plantedFault{
 		edits: []sourceEdit{{"backend/store.go", "\t\tr.raiseFloor(min(f.Gen, MaxGen), now+min(f.TTL, MaxTTL))\n", "\t\t_ = now\n"}},
 	},
 	{
-		name: "token deleted when it is rejected", run: "Scripts/33a_x_refuses_a_good_token_while_the_provider_is_down",
+		name: "token deleted when it is rejected", run: "Scripts/33a_x_rejects_a_valid_token_while_the_provider_is_down",
 		edits: []sourceEdit{{"tokens/rejection.go", "\tg, err := s.obtainToken(", "\t_, _ = s.manager.backend.Delete(ctx, rejected.cred.key)\n\tg, err := s.obtainToken("}},
 	},
 	{
@@ -76,11 +76,11 @@ var plantedFaults = []plantedFault{
 		edits: []sourceEdit{{"tokens/acceptance.go", "\tif a.fallback.until > 0 {\n", "\tif a.fallback.token != nil {\n"}},
 	},
 	{
-		name: "fallback without a time limit", run: "Scripts/an_archive_that_takes_no_new_token",
+		name: "fallback without a time limit", run: "Scripts/an_archive_rejects_each_new_token",
 		edits: []sourceEdit{{"tokens/acceptance.go", " || a.fallback.expired(now)", ""}},
 	},
 	{
-		name: "a repeated token counts as a replacement", run: "Scripts/A,_A,_A:_x_refuses",
+		name: "a repeated token counts as a replacement", run: "Scripts/A,_A,_A:_x_rejects",
 		edits: []sourceEdit{
 			{"backend/backend.go", "e.Newer(w.Stale) && (w.Refused == nil || e.ID != w.Stale.ID)", "e.Newer(w.Stale)"},
 			{"backend/store.go", "\t\tr.cooldowns.recordReplacement(*want.Refused, a.requestedAt, e.Age+e.TTL, e.Gen)\n", "\t\tif e.ID != want.Stale.ID {\n\t\t\tr.cooldowns.recordReplacement(*want.Refused, a.requestedAt, e.Age+e.TTL, e.Gen)\n\t\t}\n"},
@@ -163,9 +163,9 @@ func (p plantedFault) build(t *testing.T) string {
 	return binary
 }
 
-// caughtBy runs a binary from build. It returns the invariants that the judge found violated and
+// runAndCollectViolations runs a binary from build. It returns the invariants that the judge found violated and
 // the text of the first violation.
-func (p plantedFault) caughtBy(t *testing.T, binary string) (kinds []string, first string) {
+func (p plantedFault) runAndCollectViolations(t *testing.T, binary string) (kinds []string, first string) {
 	t.Helper()
 	args := append([]string{"-test.timeout=120s", "-test.run", p.run, "-sim.history", t.TempDir()}, p.args...)
 	out, err := exec.CommandContext(t.Context(), binary, args...).CombinedOutput()
@@ -196,7 +196,7 @@ func TestPlanted_FaultsInTheCodeUnderTestAreCaught(t *testing.T) {
 				t.Parallel()
 				binary, caught, all, firstViolation := p.build(t), 0, []string(nil), "NOT CAUGHT"
 				for range *plantedFlag {
-					kinds, first := p.caughtBy(t, binary)
+					kinds, first := p.runAndCollectViolations(t, binary)
 					if kinds == nil {
 						continue
 					}

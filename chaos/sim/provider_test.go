@@ -22,7 +22,7 @@ import (
 type idpFailure struct {
 	status     int           // HTTP status of the refusal, or 0
 	retryAfter time.Duration // value of the Retry-After header
-	body       string        // response body; without a status, that of a 200 with no token
+	body       string        // response body; if status is 0, it is sent with status 200 instead of a token
 	silent     bool          // it accepts requests and never responds
 }
 
@@ -30,7 +30,7 @@ type idpFailure struct {
 type fakeProvider struct {
 	latency        time.Duration
 	failure        idpFailure
-	caches         int  // number of servers that respond in turn, each repeating its last live token; if 0, every grant is new
+	caches         int  // number of the provider's caching servers, which respond in turn and each repeat their last live token; if 0, every grant is a new token
 	repeatsRevoked bool // the caching servers repeat revoked tokens too
 	singleToken    bool // a grant revokes the client's earlier tokens
 	revokeNext     int  // number of coming grants that are revoked as soon as they are made
@@ -175,22 +175,22 @@ func (p providerTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 }
 
 // handleTokenRequest returns the provider's response, its grant, if any, and the delay of the
-// response. The provider decides when the request arrives, so the node may be dead by the time of
-// the response.
-func (w *simWorld) handleTokenRequest(ctx context.Context, l providerTransport) (*http.Response, *tokenGrant, time.Duration) {
+// response. The provider grants the token when the request arrives, so the token exists even if the
+// node dies before it gets the response.
+func (w *simWorld) handleTokenRequest(ctx context.Context, transport providerTransport) (*http.Response, *tokenGrant, time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.idp.calls++
-	w.judge.checkBackoff(l.in, l.key)
+	w.judge.checkBackoff(transport.in, transport.key)
 	w.idp.busyUntil = max(w.idp.busyUntil, w.now()+w.idp.latency)
 	m := w.idp.failure
 	switch {
 	case m.silent:
-		w.events.add(l.in.String(), "key %d: provider does not respond", l.key)
+		w.events.add(transport.in.String(), "key %d: provider does not respond", transport.key)
 		w.idp.busyUntil = max(w.idp.busyUntil, w.now()+provider.DefaultTimeout)
 		return nil, nil, time.Hour
 	case m.status != 0:
-		w.events.add(l.in.String(), "key %d: provider says %d", l.key, m.status)
+		w.events.add(transport.in.String(), "key %d: provider says %d", transport.key, m.status)
 		resp := newResponse(m.status, m.body)
 		if m.retryAfter > 0 {
 			resp.Header.Set("Retry-After", fmt.Sprint(int(m.retryAfter.Seconds())))
@@ -199,8 +199,8 @@ func (w *simWorld) handleTokenRequest(ctx context.Context, l providerTransport) 
 	case m.body != "":
 		return newResponse(http.StatusOK, m.body), nil, w.idp.latency
 	}
-	g := w.issueGrant(l)
-	w.records[l.key].grants = append(w.records[l.key].grants, grantEvent{w.now(), l.in, g})
+	g := w.issueGrant(transport)
+	w.records[transport.key].grants = append(w.records[transport.key].grants, grantEvent{w.now(), transport.in, g})
 	if a, ok := ctx.Value(fillAttemptKey{}).(*fillAttempt); ok {
 		a.grant = g
 		g.requestedAt = min(g.requestedAt, a.began)
@@ -210,18 +210,18 @@ func (w *simWorld) handleTokenRequest(ctx context.Context, l providerTransport) 
 }
 
 // issueGrant creates a token, or repeats the last token of the responding caching server.
-func (w *simWorld) issueGrant(l providerTransport) *tokenGrant {
+func (w *simWorld) issueGrant(transport providerTransport) *tokenGrant {
 	p, now := &w.idp, w.now()
-	if g := p.cachedGrant(l.key, now); g != nil {
-		w.events.add(l.in.String(), "key %d: provider repeats %v", l.key, g)
+	if g := p.cachedGrant(transport.key, now); g != nil {
+		w.events.add(transport.in.String(), "key %d: provider repeats %v", transport.key, g)
 		g.repeated, g.margin = true, min(g.margin, expiryMargin(g.grantedAt+g.lifetime-now))
 		return g
 	}
 	g := &tokenGrant{
-		n: len(p.grants) + 1, key: l.key, requester: l.in, grantedAt: now, requestedAt: now, lifetime: w.o.lifetime,
+		n: len(p.grants) + 1, key: transport.key, requester: transport.in, grantedAt: now, requestedAt: now, lifetime: w.o.lifetime,
 		margin: expiryMargin(w.o.lifetime), inFlight: true, holders: make(map[*nodeInstance]bool), cache: p.cacheIndex(),
 	}
-	g.token = fmt.Sprintf("%s-%d-%d-%d", tokenPrefix, w.o.seed, l.key, g.n)
+	g.token = fmt.Sprintf("%s-%d-%d-%d", tokenPrefix, w.o.seed, transport.key, g.n)
 	w.judge.checkGrant(g)
 	for _, old := range p.grants {
 		if p.singleToken && old.key == g.key && old.isValid(now) {

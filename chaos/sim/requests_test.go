@@ -15,8 +15,8 @@ import (
 // maxInFlight limits the concurrent requests of one instance.
 const maxInFlight = 16
 
-// requestTimeout is longer than a request may take, so that a slow request shows as slow rather
-// than as failed.
+// requestTimeout is well above the promised limit for a request, so that a slow request is reported
+// as slow rather than as failed.
 const requestTimeout = 25 * time.Second
 
 // clientRequest is one request of a user to an archive.
@@ -71,8 +71,8 @@ func (in *nodeInstance) generateLoad(k int) {
 	}
 }
 
-// get sends a replayable request to the first server of key k.
-func (in *nodeInstance) get(k int) error { return in.sendRequest(k, 0, false) }
+// queryFirstServer sends a replayable request to the first server of key k.
+func (in *nodeInstance) queryFirstServer(k int) error { return in.sendRequest(k, 0, false) }
 
 // sendRequest sends one request to a server of key k and records its result.
 func (in *nodeInstance) sendRequest(k, to int, nonReplayable bool) error {

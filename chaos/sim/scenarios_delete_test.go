@@ -57,7 +57,7 @@ func deleteByClear(w *simWorld, in *nodeInstance) {
 
 var deleteScenarios = []tokenScenario{
 	{
-		name: "a delete through one node: everybody lets go, one acquisition", o: healthyFleet(6), grants: 2,
+		name: "a delete through one node: all nodes drop the token, one acquisition", o: healthyFleet(6), grants: 2,
 		play: func(w *simWorld) {
 			time.Sleep(20 * time.Second)
 			w.instantFault("delete", true, func() { w.invalidateToken(w.nodes[3].runningInstance(), 0) })
@@ -65,9 +65,9 @@ var deleteScenarios = []tokenScenario{
 		},
 		expect: expectRecovery(0), summary: summarizeServers,
 	},
-	deleteDuringPartition("a delete in one of two halves: the other lets go as they meet", 2, deleteByInvalidate, func(*fakeProvider) {}, expectRecovery(0)),
-	deleteDuringPartition("a clear in one of two halves: the other lets go as they meet", 2, deleteByClear, func(*fakeProvider) {}, expectRecovery(0)),
-	deleteDuringPartition("a delete in one of two halves, the provider is down: what the other half holds does not come back", 2, deleteByInvalidate,
+	deleteDuringPartition("a delete in one of two halves: the other half drops the token when the partition heals", 2, deleteByInvalidate, func(*fakeProvider) {}, expectRecovery(0)),
+	deleteDuringPartition("a clear in one of two halves: the other half drops the token when the partition heals", 2, deleteByClear, func(*fakeProvider) {}, expectRecovery(0)),
+	deleteDuringPartition("a delete in one of two halves, the provider is down: the other half's token does not come back", 2, deleteByInvalidate,
 		func(p *fakeProvider) { p.failure = idpFailure{status: 503} }, expectRecovery(150*time.Second)),
 	{
 		name: "the provider grants the same bytes again after a delete: they are served", o: healthyFleet(6), grants: 1,
@@ -82,7 +82,7 @@ var deleteScenarios = []tokenScenario{
 	{
 		name: "one live token per client: a fleet loses at most one upload of each node to a renewal", o: healthyFleet(3).withLifetime(20 * time.Second), grants: 7,
 		play:   func(w *simWorld) { w.setIdP(func(p *fakeProvider) { p.singleToken = true }); time.Sleep(time.Minute) },
-		expect: expectBoth(expectReplayableSucceed((*simWorld).x), expectReplayableSucceed((*simWorld).y)), summary: summarizeServers,
+		expect: expectBoth(expectReplayableSucceed((*simWorld).serverX), expectReplayableSucceed((*simWorld).serverY)), summary: summarizeServers,
 	},
 	{
 		name: "one live token per client: a fleet in halves", o: healthyFleet(6).withLifetime(time.Minute),
@@ -95,7 +95,7 @@ var deleteScenarios = []tokenScenario{
 		expect: expectRecoveryExceptUploads(130 * time.Second), summary: summarizeServers,
 	},
 	{
-		name: "one live token per client: three nodes that cannot reach one another take it from each other", o: healthyFleet(3),
+		name: "one live token per client: three nodes that cannot reach one another revoke each other's token", o: healthyFleet(3),
 		play: func(w *simWorld) {
 			w.setIdP(func(p *fakeProvider) { p.singleToken = true })
 			w.withFault("alone", false, time.Minute, func() func() {
@@ -105,7 +105,7 @@ var deleteScenarios = []tokenScenario{
 		},
 		expect: expectRecovery(100 * time.Second),
 		summary: func(w *simWorld) string {
-			return fmt.Sprintf("apart: x %v\napart: y %v\n%s", w.statsFor(w.x(), 0, time.Minute), w.statsFor(w.y(), 0, time.Minute), summarizeServers(w))
+			return fmt.Sprintf("apart: x %v\napart: y %v\n%s", w.statsFor(w.serverX(), 0, time.Minute), w.statsFor(w.serverY(), 0, time.Minute), summarizeServers(w))
 		},
 	},
 }

@@ -50,20 +50,20 @@ func (w *simWorld) statsFor(s *fakeArchive, from, to time.Duration) (t requestSt
 	return t
 }
 
-func (w *simWorld) x() *fakeArchive { return w.servers[0][0] }
-func (w *simWorld) y() *fakeArchive { return w.servers[0][1] }
+func (w *simWorld) serverX() *fakeArchive { return w.servers[0][0] }
+func (w *simWorld) serverY() *fakeArchive { return w.servers[0][1] }
 
 const endOfRun = 24 * time.Hour
 
 // expectYUnharmed checks that no request to the second server failed or was slow.
 func expectYUnharmed(w *simWorld) {
-	if t := w.statsFor(w.y(), 0, endOfRun); t.failed > 0 || t.slowest > history.HeldBound {
+	if t := w.statsFor(w.serverY(), 0, endOfRun); t.failed > 0 || t.slowest > history.HeldBound {
 		w.judge.addViolation(unharmed, "the server that accepts the token: %v", t)
 	}
 }
 
 func summarizeServers(w *simWorld) string {
-	return fmt.Sprintf("x: %v\ny: %v", w.statsFor(w.x(), 0, endOfRun), w.statsFor(w.y(), 0, endOfRun))
+	return fmt.Sprintf("x: %v\ny: %v", w.statsFor(w.serverX(), 0, endOfRun), w.statsFor(w.serverY(), 0, endOfRun))
 }
 
 // expectRecovery returns a check that no request fails from the given time on.
@@ -91,13 +91,14 @@ func expectRecoveryExceptUploads(from time.Duration) func(w *simWorld) {
 
 func expectBoth(a, b func(w *simWorld)) func(w *simWorld) { return func(w *simWorld) { a(w); b(w) } }
 
-// rejectAtX makes the first server reject the current token while change is applied to the provider
-// for the duration d, and for another 90 s with a healthy provider.
+// rejectAtX returns a script in which server x rejects the current token. The provider is modified
+// by change for the duration d. The server keeps rejecting that token for another 90 s after the
+// provider has recovered.
 func rejectAtX(d time.Duration, change func(p *fakeProvider)) func(w *simWorld) {
 	return func(w *simWorld) {
 		time.Sleep(10 * time.Second)
 		w.withFault("refuses", true, d, func() func() {
-			restore, undo := w.changeIdP(change), w.startRejecting(0, 0, rejectOnly(w.currentGrant(0)))
+			restore, undo := w.changeIdPTemporarily(change), w.startRejecting(0, 0, rejectOnly(w.currentGrant(0)))
 			return func() {
 				restore()
 				w.tasks.Go(func() { time.Sleep(90 * time.Second); undo() })
@@ -109,30 +110,30 @@ func rejectAtX(d time.Duration, change func(p *fakeProvider)) func(w *simWorld) 
 
 var rejectionScenarios = []tokenScenario{
 	{
-		name: "33a x refuses a good token: it is replaced, and y takes no notice", o: healthyFleet(6), grants: 2,
+		name: "33a x rejects a valid token: it is replaced, and y is unaffected", o: healthyFleet(6), grants: 2,
 		play: rejectAtX(time.Minute, func(*fakeProvider) {}), expect: expectYUnharmed, summary: summarizeServers,
 	},
 	{
-		name: "33a x refuses a good token while the provider is down: y takes no notice", o: healthyFleet(6), grants: 2,
+		name: "33a x rejects a valid token while the provider is down: y is unaffected", o: healthyFleet(6), grants: 2,
 		play:   rejectAtX(time.Minute, func(p *fakeProvider) { p.failure = idpFailure{status: 503} }),
 		expect: expectBoth(expectYUnharmed, expectRecovery(150*time.Second)), summary: summarizeServers,
 	},
 	{
-		name: "33a x refuses a good token while nobody can connect to the provider: y takes no notice", o: healthyFleet(6), grants: 2,
+		name: "33a x rejects a valid token while no node can connect to the provider: y is unaffected", o: healthyFleet(6), grants: 2,
 		play:   rejectAtX(time.Minute, func(p *fakeProvider) { p.unreachable = true }),
 		expect: expectBoth(expectYUnharmed, expectRecovery(150*time.Second)), summary: summarizeServers,
 	},
 	{
-		name: "33a x refuses a good token while the provider is slow: y takes no notice", o: healthyFleet(6), grants: 2,
+		name: "33a x rejects a valid token while the provider is slow: y is unaffected", o: healthyFleet(6), grants: 2,
 		play:   rejectAtX(time.Minute, func(p *fakeProvider) { p.latency = 8 * time.Second }),
 		expect: expectBoth(expectYUnharmed, expectRecovery(150*time.Second)), summary: summarizeServers,
 	},
 	{
-		name: "33a x refuses a good token that the provider repeats: y takes no notice", o: healthyFleet(6), grants: 2,
+		name: "33a x rejects a valid token that the provider repeats: y is unaffected", o: healthyFleet(6), grants: 2,
 		play: rejectAtX(75*time.Second, func(p *fakeProvider) { p.caches = 1 }), expect: expectYUnharmed, summary: summarizeServers,
 	},
 	{
-		name: "33 both servers refuse a good token: one acquisition, and nobody waits for it twice", o: healthyFleet(6), grants: 2,
+		name: "33 both servers reject a valid token: one acquisition serves both", o: healthyFleet(6), grants: 2,
 		play: func(w *simWorld) {
 			time.Sleep(10 * time.Second)
 			g := w.currentGrant(0)
@@ -144,7 +145,7 @@ var rejectionScenarios = []tokenScenario{
 		expect: expectRecovery(12 * time.Second), summary: summarizeServers,
 	},
 	{
-		name: "34 both servers refuse everything: it never becomes a loop, and ends at once", o: healthyFleet(6), grants: 6,
+		name: "34 both servers reject every token: few acquisitions, and immediate recovery", o: healthyFleet(6), grants: 6,
 		play: func(w *simWorld) {
 			time.Sleep(10 * time.Second)
 			w.withFault("refuse-all", true, 3*time.Minute, func() func() { return w.startRejectingAll(0) })
@@ -152,11 +153,11 @@ var rejectionScenarios = []tokenScenario{
 		},
 		expect: expectRecovery(191 * time.Second), summary: summarizeServers,
 	},
-	permissionScenario("34 every third request to x is not allowed: the pace grows, and y takes no notice", unauthorized, everyThirdRequest(), 11),
-	permissionScenario("34 x refuses every third sending for no reason: y takes no notice", unauthorized, everyThirdAttempt(), 0),
-	permissionScenario("33b x forbids every third request, which is about rights: it is replaced at the pace of doubts", forbidden, everyThirdRequest(), 6),
+	permissionScenario("34 every third request to x is not allowed: the cooldown grows, and y is unaffected", unauthorized, rejectEveryThirdRequest(), 11),
+	permissionScenario("34 x rejects every third attempt for no reason: y is unaffected", unauthorized, rejectEveryThirdAttempt(), 0),
+	permissionScenario("33b x forbids every third request for missing permissions: the cooldown for ambiguous rejections applies", forbidden, rejectEveryThirdRequest(), 6),
 	{
-		name: "33b x forbids everything it has accepted: it never becomes a loop, and y takes no notice", o: healthyFleet(6).withLifetime(time.Hour), grants: 9,
+		name: "33b x forbids every token: few acquisitions, and y is unaffected", o: healthyFleet(6).withLifetime(time.Hour), grants: 9,
 		play: func(w *simWorld) {
 			w.setRejectionStyle(0, forbidden)
 			time.Sleep(10 * time.Second)
@@ -165,19 +166,20 @@ var rejectionScenarios = []tokenScenario{
 		expect: expectYUnharmed, summary: summarizeServers,
 	},
 	{
-		name: "33d both archives are 5 s behind the provider: what can be repeated is never refused", o: healthyFleet(3).withLifetime(time.Minute), grants: 5,
+		name: "33d both archives are 5 s behind the provider: no replayable request fails", o: healthyFleet(3).withLifetime(time.Minute), grants: 5,
 		play: acceptTokensLate(5 * time.Second), expect: expectOnlyUploadsLost, summary: summarizeServers,
 	},
 	{
-		name: "33d an archive that takes no new token for a minute: it is complained about", o: healthyFleet(3).withLifetime(2 * time.Minute),
+		name: "33d an archive rejects each new token for a minute: the rejection is reported", o: healthyFleet(3).withLifetime(2 * time.Minute),
 		play: acceptTokensLate(time.Minute), summary: summarizeServers,
 	},
-	ambiguousRejectionScenario("33b an ended token is told by a 403", forbidden),
-	ambiguousRejectionScenario("33b an ended token is told by a redirect to the login", signIn),
-	ambiguousRejectionScenario("33b an ended token is told by the login page", signInPage),
+	ambiguousRejectionScenario("33b a revoked token is rejected with a 403", forbidden),
+	ambiguousRejectionScenario("33b a revoked token is rejected with a redirect to the login", signIn),
+	ambiguousRejectionScenario("33b a revoked token is rejected with the login page", signInPage),
 }
 
-// acceptTokensLate makes both servers accept each token except the first only lag after its grant.
+// acceptTokensLate returns a script in which both servers reject each new token until lag after its
+// grant. The first token is not affected.
 func acceptTokensLate(lag time.Duration) func(w *simWorld) {
 	return func(w *simWorld) {
 		time.Sleep(10 * time.Second)

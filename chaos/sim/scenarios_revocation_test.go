@@ -53,24 +53,24 @@ func runPartitioned(w *simWorld, before func()) {
 
 var revocationScenarios = []tokenScenario{
 	{
-		name: "x refuses everything for 20 min, then the token ends: y works within one call", o: healthyFleet(6).withLifetime(time.Hour).modified(func(o *fleetOptions) { o.latency = 2 * time.Second }), grants: 11,
+		name: "x rejects every token for 20 min, then the token is revoked: y recovers with one token request", o: healthyFleet(6).withLifetime(time.Hour).modified(func(o *fleetOptions) { o.latency = 2 * time.Second }), grants: 11,
 		play: func(w *simWorld) {
 			time.Sleep(10 * time.Second)
 			w.withFault("refuses-all", true, 20*time.Minute, func() func() { return w.startRejecting(0, 0, rejectEverything) })
 			w.instantFault("void", true, func() { w.revokeKey(0) })
 			time.Sleep(10 * time.Minute)
 		},
-		expect: expectSuccessWithin((*simWorld).y, 0, 3*time.Second), summary: summarizeServers,
+		expect: expectSuccessWithin((*simWorld).serverY, 0, 3*time.Second), summary: summarizeServers,
 	},
 	{
-		name: "33 the provider takes 5 s to replace what it ended: ten nodes and their uploads", o: healthyFleet(10).modified(func(o *fleetOptions) { o.latency, o.uploadShare = 5*time.Second, 0.5 }), grants: 2,
+		name: "33 the provider takes 5 s to replace a revoked token: ten nodes and their uploads", o: healthyFleet(10).modified(func(o *fleetOptions) { o.latency, o.uploadShare = 5*time.Second, 0.5 }), grants: 2,
 		play: func(w *simWorld) {
 			time.Sleep(20 * time.Second)
 			w.instantFault("void", true, func() { w.revokeKey(0) })
 			time.Sleep(20 * time.Second)
 		},
 		expect: func(w *simWorld) {
-			expectSuccessWithin((*simWorld).y, 0, 6*time.Second)(w)
+			expectSuccessWithin((*simWorld).serverY, 0, 6*time.Second)(w)
 			if n := w.countLostUploads(); n > maxLostUploads {
 				w.judge.addViolation(unharmed, "%d uploads were lost, want at most %d", n, maxLostUploads)
 			}
@@ -80,16 +80,16 @@ var revocationScenarios = []tokenScenario{
 		},
 	},
 	{
-		name: "two halves, and both tokens are ended as they meet", o: healthyFleet(6).withLifetime(90 * time.Second), grants: 5,
+		name: "two halves, and both tokens are revoked when the partition heals", o: healthyFleet(6).withLifetime(90 * time.Second), grants: 5,
 		play: func(w *simWorld) {
 			runPartitioned(w, func() {})
 			w.instantFault("void", true, func() { w.revokeKey(0) })
 			time.Sleep(20 * time.Second)
 		},
-		expect: expectSuccessWithin((*simWorld).y, 107*time.Second, 3*time.Second), summary: summarizeServers,
+		expect: expectSuccessWithin((*simWorld).serverY, 107*time.Second, 3*time.Second), summary: summarizeServers,
 	},
 	{
-		name: "two halves, the one's token is ended before they meet and the other's after", o: healthyFleet(6).withLifetime(90 * time.Second), grants: 5,
+		name: "two halves, one token is revoked before the partition heals and the other after", o: healthyFleet(6).withLifetime(90 * time.Second), grants: 5,
 		play: func(w *simWorld) {
 			runPartitioned(w, func() {
 				w.setIdP(func(p *fakeProvider) {
@@ -110,22 +110,22 @@ var revocationScenarios = []tokenScenario{
 			w.instantFault("void", true, func() { w.revokeKey(0) })
 			time.Sleep(40 * time.Second)
 		},
-		expect: expectSuccessWithin((*simWorld).y, 108*time.Second, 12*time.Second), summary: summarizeServers,
+		expect: expectSuccessWithin((*simWorld).serverY, 108*time.Second, 12*time.Second), summary: summarizeServers,
 	},
 	{
-		name: "a leader that was alone comes back with an ended token that wins: it is replaced at once", o: healthyFleet(6), grants: 5,
+		name: "an isolated leader comes back with a newer but revoked token: it is replaced at once", o: healthyFleet(6), grants: 5,
 		play: revokedTokenWins, expect: expectRecovery(35 * time.Second), summary: summarizeServers,
 	},
 	{
-		name: "a refresh is under way when its predecessor is ended: what it brings is taken", o: healthyFleet(6).withLifetime(time.Minute), grants: 2,
+		name: "the token is revoked during its renewal: the renewed token is used", o: healthyFleet(6).withLifetime(time.Minute), grants: 2,
 		play: func(w *simWorld) {
 			duringRefresh(w, func(old *tokenGrant) { w.revokeGrant(old) })
 			time.Sleep(20 * time.Second)
 		},
-		expect: expectBoth(expectSuccessWithin((*simWorld).y, 0, 6*time.Second), expectSuccessWithin((*simWorld).x, 0, 6*time.Second)), summary: summarizeServers,
+		expect: expectBoth(expectSuccessWithin((*simWorld).serverY, 0, 6*time.Second), expectSuccessWithin((*simWorld).serverX, 0, 6*time.Second)), summary: summarizeServers,
 	},
 	{
-		name: "what was under way before is not paced: a refresh brings what has been ended as well", o: healthyFleet(6).withLifetime(time.Minute), grants: 3,
+		name: "a pending renewal yields a revoked token: no cooldown delays its replacement", o: healthyFleet(6).withLifetime(time.Minute), grants: 3,
 		play: func(w *simWorld) {
 			duringRefresh(w, func(*tokenGrant) {
 				for _, g := range w.idp.grants {
@@ -134,10 +134,10 @@ var revocationScenarios = []tokenScenario{
 			})
 			time.Sleep(20 * time.Second)
 		},
-		expect: expectBoth(expectSuccessWithin((*simWorld).y, 0, 12*time.Second), expectSuccessWithin((*simWorld).x, 0, 12*time.Second)), summary: summarizeServers,
+		expect: expectBoth(expectSuccessWithin((*simWorld).serverY, 0, 12*time.Second), expectSuccessWithin((*simWorld).serverX, 0, 12*time.Second)), summary: summarizeServers,
 	},
 	{
-		name: "a grant is ended as it is made: another is there within seconds", o: healthyFleet(6), grants: 3,
+		name: "a token is revoked as it is granted: another follows within seconds", o: healthyFleet(6), grants: 3,
 		play: func(w *simWorld) {
 			time.Sleep(20 * time.Second)
 			w.instantFault("void", true, func() { w.revokeKey(0); w.setIdP(func(p *fakeProvider) { p.revokeNext = 1 }) })
@@ -146,11 +146,11 @@ var revocationScenarios = []tokenScenario{
 		expect: expectRecovery(26 * time.Second), summary: summarizeServers,
 	},
 	{
-		name: "an ended token after a lost Confirm: y does not wait for the pause", o: healthyFleet(6), grants: 3,
-		play: loseConfirmation, expect: expectBoth(expectSuccessWithin((*simWorld).y, 0, 3*time.Second), expectRecovery(55*time.Second)), summary: summarizeServers,
+		name: "a revoked token after a lost confirmation: y does not wait for the cooldown of x", o: healthyFleet(6), grants: 3,
+		play: loseConfirmation, expect: expectBoth(expectSuccessWithin((*simWorld).serverY, 0, 3*time.Second), expectRecovery(55*time.Second)), summary: summarizeServers,
 	},
 	{
-		name: "A, A, A: x refuses what the provider repeats for three minutes, y takes no notice", o: healthyFleet(6), grants: 2,
+		name: "A, A, A: x rejects for three minutes a token that the provider repeats, y is unaffected", o: healthyFleet(6), grants: 2,
 		play: func(w *simWorld) {
 			w.setIdP(func(p *fakeProvider) { p.caches = 1 })
 			time.Sleep(10 * time.Second)
@@ -160,17 +160,17 @@ var revocationScenarios = []tokenScenario{
 		expect: expectBoth(expectYUnharmed, expectBoth(expectRecovery(191*time.Second), expectMaxCalls(8))), summary: summarizeServers,
 	},
 	{
-		name: "A, B, A, B: two caching nodes behind a balancer, x refuses the token of one", o: healthyFleet(6), grants: 5,
+		name: "A, B, A, B: two caching nodes behind a balancer, x rejects the token of one", o: healthyFleet(6), grants: 5,
 		play: func(w *simWorld) {
 			w.setIdP(func(p *fakeProvider) { p.caches = 2 })
 			time.Sleep(10 * time.Second)
 			w.withFault("refuses", true, 6*time.Minute, func() func() { return w.startRejecting(0, 0, rejectOnly(w.currentGrant(0))) })
 			time.Sleep(10 * time.Second)
 		},
-		expect: expectBoth(expectYUnharmed, expectBoth(expectSuccessWithin((*simWorld).x, 0, 3*time.Second), expectMaxCalls(16))), summary: summarizeServers,
+		expect: expectBoth(expectYUnharmed, expectBoth(expectSuccessWithin((*simWorld).serverX, 0, 3*time.Second), expectMaxCalls(16))), summary: summarizeServers,
 	},
 	{
-		name: "A, A, A: the provider repeats for a minute what it has ended", o: healthyFleet(6), grants: 2,
+		name: "A, A, A: the provider repeats a revoked token for a minute", o: healthyFleet(6), grants: 2,
 		play: func(w *simWorld) {
 			w.setIdP(func(p *fakeProvider) { p.caches, p.repeatsRevoked = 1, true })
 			time.Sleep(10 * time.Second)
@@ -223,18 +223,18 @@ func loseConfirmation(w *simWorld) {
 	w.suspendLoad(true)
 	time.Sleep(time.Second)
 	far := w.leaderOrder(0)[5]
-	w.x().responseDelay = 200 * time.Millisecond
+	w.serverX().responseDelay = 200 * time.Millisecond
 	w.instantFault("void", true, func() { w.revokeKey(0) })
-	w.tasks.Go(func() { far.get(0) }) // rejected at 0.2 s, new token at 0.3 s, accepted at 0.5 s
+	w.tasks.Go(func() { far.queryFirstServer(0) }) // rejected at 0.2 s, new token at 0.3 s, accepted at 0.5 s
 	time.Sleep(400 * time.Millisecond)
-	w.instantFault("kill", false, func() { far.node.stop(kill) }) // no restart: a new instance might lead and would know of no cooldown
+	w.instantFault("kill", false, func() { far.node.stop(kill) }) // The node is not restarted, because a new instance might become the leader and would not know of the cooldown.
 	time.Sleep(5 * time.Second)
-	w.x().responseDelay = 0
+	w.serverX().responseDelay = 0
 	w.suspendLoad(false)
 	time.Sleep(5 * time.Second)
 	w.instantFault("void", true, func() { w.revokeKey(0) })
 	w.mu.Lock()
-	w.judge.deniedAt[w.x()] = w.now() // the cooldown applies, because no node knows that it could end
+	w.judge.deniedAt[w.serverX()] = w.now() // Tell the judge that the cooldown still applies, because no surviving node knows that the replacement was accepted.
 	w.mu.Unlock()
 	time.Sleep(time.Minute)
 }
@@ -248,7 +248,7 @@ func revokedTokenWins(w *simWorld) {
 	use := func(users []*nodeInstance, until time.Duration) {
 		for ; w.now() < until; time.Sleep(time.Second) {
 			for _, in := range users {
-				_ = in.get(0)
+				_ = in.queryFirstServer(0)
 			}
 		}
 	}

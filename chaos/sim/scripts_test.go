@@ -53,11 +53,11 @@ func differentParity(i, j int) bool { return i%2 != j%2 }
 
 // suspendLoad stops or resumes the background load of all nodes, so that a script can control every
 // request.
-func (w *simWorld) suspendLoad(silent bool) {
+func (w *simWorld) suspendLoad(suspended bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, n := range w.nodes {
-		n.loadSuspended = silent
+		n.loadSuspended = suspended
 	}
 }
 
@@ -67,9 +67,9 @@ var faultScripts = []faultScript{
 		play: func(*simWorld) { time.Sleep(2 * time.Minute) },
 	},
 	{
-		// A return to the old token shows only if an upload is the first request with the new token
-		// at one server, after the other server has received that token. Random load rarely has
-		// this order.
+		// This script detects a wrong fallback to the old token. Such a fallback shows only in one
+		// order of requests: server x has already received the new token, and the first request to
+		// server y after the renewal is an upload. Random load rarely produces this order.
 		name: "first upload after a renewal: it carries the new token", o: healthyFleet(3).withLifetime(time.Minute), grants: 2,
 		play: func(w *simWorld) {
 			const x, y = 0, 1
@@ -127,7 +127,7 @@ var faultScripts = []faultScript{
 		},
 	},
 	{
-		name: "5 what reached a stopped process late is not believed", o: healthyFleet(5).withLifetime(30 * time.Second), extra: 2,
+		name: "5 a paused process does not trust tokens that reached it late", o: healthyFleet(5).withLifetime(30 * time.Second), extra: 2,
 		play: func(w *simWorld) {
 			time.Sleep(5 * time.Second)
 			order := w.leaderOrder(0)
@@ -179,7 +179,7 @@ var faultScripts = []faultScript{
 		},
 	},
 	{
-		name: "11 of two that meet the older gives way", o: healthyFleet(6).modified(func(o *fleetOptions) { o.seedPeers = 6 }), grants: 4, failures: 1 << 20,
+		name: "11 when halves meet, the newer token wins", o: healthyFleet(6).modified(func(o *fleetOptions) { o.seedPeers = 6 }), grants: 4, failures: 1 << 20,
 		play: func(w *simWorld) {
 			w.withFault("halves", false, 248*time.Second, func() func() {
 				undo := w.addLinkFault(cutLinks(differentParity))
@@ -231,15 +231,15 @@ var faultScripts = []faultScript{
 			n.stop(leave)
 			w.setIdP(func(p *fakeProvider) { p.latency = 4 * time.Second })
 			at := w.leaderOrder(0)[4]
-			w.tasks.Go(func() { at.get(0) })
+			w.tasks.Go(func() { at.queryFirstServer(0) })
 			time.Sleep(100 * time.Millisecond)
 			w.instantFault("join", true, func() { n.start() })
 			for i := range 30 {
 				time.Sleep(100 * time.Millisecond)
 				in := w.runningInstances()[i%5]
-				w.tasks.Go(func() { in.get(0) })
+				w.tasks.Go(func() { in.queryFirstServer(0) })
 				if in := n.runningInstance(); i > 6 {
-					w.tasks.Go(func() { in.get(0) })
+					w.tasks.Go(func() { in.queryFirstServer(0) })
 				}
 			}
 			time.Sleep(5 * time.Second)
@@ -258,20 +258,20 @@ var faultScripts = []faultScript{
 			time.Sleep(time.Second)
 			w.setIdP(func(p *fakeProvider) { p.latency = 7 * time.Second })
 			at := w.leaderOrder(0)[1]
-			w.tasks.Go(func() { at.get(0) })
+			w.tasks.Go(func() { at.queryFirstServer(0) })
 			time.Sleep(100 * time.Millisecond)
 			for _, n := range stopped {
 				w.instantFault("join", true, func() { n.start() })
 				time.Sleep(700 * time.Millisecond)
 				for _, in := range w.runningInstances() {
-					w.tasks.Go(func() { in.get(0) })
+					w.tasks.Go(func() { in.queryFirstServer(0) })
 				}
 			}
 			time.Sleep(10 * time.Second)
 		},
 	},
 	{
-		name: "the first three have lost their way, two far nodes ask at once", o: healthyFleet(10), grants: 1,
+		name: "the first three cannot reach the provider, two far nodes request at once", o: healthyFleet(10), grants: 1,
 		play: func(w *simWorld) {
 			w.suspendLoad(true)
 			time.Sleep(5 * time.Second)
@@ -284,7 +284,7 @@ var faultScripts = []faultScript{
 			})
 			w.withFault("no-way", true, 4*time.Second, func() func() {
 				for _, i := range []int{4, 9} {
-					w.tasks.Go(func() { order[i].get(0) })
+					w.tasks.Go(func() { order[i].queryFirstServer(0) })
 				}
 				return func() {
 					w.setIdP(func(p *fakeProvider) { clear(p.blocked) })
@@ -293,14 +293,14 @@ var faultScripts = []faultScript{
 		},
 	},
 	{
-		name: "the first three have lost their way, two far nodes renew at once", o: healthyFleet(10).withLifetime(time.Minute), grants: 2,
+		name: "the first three cannot reach the provider, two far nodes renew at once", o: healthyFleet(10).withLifetime(time.Minute), grants: 2,
 		play: func(w *simWorld) {
 			w.suspendLoad(true)
 			time.Sleep(5 * time.Second)
 			order := w.leaderOrder(0)
 			far := []*nodeInstance{order[4], order[9]}
 			for _, in := range far {
-				in.get(0)
+				in.queryFirstServer(0)
 			}
 			time.Sleep(50 * time.Second) // the token is due for renewal but still valid
 			w.setIdP(func(p *fakeProvider) {
@@ -311,7 +311,7 @@ var faultScripts = []faultScript{
 			})
 			w.withFault("no-way", true, 4*time.Second, func() func() {
 				for _, in := range far {
-					w.tasks.Go(func() { in.get(0) })
+					w.tasks.Go(func() { in.queryFirstServer(0) })
 				}
 				return func() {
 					w.setIdP(func(p *fakeProvider) { clear(p.blocked) })
@@ -320,20 +320,20 @@ var faultScripts = []faultScript{
 		},
 	},
 	{
-		name: "the leader has lost its way and asks itself", o: healthyFleet(5), grants: 1,
+		name: "the leader cannot reach the provider and needs a token itself", o: healthyFleet(5), grants: 1,
 		play: func(w *simWorld) {
 			w.suspendLoad(true)
 			time.Sleep(5 * time.Second)
 			first := w.leaderOrder(0)[0]
 			w.withFault("no-way", false, 15*time.Second, func() func() {
 				w.setIdP(func(p *fakeProvider) { p.blocked[first.node.i]++ })
-				w.tasks.Go(func() { first.get(0) })
+				w.tasks.Go(func() { first.queryFirstServer(0) })
 				return func() { w.setIdP(func(p *fakeProvider) { p.blocked[first.node.i]-- }) }
 			})
 		},
 	},
 	{
-		name: "who has lost all finds the token of one who comes back while the provider is down",
+		name: "restarted nodes get the token from a returning peer while the provider is down",
 		o:    healthyFleet(3).modified(func(o *fleetOptions) { o.seed = 7 }), grants: 1, failures: 1 << 20,
 		play: func(w *simWorld) {
 			time.Sleep(5 * time.Second)
@@ -351,7 +351,7 @@ var faultScripts = []faultScript{
 				})
 				time.Sleep(3 * time.Second)
 				for _, in := range w.runningInstances() {
-					if err := in.get(0); err != nil {
+					if err := in.queryFirstServer(0); err != nil {
 						w.mu.Lock()
 						w.judge.addViolation(available, "%s has no token: %v", in, err)
 						w.mu.Unlock()
@@ -374,7 +374,7 @@ var faultScripts = []faultScript{
 		},
 	},
 	{
-		name: "22 provider down: serve to the end, one prober", o: healthyFleet(20).withLifetime(time.Minute), failures: 1 << 20, calls: 30,
+		name: "22 provider down: the token is served until it expires, and one node retries", o: healthyFleet(20).withLifetime(time.Minute), failures: 1 << 20, calls: 30,
 		play: func(w *simWorld) {
 			time.Sleep(20 * time.Second)
 			w.withFault("idp-5xx", true, 70*time.Second, func() func() {
@@ -403,7 +403,7 @@ var faultScripts = []faultScript{
 		},
 	},
 	{
-		name: "a leader whose way takes 8 s", o: healthyFleet(3), grants: 1, maxWait: 4 * time.Second,
+		name: "a leader that needs 8 s to connect to the provider", o: healthyFleet(3), grants: 1, maxWait: 4 * time.Second,
 		play: func(w *simWorld) {
 			w.suspendLoad(true)
 			time.Sleep(5 * time.Second)
@@ -411,7 +411,7 @@ var faultScripts = []faultScript{
 			w.withFault("way-slow", false, 20*time.Second, func() func() {
 				w.setIdP(func(p *fakeProvider) { p.connectDelay[order[0].node.i] = 8 * time.Second })
 				for _, in := range order {
-					w.tasks.Go(func() { in.get(0) })
+					w.tasks.Go(func() { in.queryFirstServer(0) })
 				}
 				return func() { w.setIdP(func(p *fakeProvider) { clear(p.connectDelay) }) }
 			})
@@ -431,7 +431,7 @@ var faultScripts = []faultScript{
 				for _, in := range w.leaderOrder(0) {
 					w.tasks.Go(func() {
 						began := w.now()
-						err := in.get(0)
+						err := in.queryFirstServer(0)
 						w.mu.Lock()
 						defer w.mu.Unlock()
 						if took := w.now() - began; err != nil || took > maxRequestTime {
@@ -444,12 +444,12 @@ var faultScripts = []faultScript{
 		},
 	},
 	{
-		name: "24 Retry-After outlives the leader that heard it", o: healthyFleet(6), failures: 1 << 20, grants: 1,
+		name: "24 Retry-After outlives the leader that received it", o: healthyFleet(6), failures: 1 << 20, grants: 1,
 		play: func(w *simWorld) {
 			w.suspendLoad(true)
 			w.setIdP(func(p *fakeProvider) { p.failure = idpFailure{status: 429, retryAfter: 40 * time.Second} })
 			time.Sleep(5 * time.Second)
-			w.instantFault("idp-429", true, func() { w.leaderOrder(0)[3].get(0) })
+			w.instantFault("idp-429", true, func() { w.leaderOrder(0)[3].queryFirstServer(0) })
 			w.suspendLoad(false)
 			time.Sleep(5 * time.Second)
 			for range 3 {
@@ -492,7 +492,7 @@ var faultScripts = []faultScript{
 				return undo
 			})
 			for range 5 {
-				late.runningInstance().get(0)
+				late.runningInstance().queryFirstServer(0)
 				time.Sleep(100 * time.Millisecond)
 			}
 		},

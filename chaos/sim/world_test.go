@@ -63,7 +63,7 @@ func simulate(t *testing.T, o fleetOptions, play func(w *simWorld), checks ...fu
 	t.Helper()
 	w := &simWorld{o: o, t: t, events: newEventLog()}
 	synctest.Test(t, func(*testing.T) {
-		w.open()
+		w.startFleet()
 		play(w)
 		w.endFaultsAndConverge()
 		w.close()
@@ -76,7 +76,7 @@ func simulate(t *testing.T, o fleetOptions, play func(w *simWorld), checks ...fu
 	return w
 }
 
-func (w *simWorld) open() {
+func (w *simWorld) startFleet() {
 	w.began = time.Now()
 	w.rng = rand.New(rand.NewPCG(w.o.seed, 1)) //nolint:gosec // runs must be reproducible
 	w.net = memnet.New(w.o.seed + 1)

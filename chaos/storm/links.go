@@ -70,8 +70,8 @@ func (l *Links) Drop(ctx context.Context, d time.Duration, pairs ...[2]int) erro
 		return err
 	}
 	Pause(ctx, d)
-	// The filters are lifted before the timeline records it, so that nodes that the timeline shows
-	// as one component really are connected.
+	// Lift the filters first, and only then record the end of the fault in the timeline. Nodes that
+	// the timeline shows as connected must really be connected.
 	l.mu.Lock()
 	l.countUnblocking(pairs, 1)
 	l.mu.Unlock()

@@ -67,8 +67,8 @@ func (z zitadelStore) CreateAccessToken(ctx context.Context, r op.TokenRequest) 
 	return id, time.Now().Add(z.s.lifetime()), err
 }
 
-// SetIntrospectionFromToken implements op.Storage. The example looks the subject up
-// among its users.
+// SetIntrospectionFromToken implements op.Storage. The example's storage looks the subject up among
+// its own users, so the subject is replaced by one of these users.
 func (z zitadelStore) SetIntrospectionFromToken(ctx context.Context, response *oidc.IntrospectionResponse, token, _, client string) error {
 	return z.Storage.SetIntrospectionFromToken(ctx, response, token, "id1", client)
 }

@@ -48,8 +48,8 @@ func main() {
 	fmt.Print(token)
 }
 
-// plainHTTPTransport switches requests to http, because a library insists on Google's own https
-// address.
+// plainHTTPTransport switches requests from https to http. Google's library always uses its own
+// https address for some requests, but the fake service speaks only http.
 type plainHTTPTransport struct{ http.RoundTripper }
 
 func (p plainHTTPTransport) RoundTrip(r *http.Request) (*http.Response, error) {
