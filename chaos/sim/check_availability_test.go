@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"orthanc-oauth/backend"
-	"orthanc-oauth/chaos/history"
 	"orthanc-oauth/cluster"
 )
 
@@ -86,12 +85,8 @@ func (r *clientRequest) deniedByServer() bool {
 // cooldownMayApply reports whether the request's server rejected a valid token so recently that a
 // replacement cooldown may still be in effect.
 func (c *invariantChecker) cooldownMayApply(g *clientRequest) bool {
-	for n, s := range c.w.servers[g.key] {
-		if at, ever := c.deniedAt[s]; ever && at >= g.startedAt-backend.MaxPace && (n == g.to || !history.Replaces) {
-			return true
-		}
-	}
-	return false
+	at, ever := c.deniedAt[c.w.servers[g.key][g.to]]
+	return ever && at >= g.startedAt-backend.MaxPace
 }
 
 // replacementUnconfirmed reports whether the request's server may still be in the cooldown of a

@@ -311,10 +311,7 @@ func (g *tokenGrant) newerThan(o *tokenGrant) bool {
 // trackRegression records a regression if an instance goes back to an older token while the newer
 // token is live. All servers of a key are tracked together, under the key's first server.
 func (c *invariantChecker) trackRegression(in *nodeInstance, to *fakeArchive, g *tokenGrant) {
-	first := to
-	if history.Replaces {
-		first = c.w.servers[to.key][0]
-	}
+	first := c.w.servers[to.key][0]
 	last := in.served[first]
 	switch now := c.w.now(); {
 	case last == nil || g == last.g || g.newerThan(last.g):

@@ -175,13 +175,10 @@ func (w *simWorld) trailBreaches(key int) map[invariantName][]history.Breach {
 }
 
 // checkTrails records the violations found in the Trail of every key.
-func (w *simWorld) checkTrails(except ...invariantName) {
+func (w *simWorld) checkTrails() {
 	for k := range w.records {
 		for invariant, breaches := range w.trailBreaches(k) {
 			for _, b := range breaches {
-				if slices.Contains(except, invariant) {
-					continue
-				}
 				w.judge.addViolation(invariant, "%.3f s, key %d: %s", b.At.Seconds(), k, b.Text)
 			}
 		}

@@ -12,7 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"orthanc-oauth/chaos/history"
 	"orthanc-oauth/internal/testkit/memnet"
 )
 
@@ -210,9 +209,7 @@ func (w *simWorld) reportViolations() {
 	w.t.Helper()
 	w.judge.attributeExtras()
 	w.judge.checkRegressions()
-	if history.Replaces {
-		w.checkTrails()
-	}
+	w.checkTrails()
 	if w.events.tokenInLogs() {
 		w.judge.addViolation(secret, "a token is in a log")
 	}
