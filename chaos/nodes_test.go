@@ -205,11 +205,11 @@ type errorEnvelope struct {
 	Details map[string]any
 }
 
-func (r httpResponse) parseError() (f errorEnvelope) {
+func (r httpResponse) parseError() (envelope errorEnvelope) {
 	var v struct{ Data *errorEnvelope }
-	v.Data = &f
+	v.Data = &envelope
 	_ = json.Unmarshal(r.body, &v) // A body without an envelope yields an empty result, which fails the caller's assertion.
-	return f
+	return envelope
 }
 
 func (r httpResponse) String() string {

@@ -54,7 +54,7 @@ var unusualResponseRows = []comparisonRow{
 	{name: "no type", archive: respondWith(statusOK + storedBody)},
 	{name: "201 Created", archive: respondWith("HTTP/1.1 201 Created\r\n" + typeJSON + storedBody)},
 	{name: "203 of a proxy that has changed the answer", archive: respondWith("HTTP/1.1 203 Non-Authoritative Information\r\n" + typeJSON + storedBody)},
-	{name: "no reason phrase", archive: respondWith("HTTP/1.1 200 \r\n" + typeJSON + storedBody)},                                    // Tomcat 8.5, sendReasonPhrase
+	{name: "no reason phrase", archive: respondWith("HTTP/1.1 200 \r\n" + typeJSON + storedBody)},                             // Tomcat 8.5, sendReasonPhrase
 	{name: "no blank after the status", archive: respondWith("HTTP/1.1 200\r\n" + typeJSON + storedBody)},                     // cmullaparthi/ibrowse#16
 	{name: "HTTP 1.0 without a length", archive: respondAndClose("HTTP/1.0 200 OK\r\n" + typeJSON + "\r\n" + storedResponse)}, // Python's http.server
 	{name: "end of the connection as end of the answer", archive: respondAndClose(statusOK + typeJSON + "\r\n" + storedResponse), query: true},

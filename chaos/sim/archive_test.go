@@ -39,8 +39,8 @@ type fakeArchive struct {
 // removal.
 type activeRejection struct{ rule rejectionRule }
 
-// rejectionRule reports whether a server rejects request q with the valid token g.
-type rejectionRule func(q *clientRequest, g *tokenGrant) bool
+// rejectionRule reports whether a server rejects a request with the valid token g.
+type rejectionRule func(request *clientRequest, g *tokenGrant) bool
 
 func (a *fakeArchive) String() string { return fmt.Sprintf("%c%d", "xy"[a.n], a.key) }
 
@@ -49,8 +49,8 @@ func (a *fakeArchive) url() string {
 }
 
 // deniesToken reports whether the server rejects a token although it is valid at the provider.
-func (a *fakeArchive) deniesToken(q *clientRequest, g *tokenGrant) bool {
-	return slices.ContainsFunc(a.rejections, func(r *activeRejection) bool { return r.rule(q, g) })
+func (a *fakeArchive) deniesToken(request *clientRequest, g *tokenGrant) bool {
+	return slices.ContainsFunc(a.rejections, func(r *activeRejection) bool { return r.rule(request, g) })
 }
 
 func rejectEverything(*clientRequest, *tokenGrant) bool { return true }
@@ -63,12 +63,12 @@ func rejectOnly(g *tokenGrant) rejectionRule {
 // however often that request is retried.
 func rejectEveryThirdRequest() rejectionRule {
 	n, forbidden := make(map[*nodeInstance]int), make(map[*clientRequest]bool)
-	return func(q *clientRequest, _ *tokenGrant) bool {
-		if _, known := forbidden[q]; !known {
-			n[q.in]++
-			forbidden[q] = n[q.in]%3 == 0
+	return func(request *clientRequest, _ *tokenGrant) bool {
+		if _, known := forbidden[request]; !known {
+			n[request.in]++
+			forbidden[request] = n[request.in]%3 == 0
 		}
-		return forbidden[q]
+		return forbidden[request]
 	}
 }
 
@@ -114,15 +114,15 @@ func (a archiveTransport) handleRequest(req *http.Request) (*http.Response, time
 	defer w.mu.Unlock()
 	g := w.idp.byToken[token]
 	w.judge.checkSentToken(a.in, a.to, g)
-	s, q := sendAttempt{at: w.now(), g: g}, req.Context().Value(requestKey{}).(*clientRequest)
-	if s.rejected = g == nil || !g.isValid(s.at); !s.rejected && a.to.deniesToken(q, g) {
+	s, request := sendAttempt{at: w.now(), g: g}, req.Context().Value(requestKey{}).(*clientRequest)
+	if s.rejected = g == nil || !g.isValid(s.at); !s.rejected && a.to.deniesToken(request, g) {
 		s.rejected, s.denied = true, true
 		w.judge.deniedAt[a.to], g.denied = s.at, true
 	}
 	s.ambiguous = s.rejected && a.to.style != unauthorized
 	if g != nil {
 		s.gen = a.in.gens[g]
-		q.attempts = append(q.attempts, s)
+		request.attempts = append(request.attempts, s)
 	}
 	if s.rejected {
 		return a.to.rejectionResponse(req), a.to.responseDelay

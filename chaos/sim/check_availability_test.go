@@ -17,46 +17,46 @@ var errRejected = errors.New("the archive rejected the token")
 const maxRequestTime = 10 * time.Second
 
 // recordResult records and checks the result of a request. It returns the request's error.
-func (w *simWorld) recordResult(g *clientRequest, status int, err error) error {
+func (w *simWorld) recordResult(request *clientRequest, status int, err error) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err == nil && status != 200 {
 		err = errRejected
 	}
 	j, now := &w.judge, w.now()
-	excused := g.in.dead || g.in.ctx.Err() != nil || g.in.pausedAt >= g.startedAt || g.in.node.pauses > 0
-	w.records[g.key].requests = append(w.records[g.key].requests, finishedRequest{g, now, err, excused})
+	excused := request.in.dead || request.in.ctx.Err() != nil || request.in.pausedAt >= request.startedAt || request.in.node.pauses > 0
+	w.records[request.key].requests = append(w.records[request.key].requests, finishedRequest{request, now, err, excused})
 	if excused {
 		return err // the instance was stopped or paused meanwhile
 	}
 	j.gets++
-	took := now - g.startedAt
-	healthy := w.idp.isHealthy() && w.idp.healthySince <= g.startedAt && j.backoffUntil[g.key] <= g.startedAt && !j.repeatedRevokedToken(g.key)
+	took := now - request.startedAt
+	healthy := w.idp.isHealthy() && w.idp.healthySince <= request.startedAt && j.backoffUntil[request.key] <= request.startedAt && !j.repeatedRevokedToken(request.key)
 	if healthy {
 		j.slowest = max(j.slowest, took)
 	}
 	switch {
-	case errors.Is(err, errRejected) && g.nonReplayable:
+	case errors.Is(err, errRejected) && request.nonReplayable:
 		j.lost++ // the key's Trail decides whether the loss was avoidable
-	case errors.Is(err, errRejected), err != nil && g.deniedByServer():
+	case errors.Is(err, errRejected), err != nil && request.deniedByServer():
 		j.rejected++
-		j.checkRejectedRequest(g, healthy, err)
+		j.checkRejectedRequest(request, healthy, err)
 	case err != nil:
 		j.failed++
-		j.checkFailedRequest(g, healthy, err)
-	case now-max(g.startedAt, j.topologyChangedAt, w.idp.reachableSince[g.in.node.i]) > maxRequestTime && healthy:
-		j.addViolation(available, "%v waited %v for key %d", g.in, took, g.key)
+		j.checkFailedRequest(request, healthy, err)
+	case now-max(request.startedAt, j.topologyChangedAt, w.idp.reachableSince[request.in.node.i]) > maxRequestTime && healthy:
+		j.addViolation(available, "%v waited %v for key %d", request.in, took, request.key)
 	}
 	return err
 }
 
 // checkRejectedRequest checks a request whose retry was rejected too, or that could not be retried
 // because no other token was available.
-func (c *invariantChecker) checkRejectedRequest(g *clientRequest, healthy bool, err error) {
-	if c.cooldownMayApply(g) || c.replacementUnconfirmed(g) || c.belowAmbiguousThreshold(g) || c.w.idp.recentlySingleToken(g.startedAt) || g.tokenRevokedBeforeArrival() || c.revokedSince(g.key, g.startedAt) {
+func (c *invariantChecker) checkRejectedRequest(request *clientRequest, healthy bool, err error) {
+	if c.cooldownMayApply(request) || c.replacementUnconfirmed(request) || c.belowAmbiguousThreshold(request) || c.w.idp.recentlySingleToken(request.startedAt) || request.tokenRevokedBeforeArrival() || c.revokedSince(request.key, request.startedAt) {
 		return // a replacement cooldown applies, or the next token would work
 	}
-	c.checkFailedRequest(g, healthy, err)
+	c.checkFailedRequest(request, healthy, err)
 }
 
 // tokenRevokedBeforeArrival reports whether the rejected token was already revoked when the
@@ -84,29 +84,29 @@ func (r *clientRequest) deniedByServer() bool {
 
 // cooldownMayApply reports whether the request's server rejected a valid token so recently that a
 // replacement cooldown may still be in effect.
-func (c *invariantChecker) cooldownMayApply(g *clientRequest) bool {
-	at, ever := c.deniedAt[c.w.servers[g.key][g.to]]
-	return ever && at >= g.startedAt-backend.MaxPace
+func (c *invariantChecker) cooldownMayApply(request *clientRequest) bool {
+	at, ever := c.deniedAt[c.w.servers[request.key][request.to]]
+	return ever && at >= request.startedAt-backend.MaxPace
 }
 
 // replacementUnconfirmed reports whether the request's server may still be in the cooldown of a
 // recent replacement. The cooldown ends early only if a node confirms that the server accepts the
 // replacement, which takes a successful retry. No confirmation arrives if the replacement was
 // requested by an upload, which is not retried, or by an unreachable node.
-func (c *invariantChecker) replacementUnconfirmed(g *clientRequest) bool {
+func (c *invariantChecker) replacementUnconfirmed(request *clientRequest) bool {
 	var last *tokenGrant
 	rejected := false
 	for _, o := range c.w.idp.grants {
-		if o.key != g.key || o.grantedAt > g.startedAt {
+		if o.key != request.key || o.grantedAt > request.startedAt {
 			continue
 		}
-		if rejected && o.grantedAt > g.startedAt-backend.MinPace {
+		if rejected && o.grantedAt > request.startedAt-backend.MinPace {
 			last = o
 		}
 		rejected = rejected || o.reported
 	}
-	return last != nil && !slices.ContainsFunc(c.w.records[g.key].requests, func(r finishedRequest) bool {
-		return r.to == g.to && r.succeededOnRetry() && r.attempts[len(r.attempts)-1].g.grantedAt >= last.grantedAt && (r.in == g.in || !c.networkOrNodeFaultBetween(last.grantedAt, c.w.now()))
+	return last != nil && !slices.ContainsFunc(c.w.records[request.key].requests, func(r finishedRequest) bool {
+		return r.to == request.to && r.succeededOnRetry() && r.attempts[len(r.attempts)-1].g.grantedAt >= last.grantedAt && (r.in == request.in || !c.networkOrNodeFaultBetween(last.grantedAt, c.w.now()))
 	})
 }
 
@@ -116,17 +116,17 @@ const ambiguousThreshold = 3
 
 // belowAmbiguousThreshold reports whether the request was rejected ambiguously and its node has not
 // yet seen enough such rejections to request a replacement.
-func (c *invariantChecker) belowAmbiguousThreshold(g *clientRequest) bool {
-	if len(g.attempts) == 0 || !g.attempts[len(g.attempts)-1].ambiguous {
+func (c *invariantChecker) belowAmbiguousThreshold(request *clientRequest) bool {
+	if len(request.attempts) == 0 || !request.attempts[len(request.attempts)-1].ambiguous {
 		return false
 	}
 	rejected := 0
-	for _, r := range c.w.records[g.key].requests { // includes this request
-		if r.in != g.in || r.to != g.to {
+	for _, r := range c.w.records[request.key].requests { // includes this request
+		if r.in != request.in || r.to != request.to {
 			continue
 		}
 		for _, s := range r.attempts {
-			if s.ambiguous && s.rejected && s.g == g.attempts[len(g.attempts)-1].g {
+			if s.ambiguous && s.rejected && s.g == request.attempts[len(request.attempts)-1].g {
 				rejected++
 			}
 		}
@@ -139,24 +139,24 @@ func (c *invariantChecker) belowAmbiguousThreshold(g *clientRequest) bool {
 const reconnectTimeout = 30*time.Second + backend.FlightBudget
 
 // checkFailedRequest checks a request that got no token.
-func (c *invariantChecker) checkFailedRequest(g *clientRequest, healthy bool, err error) {
-	c.w.events.add(g.in.String(), "get of key %d failed after %v: %v", g.key, c.w.now()-g.startedAt, err)
-	reach := c.w.componentOf(g.in)
-	topologyStable := c.topologyChangedAt <= g.startedAt
-	ownConnectionCounts := topologyStable || !c.lossySince(g.startedAt) // During packet loss, a partition costs seconds for each peer that the node tries, so the request may time out first.
+func (c *invariantChecker) checkFailedRequest(request *clientRequest, healthy bool, err error) {
+	c.w.events.add(request.in.String(), "get of key %d failed after %v: %v", request.key, c.w.now()-request.startedAt, err)
+	reach := c.w.componentOf(request.in)
+	topologyStable := c.topologyChangedAt <= request.startedAt
+	ownConnectionCounts := topologyStable || !c.lossySince(request.startedAt) // During packet loss, a partition costs seconds for each peer that the node tries, so the request may time out first.
 	if healthy {
 		for i := range reach {
-			if c.w.idp.reachableFrom(i) && (topologyStable || ownConnectionCounts && i == g.in.node.i) && (c.w.idp.reachableSince[i] == 0 || c.w.idp.reachableSince[i] <= g.startedAt-reconnectTimeout) {
-				if in := c.w.nodes[i].in; in == nil || !c.canRequestFrom(g.in, in) {
+			if c.w.idp.reachableFrom(i) && (topologyStable || ownConnectionCounts && i == request.in.node.i) && (c.w.idp.reachableSince[i] == 0 || c.w.idp.reachableSince[i] <= request.startedAt-reconnectTimeout) {
+				if in := c.w.nodes[i].in; in == nil || !c.canRequestFrom(request.in, in) {
 					continue
 				}
-				c.addViolation(available, "%v got no token for key %d although n%d can reach the provider: %v", g.in, g.key, i, err)
+				c.addViolation(available, "%v got no token for key %d although n%d can reach the provider: %v", request.in, request.key, i, err)
 				return
 			}
 		}
 	}
-	if h, t := c.findReachableToken(g, reach); t != nil && topologyStable && !c.repeatedRevokedToken(g.key) && c.canRequestFrom(g.in, h) {
-		c.addViolation(available, "%v got no token for key %d although %v holds %v: %v", g.in, g.key, h, t, err)
+	if h, t := c.findReachableToken(request, reach); t != nil && topologyStable && !c.repeatedRevokedToken(request.key) && c.canRequestFrom(request.in, h) {
+		c.addViolation(available, "%v got no token for key %d although %v holds %v: %v", request.in, request.key, h, t, err)
 	}
 }
 
@@ -194,14 +194,14 @@ func (c *invariantChecker) hasMember(in, h *nodeInstance) bool {
 
 // findReachableToken returns a live token and its holder, if a reachable node has held the token
 // since before the request and it lives long enough to be worth sharing.
-func (c *invariantChecker) findReachableToken(g *clientRequest, reach map[int]bool) (*nodeInstance, *tokenGrant) {
+func (c *invariantChecker) findReachableToken(request *clientRequest, reach map[int]bool) (*nodeInstance, *tokenGrant) {
 	const minRemaining = 10 * time.Second
-	lookupTime := 3 * c.w.longestRoundTrip(g.in) // time to connect and make one request
-	if c.lossySince(g.startedAt - discoveryTime) {
+	lookupTime := 3 * c.w.longestRoundTrip(request.in) // time to connect and make one request
+	if c.lossySince(request.startedAt - discoveryTime) {
 		lookupTime += discoveryTime // The digest that announces the token may be lost. A node whose token request was refused then finds the token only when it queries its peers, every 3 s.
 	}
 	for _, t := range c.w.idp.grants {
-		if t.key != g.key || t.revoked || t.deleted || t.inFlight || t.arrivedAt+lookupTime >= g.startedAt || c.w.now() >= surelyValidUntil(t)-minRemaining {
+		if t.key != request.key || t.revoked || t.deleted || t.inFlight || t.arrivedAt+lookupTime >= request.startedAt || c.w.now() >= surelyValidUntil(t)-minRemaining {
 			continue
 		}
 		for h := range t.holders {

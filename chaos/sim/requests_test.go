@@ -78,10 +78,10 @@ func (in *nodeInstance) queryFirstServer(k int) error { return in.sendRequest(k,
 func (in *nodeInstance) sendRequest(k, to int, nonReplayable bool) error {
 	in.inFlight.Add(1)
 	defer in.inFlight.Add(-1)
-	g := &clientRequest{in: in, key: k, to: to, nonReplayable: nonReplayable, startedAt: in.node.w.now()}
-	ctx, cancel := context.WithTimeout(context.WithValue(context.Background(), requestKey{}, g), requestTimeout)
+	request := &clientRequest{in: in, key: k, to: to, nonReplayable: nonReplayable, startedAt: in.node.w.now()}
+	ctx, cancel := context.WithTimeout(context.WithValue(context.Background(), requestKey{}, request), requestTimeout)
 	defer cancel()
-	req, err := g.newHTTPRequest(ctx)
+	req, err := request.newHTTPRequest(ctx)
 	if err != nil {
 		return err
 	}
@@ -94,7 +94,7 @@ func (in *nodeInstance) sendRequest(k, to int, nonReplayable bool) error {
 		}
 		resp.Body.Close()
 	}
-	return in.node.w.recordResult(g, status, err)
+	return in.node.w.recordResult(request, status, err)
 }
 
 func (r *clientRequest) newHTTPRequest(ctx context.Context) (*http.Request, error) {

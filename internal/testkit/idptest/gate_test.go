@@ -83,13 +83,13 @@ func TestGate_FollowsItsScript(t *testing.T) {
 		script GateScript
 		want   []int
 	}{
-		"refuses the next two": {GateScript{RejectNext: 2}, []int{401, 401, 200}},
-		"refuses a path":       {GateScript{RejectPath: "/stud"}, []int{401, 401, 401}},
-		"refuses another path": {GateScript{RejectPath: "/series"}, []int{200, 200, 200}},
-		"forbids":              {GateScript{Forbid: true}, []int{403, 403, 403}},
-		"refuses after a read": {GateScript{RejectNext: 1, Drain: true}, []int{401, 200, 200}},
-		"rejects a live token":    {GateScript{RejectStatus: 401}, []int{401, 401, 401}},
-		"sends to a login":     {GateScript{RejectStatus: 302}, []int{302, 302, 302}},
+		"refuses the next two":           {GateScript{RejectNext: 2}, []int{401, 401, 200}},
+		"refuses a path":                 {GateScript{RejectPath: "/stud"}, []int{401, 401, 401}},
+		"refuses another path":           {GateScript{RejectPath: "/series"}, []int{200, 200, 200}},
+		"forbids":                        {GateScript{Forbid: true}, []int{403, 403, 403}},
+		"refuses after a read":           {GateScript{RejectNext: 1, Drain: true}, []int{401, 200, 200}},
+		"rejects a live token":           {GateScript{RejectStatus: 401}, []int{401, 401, 401}},
+		"sends to a login":               {GateScript{RejectStatus: 302}, []int{302, 302, 302}},
 		"RejectSeen accepts a new token": {GateScript{RejectStatus: 403, RejectSeen: true}, []int{200, 200, 200}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -264,10 +264,10 @@ func TestResponse_SlowResponses(t *testing.T) {
 		timeout time.Duration
 		ok      bool
 	}{
-		"late":            {Response{Delay: 30 * time.Second}, 31 * time.Second, true},
-		"too late":        {Response{Delay: 30 * time.Second}, 29 * time.Second, false},
-		"hangs":           {Response{Kind: Hang}, time.Hour, false},
-		"drips":           {Response{Kind: Drip}, 10 * time.Second, false},
+		"late":                        {Response{Delay: 30 * time.Second}, 31 * time.Second, true},
+		"too late":                    {Response{Delay: 30 * time.Second}, 29 * time.Second, false},
+		"hangs":                       {Response{Kind: Hang}, time.Hour, false},
+		"drips":                       {Response{Kind: Drip}, 10 * time.Second, false},
 		"drips within a long timeout": {Response{Kind: Drip}, 2 * time.Minute, true},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -45,7 +45,7 @@ type testEnv struct {
 	archive, provider             http.Handler
 	archiveServer, providerServer *httptest.Server
 	idp                           *idptest.IdP      // the default provider
-	placeholders                  map[string]string // see expand
+	placeholders                  map[string]string // see expandPlaceholders
 
 	build      compattest.Build
 	fleet      *proctest.Fleet

@@ -20,7 +20,7 @@ const (
 )
 
 // A scenario is a set-up and the steps that a user performs with it. Its texts may contain the
-// placeholders of [testEnv.expand].
+// placeholders of [testEnv.expandPlaceholders].
 type scenario struct {
 	name string
 	host hostKind
