@@ -38,20 +38,20 @@ func TestIncidents_CommandsWork(t *testing.T) {
 	renewGossipSecret(t, fleet, page["The gossip secret has leaked"])
 
 	fleet[0].idp.ClearScript()
-	quota := page["The provider's quota is gone"]
+	quota := page["The token quota is used up"]
 	fleet.waitForOutput(t, quota[0], "THIS MONTH", "gossip   3  ")
 	fleet.mustRunBlock(t, fleet[0], "", quota[1])
 
 	key, err := os.ReadFile(filepath.Join(fleet[2].dir, "gossip.key"))
 	must(t, err)
-	apart := page["The fleet has fallen apart"]
+	apart := page["The fleet is split"]
 	fleet[2].writeFile("gossip.key", runCommand(t, "", "keygen").out)
 	fleet.waitForOutput(t, apart[0], "has a different gossip secret")
 	fleet[2].writeFile("gossip.key", string(key))
 	fleet.waitForOutput(t, apart[1], "gossip   3  ")
 
 	must(t, fleet[2].cmd.Process.Kill())
-	fleet.waitForOutput(t, page["A machine was broken into"][0], "no answer", "gossip   2  ")
+	fleet.waitForOutput(t, page["A machine is compromised"][0], "no answer", "gossip   2  ")
 }
 
 func renewClientSecret(t *testing.T, fleet sidecarFleet, blocks []string) {
