@@ -25,7 +25,7 @@ func main() {
 	defer stop()
 	root := &cobra.Command{
 		Use:           "orthanc-oauth-lab",
-		Short:         "A fleet to watch, and an identity provider that does as it is told",
+		Short:         "Run the demo, or a scripted identity provider for tests",
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
@@ -40,18 +40,22 @@ func newDemoCommand() *cobra.Command {
 	var opts demo.Options
 	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "Watch a fleet share one token: nothing to install, nothing left behind",
-		Long: `Demo starts a fleet on loopback in a temporary folder, sends studies through it,
-and shows the identity provider's own count of token requests: while instances
-join, while the leader is killed, while the token is renewed, and after the
-remote has revoked it. Every step is checked; the exit code is 0 only if
-everything shown was true. It takes about half a minute.
+		Short: "Show how a fleet of instances shares one token",
+		Long: `The demo starts a fleet of instances, an archive and an identity provider on this
+machine, and sends studies to the archive. It shows how many token requests the
+identity provider receives when instances start, when one is killed, when the
+token is renewed, and when the token is revoked. It takes about half a minute,
+and then stops all its processes and deletes its temporary files.
 
-Without --orthanc the instances are sidecars and the remote is a small DICOMweb
-server inside of this program: no package and no root are needed, except that
---backend redis wants a redis-server to start. With --orthanc they are real
-Orthancs of Debian's packages, which "make demo" installs, or the one that the
-variable ` + proctest.OrthancVar + ` names.`,
+By default, the instances are sidecars and the archive is a small built-in
+DICOMweb server. This needs no packages and no root access, except that
+--backend redis needs redis-server.
+
+With --orthanc, the instances and the archive are real Orthanc servers. The demo
+uses Debian's Orthanc, which "make demo" installs, or the binary named in the
+environment variable ` + proctest.OrthancVar + `.
+
+Exit code: 0 if every step had the expected result, otherwise 1.`,
 		Example: `  go run ./cmd/orthanc-oauth-lab demo
   go run ./cmd/orthanc-oauth-lab demo --backend memory
   make demo BACKEND=redis
@@ -74,12 +78,12 @@ variable ` + proctest.OrthancVar + ` names.`,
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&opts.Backend, "backend", "gossip", "gossip, redis or memory")
-	f.BoolVar(&opts.Orthanc, "orthanc", false, "use real Orthancs")
-	f.StringVar(&opts.Plugin, "plugin", "build/libOrthancDicomWebOAuth.so", "the plugin, with --orthanc")
-	f.StringVar(&opts.Binary, "binary", "", "the orthanc-oauth to run as sidecars (default: the one beside this program, or one built now)")
-	f.BoolVar(&opts.JSON, "json", false, "print one JSON object a line")
-	f.BoolVar(&opts.Keep, "keep", false, "leave the folder with logs and configurations behind")
+	f.StringVar(&opts.Backend, "backend", "gossip", "how the instances share tokens: gossip, redis, or memory (no sharing)")
+	f.BoolVar(&opts.Orthanc, "orthanc", false, "run real Orthanc servers with the plugin instead of sidecars")
+	f.StringVar(&opts.Plugin, "plugin", "build/libOrthancDicomWebOAuth.so", "path of the plugin, for --orthanc")
+	f.StringVar(&opts.Binary, "binary", "", "path of the orthanc-oauth binary for the sidecars (default: use the one in this program's folder, or build it)")
+	f.BoolVar(&opts.JSON, "json", false, "print one JSON object per line")
+	f.BoolVar(&opts.Keep, "keep", false, "keep the temporary folder with the logs and configurations")
 	return cmd
 }
 
@@ -103,7 +107,7 @@ func findOrBuildSidecar(ctx context.Context) (path string, remove func(), err er
 	build := exec.CommandContext(ctx, "go", "build", "-o", path, "orthanc-oauth/cmd/orthanc-oauth")
 	if out, err := build.CombinedOutput(); err != nil {
 		remove()
-		return "", nil, errors.Join(fmt.Errorf("build the sidecar: %w; name one with --binary", err), errors.New(string(out)))
+		return "", nil, errors.Join(fmt.Errorf("build the sidecar: %w; or pass the path of an orthanc-oauth binary with --binary", err), errors.New(string(out)))
 	}
 	return path, remove, nil
 }
@@ -113,7 +117,7 @@ func findOrBuildSidecar(ctx context.Context) (path string, remove func(), err er
 func newIdPCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:                "idp",
-		Short:              "Run the scripted identity provider of the tests",
+		Short:              "Run a scripted identity provider for tests",
 		DisableFlagParsing: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return idptest.Command(cmd.Context(), args, cmd.OutOrStdout(), cmd.ErrOrStderr())

@@ -1,12 +1,13 @@
-# Two Orthancs that share one token for a remote archive. Put your archive and your
-# provider into the section below; docs/install.md, Compose, says which secrets it wants:
+# Runs two Orthancs that share one token for a remote archive. Enter your archive and your
+# identity provider under "Servers" below, and create the secret files as described in the
+# section "Compose" of docs/install.md. Then run:
 #
 #   docker compose up --build
 x-orthanc: &orthanc
   image: orthanc-oauth:1.1.0
   build: {context: ../.., dockerfile: deploy/image/orthanc/Dockerfile}
   restart: unless-stopped
-  # Orthanc waits up to 60 s for its transfers before it ends.
+  # When Orthanc stops, it waits up to 60 seconds for running transfers to finish.
   stop_grace_period: 90s
   secrets: [users.json]
 
@@ -40,7 +41,7 @@ volumes:
   orthanc-a:
   orthanc-b:
 
-# The image reads each secret as text, and users.json as a part of its configuration. So all
-# others, which may be binary, come by the folder /run/oauth.
+# The image reads every Compose secret as text, and merges users.json into Orthanc's
+# configuration. The other secret files may be binary, so they are mounted in /run/oauth instead.
 secrets:
   users.json: {file: secrets/users.json}

@@ -46,7 +46,7 @@ func Run(ctx context.Context, opts Options) (err error) {
 	if err := opts.validate(tools); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, demoTimeout, fmt.Errorf("the story took longer than %v", demoTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, demoTimeout, fmt.Errorf("the demo took longer than %v", demoTimeout))
 	defer cancel()
 	f, err := proctest.New(ctx, proctest.Options{Log: opts.Log, Keep: opts.Keep})
 	if err != nil {
@@ -71,19 +71,19 @@ func (o Options) validate(tools proctest.Tools) error {
 	case gossipBackend, memoryBackend:
 	case redisBackend:
 		if tools.Redis == "" {
-			return errors.New("backend redis needs Debian's package redis-server")
+			return errors.New("the redis backend needs redis-server; install it with: apt-get install redis-server")
 		}
 	default:
-		return fmt.Errorf("backend %q: allowed are gossip, redis and memory", o.Backend)
+		return fmt.Errorf("unknown backend %q; use gossip, redis or memory", o.Backend)
 	}
 	if !o.Orthanc {
 		return nil
 	}
 	if missing := tools.MissingPackages(o.Backend == redisBackend); len(missing) > 0 {
-		return fmt.Errorf("the demo with real Orthancs needs Debian's packages: %s; `make demo` installs them, and without --orthanc none is needed", strings.Join(missing, " "))
+		return fmt.Errorf("--orthanc needs these Debian packages: %s; run `make demo` to install them, or run the demo without --orthanc", strings.Join(missing, " "))
 	}
 	if _, err := os.Stat(o.Plugin); err != nil {
-		return fmt.Errorf("the plugin: %w; `make build` builds it", err)
+		return fmt.Errorf("cannot find the plugin: %w; run `make build` to build it", err)
 	}
 	return nil
 }
@@ -93,9 +93,9 @@ func (o Options) validate(tools proctest.Tools) error {
 func explainFailure(ctx context.Context, err error) error {
 	switch cause := context.Cause(ctx); {
 	case errors.Is(cause, context.Canceled):
-		return errors.New("interrupted; everything that was started has been ended")
+		return errors.New("interrupted; all processes of the demo have been stopped")
 	case cause != nil:
-		return fmt.Errorf("%w; it was at: %w", cause, err)
+		return fmt.Errorf("%w; the last error was: %w", cause, err)
 	}
 	return err
 }
@@ -122,11 +122,11 @@ func (dr *demoRun) runSteps(ctx context.Context) error {
 		run   func(context.Context) error
 	}{
 		{dr.startFleetTitle(), dr.startFleet},
-		{"A study goes out, comes back and is found, on each", dr.exchangeStudies},
+		{"Each instance sends, queries and retrieves a study", dr.exchangeStudies},
 		{dr.killAndReplaceTitle(), dr.killAndReplace},
-		{"The token rolls over in the background while sends go on", dr.rollOver},
-		{"The remote revokes the token; the send after that succeeds", dr.revokeTokens},
-		{"The books", dr.summarize},
+		{"The token is renewed in the background while uploads continue", dr.rollOver},
+		{"The token is revoked, and the next uploads still succeed", dr.revokeTokens},
+		{"Summary", dr.summarize},
 	} {
 		dr.beginStep(step.title)
 		if err := step.run(ctx); err != nil {
@@ -143,16 +143,17 @@ func (dr *demoRun) tearDown() error {
 	dr.fleet.Close()
 	for _, p := range processes {
 		if p.Running() {
-			return fmt.Errorf("process %s (%d) is left behind", p.Name, p.Pid)
+			return fmt.Errorf("process %s (%d) is still running", p.Name, p.Pid)
 		}
 	}
 	if _, err := os.Stat(dr.fleet.Dir()); !dr.opts.Keep && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("the folder %s is left behind", dr.fleet.Dir())
+		return fmt.Errorf("the temporary folder %s could not be deleted", dr.fleet.Dir())
 	}
 	if dr.opts.Keep {
-		dr.printf("", "logs and configurations are kept in %s", dr.fleet.Dir())
+		dr.printf("", "stopped %d processes; the logs and configurations are in %s", len(processes), dr.fleet.Dir())
+	} else {
+		dr.printf("", "stopped %d processes and deleted the temporary files", len(processes))
 	}
-	dr.printf("", "%d processes ended, nothing left behind", len(processes))
 	return nil
 }
 

@@ -280,7 +280,7 @@ func TestDemo_SucceedsWithEveryBackend(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%v\n%s", err, output)
 			}
-			for _, want := range []string{"1. Three instances", "6. The books", fmt.Sprintf("token requests so far: %d\n", total), "acquisitions", "killed"} {
+			for _, want := range []string{"1. Three instances", "6. Summary", fmt.Sprintf("token requests so far: %d\n", total), "s  provider ", "s  archive ", "token from own cache", "killed"} {
 				if !strings.Contains(output, want) {
 					t.Errorf("the output lacks %q:\n%s", want, output)
 				}
@@ -295,10 +295,10 @@ func TestDemo_FailsOnInjectedFaults(t *testing.T) {
 		want   string
 	}{
 		"an acquisition too many":   {injectedFaults{extraRequest: true}, "counted 2 token requests, expected 1"},
-		"a 401 reaches the caller":  {injectedFaults{noReplay: true}, "the remote revokes the token"},
-		"an instance does not come": {injectedFaults{lostInstance: true}, "instances back"},
-		"counters that do not add":  {injectedFaults{wrongCounters: true}, "the instances say that they asked 0 times"},
-		"leaders that differ":       {injectedFaults{disagree: true}, "leads, another said"},
+		"a 401 reaches the caller":  {injectedFaults{noReplay: true}, "the token is revoked"},
+		"an instance does not come": {injectedFaults{lostInstance: true}, "images (expected"},
+		"counters that do not add":  {injectedFaults{wrongCounters: true}, "the instances report 0 token requests"},
+		"leaders that differ":       {injectedFaults{disagree: true}, "as the leader, but another instance reports"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			output, err := runFakeDemo(t, gossipBackend, false, c.faults)
@@ -350,8 +350,8 @@ func TestRun_RefusesWhatCannotWork(t *testing.T) {
 		opts Options
 		want string
 	}{
-		"backend": {Options{Backend: "etcd"}, `backend "etcd": allowed are`},
-		"plugin":  {Options{Orthanc: true, Plugin: "/nowhere/x.so"}, "the "},
+		"backend": {Options{Backend: "etcd"}, `unknown backend "etcd"; use`},
+		"plugin":  {Options{Orthanc: true, Plugin: "/nowhere/x.so"}, "run `make "},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c.opts.Out = io.Discard

@@ -36,7 +36,7 @@ func (dr *demoRun) prepare(ctx context.Context, tools proctest.Tools) error {
 		return err
 	}
 	dr.deployment = d
-	dr.printf("", "orthanc-oauth demo: backend %s, %s processes on loopback, logs in %s", dr.opts.Backend, d.instanceKind(), dr.fleet.Dir())
+	dr.printf("", "orthanc-oauth demo with local %s processes and the %s backend; logs are in %s", d.instanceKind(), dr.opts.Backend, dr.fleet.Dir())
 	client := idptest.Client{ID: "radiology", Secrets: []string{newSecret()}, Scopes: []string{"dicom"}}
 	x := sharedSettings{backend: dr.opts.Backend, client: client, gossipSecret: newSecret(), ports: make(map[string]int)}
 	if x.tokenEndpoint, x.archiveURL, err = dr.startArchiveAndProvider(ctx, client); err != nil {
@@ -54,7 +54,7 @@ func (dr *demoRun) prepare(ctx context.Context, tools proctest.Tools) error {
 		if x.redis, err = dr.fleet.StartRedis(ctx, tools, "redis"); err != nil {
 			return err
 		}
-		dr.printf("redis", "up, pid %d", x.redis.Pid)
+		dr.printf("redis", "started (process %d)", x.redis.Pid)
 	}
 	dr.settings = x
 	return nil
@@ -96,8 +96,8 @@ func (dr *demoRun) startArchiveAndProvider(ctx context.Context, client idptest.C
 		return "", "", err
 	}
 	dr.close = func() { issuer.Close(); front.Close(); dr.gate.Close() }
-	dr.printf("remote", "a DICOMweb server behind a gate that wants a live bearer token")
-	dr.printf("idp", "issues tokens to client %q, takes %v, and counts", client.ID, idpLatency)
+	dr.printf("remote", "started a DICOMweb archive that requires a valid OAuth2 token")
+	dr.printf("idp", "started an identity provider that responds in %v and counts token requests", idpLatency)
 	return issuer.URL + "/token", front.URL + "/dicom-web/", nil
 }
 

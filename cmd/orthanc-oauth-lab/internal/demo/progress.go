@@ -64,7 +64,19 @@ func (p *progressPrinter) printEvent(e progressEvent) {
 		_, _ = fmt.Fprintf(p.out, "\n%s\n", e.Text)
 		return
 	}
-	_, _ = fmt.Fprintf(p.out, "  %5.2f s  %-10s %s\n", p.elapsedSeconds(), e.Who, e.Text)
+	_, _ = fmt.Fprintf(p.out, "  %5.2f s  %-10s %s\n", p.elapsedSeconds(), displayName(e.Who), e.Text)
+}
+
+// displayName returns the name of a process in the text output. The JSON output uses the short
+// identifiers, which scripts may depend on.
+func displayName(who string) string {
+	switch who {
+	case "idp":
+		return "provider"
+	case "remote":
+		return "archive"
+	}
+	return who
 }
 
 // writeJSON writes one event. The caller must hold mu. Write errors are ignored, because a reader

@@ -82,22 +82,22 @@ func (dr *demoRun) awaitRollOver(ctx context.Context, done func() bool) error {
 	for {
 		if n := dr.idp.Counts().Total; n > reported {
 			reported = n
-			dr.printf("idp", "token request %d", n)
+			dr.printf("idp", "received token request number %d", n)
 		}
 		if time.Since(heartbeat) > 5*time.Second {
 			heartbeat = time.Now()
-			dr.printf("", "%d sends so far", dr.totalSends())
+			dr.printf("", "%d uploads so far", dr.totalSends())
 		}
 		if since.IsZero() && done() {
 			since = time.Now()
-			dr.printf("", "rolled over")
+			dr.printf("", "the archive is receiving the renewed token")
 		}
 		if !since.IsZero() && time.Since(since) > sendAfterRollOver {
 			return nil
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("wait for the roll-over: %w", ctx.Err())
+			return fmt.Errorf("wait for the token renewal: %w", ctx.Err())
 		case <-tick.C:
 		}
 	}

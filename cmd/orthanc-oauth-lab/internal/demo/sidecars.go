@@ -52,7 +52,7 @@ func makeStudy(number, instances int) proctest.Study {
 
 func (d *sidecarDeployment) instanceKind() string { return "sidecar" }
 func (d *sidecarDeployment) instanceNames() []string {
-	return []string{"node-a", "node-b", "node-c", "node-d"}
+	return []string{"sidecar-a", "sidecar-b", "sidecar-c", "sidecar-d"}
 }
 func (d *sidecarDeployment) studies() []proctest.Study { return d.made }
 

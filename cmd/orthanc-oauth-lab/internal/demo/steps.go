@@ -43,7 +43,7 @@ func (dr *demoRun) checkTokenRequests() error {
 
 func (dr *demoRun) startFleetTitle() string {
 	if dr.opts.Backend == gossipBackend {
-		return "Three instances join"
+		return "Three instances start and form a fleet"
 	}
 	return "Three instances start"
 }
@@ -69,7 +69,7 @@ func (dr *demoRun) startFleet(ctx context.Context) error {
 	}
 	life := tokenLifetime(time.Since(begin))
 	dr.setLifetime(life)
-	dr.printf("idp", "tokens live %v in this story; token requests so far: %d", life, dr.idp.Counts().Total)
+	dr.printf("idp", "tokens expire after %v in this demo; token requests so far: %d", life, dr.idp.Counts().Total)
 	return dr.checkTokenRequests()
 }
 
@@ -79,12 +79,12 @@ func (dr *demoRun) startMember(ctx context.Context, name string, study proctest.
 	if err != nil {
 		return nil, err
 	}
-	dr.printf(name, "up, pid %d", i.pid())
+	dr.printf(name, "started (process %d)", i.pid())
 	if err := proctest.Eventually(ctx, waitTimeout, i.ready); err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	if dr.opts.Orthanc {
-		dr.printf(name, "the plugin has registered %q: nothing stands under DicomWeb.Servers", archive)
+		dr.printf(name, "the plugin registered the DICOMweb server %q with Orthanc", archive)
 	}
 	return &fleetMember{instance: i, name: name, study: study}, nil
 }
@@ -142,7 +142,7 @@ func (dr *demoRun) awaitJoin(ctx context.Context, m *fleetMember) error {
 		return dr.checkSeesAll(m, c)
 	})
 	if err == nil {
-		dr.printf(m.name, "has joined")
+		dr.printf(m.name, "joined the fleet")
 	}
 	return err
 }
@@ -155,7 +155,7 @@ func (dr *demoRun) awaitConvergence(ctx context.Context) error {
 		return err
 	})
 	if err == nil {
-		dr.printf("", "all %d see each other; all name %s as the leader for %q", len(dr.liveMembers()), leader, archive)
+		dr.printf("", "all %d instances are connected; the leader, %s, will request the tokens for %q", len(dr.liveMembers()), leader, archive)
 	}
 	return err
 }
@@ -176,7 +176,7 @@ func (dr *demoRun) agreedLeader(ctx context.Context) (leader string, err error) 
 			leader = c.leader()
 		}
 		if l := c.leader(); l == "" || l != leader {
-			return "", fmt.Errorf("%s says that %q leads, another said %q", m.name, l, leader)
+			return "", fmt.Errorf("%s reports %q as the leader, but another instance reports %q", m.name, l, leader)
 		}
 	}
 	return leader, nil
@@ -205,17 +205,17 @@ func (dr *demoRun) roundTripStudy(ctx context.Context, m *fleetMember) error {
 	sent := time.Since(begin)
 	found, err := m.query(ctx, m.study)
 	if err != nil {
-		return fmt.Errorf("%s queries: %w", m.name, err)
+		return fmt.Errorf("%s could not query the archive: %w", m.name, err)
 	}
 	back, err := m.retrieve(ctx, m.study)
 	if err != nil {
-		return fmt.Errorf("%s retrieves: %w", m.name, err)
+		return fmt.Errorf("%s could not retrieve the study: %w", m.name, err)
 	}
 	n := len(m.study.Instances)
 	if found != 1 || back != n {
-		return fmt.Errorf("%s found %d studies, want 1, and got %d instances back, want %d", m.name, found, back, n)
+		return fmt.Errorf("%s found %d studies (expected 1) and retrieved %d images (expected %d)", m.name, found, back, n)
 	}
-	dr.printf(m.name, "%s, %d %s instances: sent in %s, found, %d back", patientName(m.study), n, m.study.Modality, formatMillis(sent), back)
+	dr.printf(m.name, "sent %d %s images of %s in %s, found the study, and retrieved %d images", n, m.study.Modality, patientName(m.study), formatMillis(sent), back)
 	return nil
 }
 
@@ -226,7 +226,7 @@ func (dr *demoRun) killAndReplaceTitle() string {
 	if dr.opts.Backend != gossipBackend {
 		who = "An instance"
 	}
-	return who + " is killed; a fourth starts after that"
+	return who + " is killed, and a new instance starts"
 }
 
 func (dr *demoRun) killAndReplace(ctx context.Context) error {
@@ -267,7 +267,7 @@ func (dr *demoRun) killAndReplace(ctx context.Context) error {
 	if err := g.Wait(); err != nil {
 		return err
 	}
-	dr.printf("", "all %d have sent; nobody waited for the dead one", len(dr.liveMembers()))
+	dr.printf("", "all %d running instances sent a study successfully", len(dr.liveMembers()))
 	dr.printf("idp", "token requests so far: %d", dr.idp.Counts().Total)
 	return dr.checkTokenRequests()
 }
@@ -287,7 +287,7 @@ func (dr *demoRun) pickVictim(ctx context.Context) (*fleetMember, error) {
 			return m, nil
 		}
 	}
-	return nil, fmt.Errorf("the leader %q is none of the instances", c.leader())
+	return nil, fmt.Errorf("the leader %q is not one of the instances", c.leader())
 }
 
 // checkTokenSource checks that a new member's metrics report the source of its token that the
@@ -305,12 +305,12 @@ func (dr *demoRun) checkTokenSource(ctx context.Context, m *fleetMember) error {
 	got := c
 	got.Local = 0
 	if got != want {
-		return fmt.Errorf("the metrics of %s say %+v, expected %+v", m.name, got, want)
+		return fmt.Errorf("the metrics of %s report %+v, expected %+v", m.name, got, want)
 	}
 	source := map[string]string{
-		gossipBackend: `its token came from a peer (source="peer" in its metrics)`,
-		redisBackend:  `its token came from Redis (source="redis" in its metrics)`,
-		memoryBackend: "it asked for a token of its own: memory is not shared",
+		gossipBackend: "got the token from another instance, without a token request",
+		redisBackend:  "got the token from Redis, without a token request",
+		memoryBackend: "requested its own token, because the memory backend does not share tokens",
 	}[dr.opts.Backend]
 	dr.printf(m.name, "%s", source)
 	return nil
@@ -324,7 +324,7 @@ func (dr *demoRun) rollOver(ctx context.Context) error {
 		return err
 	}
 	dr.expectTokenRequests(len(dr.liveMembers()))
-	dr.printf("", "sending from %d instances until it happens", len(dr.liveMembers()))
+	dr.printf("", "%d instances keep sending until the token has been renewed", len(dr.liveMembers()))
 	var slowest maxDuration
 	err := dr.sendUntil(ctx, &slowest, func() bool {
 		return dr.idp.Counts().Granted >= dr.expectedRequests && dr.gate.Counts().Tokens >= gateBefore.Tokens+dr.expectedRequests-before
@@ -334,9 +334,9 @@ func (dr *demoRun) rollOver(ctx context.Context) error {
 	}
 	after := dr.gate.Counts()
 	if refused := after.Rejected() - gateBefore.Rejected(); refused > 0 {
-		return fmt.Errorf("the remote refused %d requests with an outdated token", refused)
+		return fmt.Errorf("the archive rejected %d requests during the renewal", refused)
 	}
-	dr.printf("", "%d requests accepted meanwhile, 0 refused, slowest send %s", after.Accepted-gateBefore.Accepted, formatMillis(slowest.get()))
+	dr.printf("", "the archive accepted %d requests and rejected none; the slowest upload took %s", after.Accepted-gateBefore.Accepted, formatMillis(slowest.get()))
 	dr.printf("idp", "token requests so far: %d", dr.idp.Counts().Total)
 	return dr.checkTokenRequests()
 }
@@ -347,9 +347,9 @@ func (dr *demoRun) revokeTokens(ctx context.Context) error {
 	before := dr.gate.Counts()
 	live := dr.idp.RevokeAll()
 	if live == 0 {
-		return errors.New("there was no live token to revoke")
+		return errors.New("there was no valid token to revoke")
 	}
-	dr.printf("remote", "refuses every token issued so far")
+	dr.printf("remote", "now rejects all tokens that were issued so far")
 	dr.expectTokenRequests(len(dr.liveMembers()))
 	for _, m := range dr.liveMembers() {
 		begin := time.Now()
@@ -357,11 +357,11 @@ func (dr *demoRun) revokeTokens(ctx context.Context) error {
 			return err
 		}
 		refused := dr.gate.Counts().Revoked - before.Revoked
-		dr.printf(m.name, "send succeeded in %s; refused with 401 and replayed so far: %d", formatMillis(time.Since(begin)), refused)
+		dr.printf(m.name, "upload succeeded in %s; uploads retried after a 401 so far: %d", formatMillis(time.Since(begin)), refused)
 	}
 	refused := dr.gate.Counts().Revoked - before.Revoked
 	if refused == 0 || refused > len(dr.liveMembers()) {
-		return fmt.Errorf("the remote refused %d requests, expected at least 1 and at most one for each instance", refused)
+		return fmt.Errorf("the archive rejected %d requests, expected at least one and at most one per instance", refused)
 	}
 	dr.printf("idp", "token requests so far: %d", dr.idp.Counts().Total)
 	return dr.checkTokenRequests()

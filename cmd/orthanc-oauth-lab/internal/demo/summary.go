@@ -36,7 +36,7 @@ func (dr *demoRun) summarize(ctx context.Context) error {
 	total := dr.idp.Counts().Total
 	dr.printEvent(progressEvent{Text: dr.formatTable(rows, total), Data: map[string]any{"instances": rows, "idp_total": total}})
 	if acquisitions != total {
-		return fmt.Errorf("the instances say that they asked %d times, the identity provider counted %d", acquisitions, total)
+		return fmt.Errorf("the instances report %d token requests, but the identity provider counted %d", acquisitions, total)
 	}
 	if err := dr.checkTokenRequests(); err != nil {
 		return err
@@ -48,11 +48,11 @@ func (dr *demoRun) summarize(ctx context.Context) error {
 func (dr *demoRun) formatTable(rows []summaryRow, total int) string {
 	var out bytes.Buffer
 	w := tabwriter.NewWriter(&out, 0, 0, 3, ' ', tabwriter.AlignRight)
-	shared, hits := "peer hits", func(c tokenCounters) int { return c.Peer }
+	shared, hits := "token from a peer", func(c tokenCounters) int { return c.Peer }
 	if dr.opts.Backend == redisBackend {
-		shared, hits = "redis hits", func(c tokenCounters) int { return c.Redis }
+		shared, hits = "token from Redis", func(c tokenCounters) int { return c.Redis }
 	}
-	_, _ = fmt.Fprintf(w, "instance\tsends\tlocal hits\t%s\tacquisitions\t\n", shared)
+	_, _ = fmt.Fprintf(w, "instance\tuploads\ttoken from own cache\t%s\ttoken requests\t\n", shared)
 	for _, r := range rows {
 		note := ""
 		if r.Killed {
@@ -60,7 +60,7 @@ func (dr *demoRun) formatTable(rows []summaryRow, total int) string {
 		}
 		_, _ = fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%s\n", r.Instance, r.Sends, r.Local, hits(r.tokenCounters), r.Acquisitions, note)
 	}
-	_, _ = fmt.Fprintf(w, "identity provider\t\t\t\t%d\t\n", total)
+	_, _ = fmt.Fprintf(w, "total at the provider\t\t\t\t%d\t\n", total)
 	_ = w.Flush() // writing to a buffer cannot fail
 	return out.String()
 }
@@ -83,7 +83,7 @@ func (dr *demoRun) searchLogs() error {
 		}
 		lines += n
 	}
-	dr.printf("", "%d log lines searched: no token and no secret in them", lines)
+	dr.printf("", "checked %d log lines: none contains a token or a secret", lines)
 	return nil
 }
 
@@ -96,7 +96,7 @@ func scanForSecrets(log *os.File, secrets []string) (lines int, err error) {
 		lines++
 		for _, secret := range secrets {
 			if bytes.Contains(in.Bytes(), []byte(secret)) {
-				return lines, errors.New("it holds a token or a secret")
+				return lines, errors.New("it contains a token or a secret")
 			}
 		}
 	}
