@@ -54,8 +54,8 @@ func routeCases() map[string]func(resendLab) {
 		"GET /dicomweb-oauth/ui/icon.svg":                func(l resendLab) { l.expectGet(adminRoot+"ui/icon.svg", 200, "<svg") },
 		"POST /dicomweb-oauth/servers/{name}/test":       func(l resendLab) { l.expectServerRoute("test", `"accepted":true`) },
 		"POST /dicomweb-oauth/servers/{name}/token":      func(l resendLab) { l.expectServerRoute("token", `"has_token":true`) },
-		"POST /dicomweb-oauth/servers/{name}/invalidate": func(l resendLab) { testNewTokenRoute(l, "invalidate") },
-		"POST /dicomweb-oauth/servers/{name}/renew":      func(l resendLab) { testNewTokenRoute(l, "renew") },
+		"POST /dicomweb-oauth/servers/{name}/invalidate": func(l resendLab) { testNewTokenRoute(l, spacedServer, "invalidate") },
+		"POST /dicomweb-oauth/servers/{name}/renew":      func(l resendLab) { testNewTokenRoute(l, plainServer, "renew") },
 		"POST /dicomweb-oauth/cache/clear":               testClearRoute,
 		"POST /dicomweb-oauth/reload":                    testReloadRoute,
 		"POST /dicomweb-oauth/resend":                    testResendAll,
@@ -278,12 +278,14 @@ func (l resendLab) acquireTokens() {
 	}
 }
 
-func testNewTokenRoute(l resendLab, action string) {
+// testNewTokenRoute takes the server as an argument, because the rate limit of token requests would
+// not allow all cases on the same one.
+func testNewTokenRoute(l resendLab, server, action string) {
 	l.acquireTokens()
 	want := l.tokens()
 	l.expectUnknown("servers", action)
-	l.expect(http.MethodPost, serverRoute(spacedServer, action), 200, `"has_token":true`)
-	want[spacedServer] = tokenState{spacedServer, true, want[spacedServer].Acquisitions + 1}
+	l.expect(http.MethodPost, serverRoute(server, action), 200, `"has_token":true`)
+	want[server] = tokenState{server, true, want[server].Acquisitions + 1}
 	if got := l.tokens(); !maps.Equal(got, want) {
 		l.t.Errorf("tokens: %+v, want %+v", got, want)
 	}

@@ -61,7 +61,7 @@ func redactJSONValue(name string, value any) any {
 
 // redactString redacts a string that was found under the JSON key name, or under "" outside JSON.
 func redactString(name, text string) string {
-	if userNameKey.MatchString(name) && text != "" || name == "said" || name == "request_id" && !requestid.IsMachineGenerated(text) {
+	if userNameKey.MatchString(name) && text != "" || name == "said" || name == "study_id" || name == "request_id" && !requestid.IsMachineGenerated(text) {
 		return "[redacted]"
 	}
 	text = stripProviderText(text)

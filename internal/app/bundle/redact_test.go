@@ -19,6 +19,7 @@ func TestBundle_RedactsSecretsAndNames(t *testing.T) {
 		`proxyconnect http://canary:***@proxy:3128 failed`:       `proxyconnect http://[redacted]@proxy:3128 failed`,
 		`{"Redis":{"Username":"canary"},"username":["canary"]}`:  "{\n  \"Redis\": {\n    \"Username\": \"[redacted]\"\n  },\n  \"username\": [\n    \"[redacted]\"\n  ]\n}\n",
 		`{"request_id":"MUSTERMANN-ERIKA-1964"}`:                 "{\n  \"request_id\": \"[redacted]\"\n}\n",
+		`{"study_id":"27f7126f-4f66fb14"}`:                       "{\n  \"study_id\": \"[redacted]\"\n}\n",
 		`token eyJhbGciOiJub25lIn0.eyJhIjoiY2FuYXJ5In0.c2ln end`: `token [redacted] end`,
 		`Authorization: Bearer canary-canary.canary`:             `Authorization: Bearer [redacted]`,
 		`https://archive.example.com/a@b`:                        `https://archive.example.com/a@b`,

@@ -176,6 +176,7 @@ func (n *Node) listFailures(server string) (admin.Failures, error) {
 	for i := range recent {
 		recent[i].Unsent = jobs[recent[i].Job]
 	}
+	n.markResolved(recent)
 	return admin.Failures{Failures: append([]transfers.Failure{}, recent...), Total: total}, nil
 }
 

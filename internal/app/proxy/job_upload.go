@@ -160,9 +160,9 @@ func (p *Proxy) RecordJobFailure(job resend.JobFailure) {
 	switch {
 	case up == nil:
 	case len(job.Requests) > 0:
-		up.tracker.SetJob(job.Requests, job.Job)
+		up.tracker.SetJob(job.Requests, job.Job, job.Study)
 	default:
-		up.tracker.RecordJobFailure(transfers.Failure{Server: job.Server, Job: job.Job, Cause: job.Cause, Advice: job.Advice})
+		up.tracker.RecordJobFailure(transfers.Failure{Server: job.Server, Job: job.Job, Study: job.Study, Cause: job.Cause, Advice: job.Advice})
 		p.cfg.Log.Warn("job failed", "server", job.Server, "job", job.Job, "cause", job.Cause, "hint", job.Advice)
 	}
 }

@@ -12,6 +12,7 @@ import (
 type JobFailure struct {
 	Job    string
 	Server string
+	Study  string // It is Orthanc's id, if the job has sent only one study.
 	// Requests are the ids of the job's failed uploads. If there are none, the proxy saw nothing
 	// wrong, and Cause and Advice explain the failure.
 	Requests      []string
@@ -409,7 +410,7 @@ func (s *settlement) applyUnidentified() *JobFailure {
 // failureReport returns nil if nothing has failed, or if several failed uploads fit the job.
 func (s *settlement) failureReport() *JobFailure {
 	j, candidates := s.job, s.evidence.candidates
-	report := &JobFailure{Job: j.id, Server: j.To.Server}
+	report := &JobFailure{Job: j.id, Server: j.To.Server, Study: s.onlyStudy()}
 	switch failed := s.evidence.failure() != nil; {
 	case !j.ranToEnd():
 		return nil

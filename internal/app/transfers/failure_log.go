@@ -23,10 +23,12 @@ const maxTextBytes = 600
 type Failure struct {
 	Time      time.Time `json:"time"` // when the transfer ended
 	Server    string    `json:"server"`
-	Operation string    `json:"operation"`        // "STOW", "QIDO", "WADO", "DELETE", "UPS" or "other"
-	RequestID string    `json:"request_id"`       // the same ID as in the log
-	Job       string    `json:"job_id,omitempty"` // Orthanc's job, if known; set shortly after the failure
-	Unsent    bool      `json:"unsent,omitempty"` // the job's studies have not been delivered since
+	Operation string    `json:"operation"`          // "STOW", "QIDO", "WADO", "DELETE", "UPS" or "other"
+	RequestID string    `json:"request_id"`         // the same ID as in the log
+	Job       string    `json:"job_id,omitempty"`   // Orthanc's job, if known; set shortly after the failure
+	Unsent    bool      `json:"unsent,omitempty"`   // the job's studies have not been delivered since
+	Study     string    `json:"study_id,omitempty"` // Orthanc's id, if the job has sent only one study
+	Resolved  bool      `json:"resolved,omitempty"` // the server has worked since, and the study is not listed as unsent
 
 	Cause       string `json:"cause"`            // the cause, in one sentence
 	Advice      string `json:"do,omitempty"`     // advice for the operator
@@ -74,13 +76,13 @@ func (f *failureLog) countStoredUpload() {
 	f.uploads.advanceTo(time.Now()).Sent[23]++
 }
 
-// setJob sets the job ID of the failed requests that are still in the log and have none yet.
-func (f *failureLog) setJob(requests []string, job string) {
+// setJob sets the job and study of the failed requests that are still in the log and have none yet.
+func (f *failureLog) setJob(requests []string, job, study string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for i := range f.ring {
 		if f.ring[i].Job == "" && slices.Contains(requests, f.ring[i].RequestID) {
-			f.ring[i].Job = job
+			f.ring[i].Job, f.ring[i].Study = job, study
 		}
 	}
 }

@@ -65,8 +65,10 @@ func (t *Tracker) RecordFailure(failure Failure, p *problem.Problem) Failure {
 // RecordProbeFailure records a failed probe. It affects the health, but is not a failed transfer.
 func (t *Tracker) RecordProbeFailure(p *problem.Problem) { t.health.recordFailure(p, false) }
 
-// SetJob sets the Orthanc job of the failed uploads with these request IDs.
-func (t *Tracker) SetJob(requests []string, id string) { t.failures.setJob(requests, truncateText(id)) }
+// SetJob sets the Orthanc job and the study of the failed uploads with these request IDs.
+func (t *Tracker) SetJob(requests []string, job, study string) {
+	t.failures.setJob(requests, truncateText(job), study)
+}
 
 // RecordJobFailure records a job that Orthanc has failed although none of its uploads did. It
 // affects neither the health nor the statistics of the uploads.

@@ -1,0 +1,27 @@
+package node
+
+import (
+	"orthanc-oauth/internal/app/dicomweb"
+	"orthanc-oauth/internal/app/transfers"
+)
+
+// markResolved sets the Resolved field of each failure.
+func (n *Node) markResolved(failures []transfers.Failure) {
+	var unsent map[string]map[string]bool
+	if n.cfg.Resend != nil && len(failures) > 0 {
+		unsent = n.cfg.Resend.UnsentStudies()
+	}
+	for i, f := range failures {
+		failures[i].Resolved = isResolved(f, n.proxy.Record(f.Server), unsent[f.Server])
+	}
+}
+
+// isResolved reports whether a server has worked since a failure. A failed upload needs a later
+// upload, and is not resolved while its study may be among the server's unsent studies.
+func isResolved(f transfers.Failure, server transfers.Record, unsentStudies map[string]bool) bool {
+	if f.Operation != dicomweb.OpStore {
+		return server.LastSuccessAt.After(f.Time)
+	}
+	mayBeUnsent := unsentStudies[f.Study] || unsentStudies[""] || f.Study == "" && len(unsentStudies) > 0
+	return server.LastUploadAt.After(f.Time) && !mayBeUnsent
+}
