@@ -67,7 +67,7 @@ func (l *Log) Close(ctx context.Context) error { return l.queue.Close(ctx) }
 
 func (l *Log) logFailure(err error) {
 	l.cfg.Log.Error("cannot write the security log; up to 1 MiB of events is kept in memory, and transfers continue",
-		"security_log", l.cfg.To, "error", err)
+		"security_log", logFile(l.cfg.To).displayName(), "error", err)
 }
 
 func (l *Log) logRecovery(lost int) {

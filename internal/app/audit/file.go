@@ -6,6 +6,8 @@ import (
 	"io/fs"
 	"os"
 	"time"
+
+	"orthanc-oauth/internal/util/safefile"
 )
 
 // logFile is the path of a security log. The file is reopened for every batch of lines. It can
@@ -18,6 +20,15 @@ type logFile string
 // get in its way.
 const createDelay = 100 * time.Millisecond
 
+// displayName returns the path for messages, unless it may be a secret that was pasted into the
+// setting.
+func (f logFile) displayName() string {
+	if safefile.LooksLikeNewPath(string(f)) {
+		return string(f)
+	}
+	return safefile.HiddenName
+}
+
 // appendLines appends lines to the file, skipping the first written bytes, which an earlier call
 // has written. It returns how many bytes of lines have been written in total. A new file gets mode
 // 0600; an existing file keeps its mode.
@@ -29,6 +40,9 @@ func (f logFile) appendLines(lines []byte, written int) (int, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		time.Sleep(createDelay)
 		w, err = os.OpenFile(string(f), os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	}
+	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
+		pathErr.Path = f.displayName()
 	}
 	if err != nil {
 		return written, err

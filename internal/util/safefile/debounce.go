@@ -21,8 +21,9 @@ import (
 type DebouncedReader struct {
 	files Reader
 
-	mu    sync.Mutex
-	known map[string]*fileState
+	mu        sync.Mutex
+	known     map[string]*fileState
+	concealed map[string]bool // see Conceal
 }
 
 // fileState is the accepted content of a file, and a change that is not confirmed yet.
@@ -126,6 +127,10 @@ func (r *DebouncedReader) readDebounced(timeout time.Duration, path string, limi
 	found := fileSnapshot{content: content, err: err, sum: sha256.Sum256(content)}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if err != nil && r.concealed[path] {
+		err = concealedError{err, path}
+		found.err = err
+	}
 	f := r.known[path]
 	switch {
 	case errors.Is(err, ErrTimeout):
