@@ -151,7 +151,7 @@ func testResetsAndStop(t *testing.T, plugin string) {
 	<-hung
 	if log := p.logText(); strings.Contains(log, "canary") {
 		t.Error("a secret stands in Orthanc's log")
-	} else if !strings.Contains(log, "OAuth server as well") {
+	} else if !strings.Contains(log, "is also an OAuth server") {
 		t.Error("the log does not say that a configured server was replaced")
 	}
 }

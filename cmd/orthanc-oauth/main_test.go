@@ -110,7 +110,7 @@ func TestCheck_NamesTheLimitsOfHealthImaging(t *testing.T) {
 func TestCheck_SaysThatThePluginStaysIdle(t *testing.T) {
 	t.Parallel()
 	for text, reason := range map[string]string{
-		`{"Plugins": ["p.so"], "DicomWeb": {"Enable": true}}`: `no section "DicomWeb.OAuth" or "DicomWebOAuth"; orthanc-oauth init makes one`,
+		`{"Plugins": ["p.so"], "DicomWeb": {"Enable": true}}`: `no section "DicomWeb.OAuth" or "DicomWebOAuth"; run "orthanc-oauth init" to create one`,
 		`{"DicomWebOAuth": {"Enable": false}}`:                `DicomWebOAuth.Enabled is false`,
 	} {
 		got := runCommand(t, text, "check", "-")

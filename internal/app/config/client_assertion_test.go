@@ -75,9 +75,9 @@ func TestServers_ClientWithoutASecretIsChecked(t *testing.T) {
 		`, "PrivateKeyFile": "` + key + `", "AssertionAudience": "issuer"`: "AssertionAudience: found \"issuer\"; allowed: the issuer's URL, or",
 		`, "AssertionFile": "/none"`:                                       "no such file",
 		`, "PrivateKeyFile": "` + key + `", "Algorithm": "RS256"`:          "RS256",
-		`, "ServiceAccount": "a@b"`:                                        "of no use with ProviderType",
+		`, "ServiceAccount": "a@b"`:                                        "cannot be used with ProviderType",
 
-		`, "AuthStyle": "post", "PrivateKeyFile": "` + key + `", "ClientSecret": "12345678901234567890"`: "of no use with AuthStyle",
+		`, "AuthStyle": "post", "PrivateKeyFile": "` + key + `", "ClientSecret": "12345678901234567890"`: "cannot be used with AuthStyle",
 	} {
 		if _, err := Parse([]byte(withClient(keys)), Options{}); err == nil || strings.Count(err.Error(), why) != 1 {
 			t.Errorf("%s: got %v, want %s, once", keys, err, why)
@@ -101,7 +101,7 @@ func TestServers_Accounts(t *testing.T) {
 	}
 	for keys, why := range map[string]string{
 		`, "ProviderType": "google", "ServiceAccountFile": "/none"`:                                       "no such file",
-		`, "ProviderType": "google", "ClientId": "a"`:                                                     "Google gives no token for a client id",
+		`, "ProviderType": "google", "ClientId": "a"`:                                                     "Google does not issue tokens for a client id",
 		`, "ProviderType": "azuremanagedidentity", "ManagedIdentity": {"ClientId": "a", "ObjectId": "b"}`: "more than one",
 	} {
 		if _, err := Parse([]byte(withAccount(keys)), Options{}); err == nil || !strings.Contains(err.Error(), why) {
@@ -113,14 +113,14 @@ func TestServers_Accounts(t *testing.T) {
 // An operator who switches from a secret to a key, or to another provider, often leaves old keys
 // behind.
 func TestServers_LeftoverKeysAreReported(t *testing.T) {
-	const pacs, remove = `DicomWeb.OAuth.Servers[0] "pacs": `, `; remove one of the two`
+	const pacs, remove = `DicomWeb.OAuth.Servers[0] "pacs": `, `; remove one of the two settings`
 	for text, want := range map[string]string{
-		withServer(`"PrivateKeyFile": "`+writePrivateKey(t)+`", `, ``):               `ClientSecret: is of no use with AuthStyle "private_key_jwt"`,
-		withServer(`"ProviderType": "keycloak", "UseWorkloadIdentity": false, `, ``): `UseWorkloadIdentity: is of no use with ProviderType "keycloak"`,
-		withServer(`"ManagedIdentity": {}, `, ``):                                    `ManagedIdentity: is of no use with ProviderType "auto"`,
-		withAccount(`, "ProviderType": "google", "Region": "eu-west-1"`):             `Region: is of no use with ProviderType "google"`,
-		withAccount(`, "ProviderType": "aws", "ServiceAccount": "a@b"`):              `ServiceAccount: is of no use with ProviderType "aws"`,
-		withAccount(`, "ProviderType": "azuremanagedidentity", "ClientId": "c"`):     `ClientId: is of no use with ProviderType "azuremanagedidentity"`,
+		withServer(`"PrivateKeyFile": "`+writePrivateKey(t)+`", `, ``):               `ClientSecret: cannot be used with AuthStyle "private_key_jwt"`,
+		withServer(`"ProviderType": "keycloak", "UseWorkloadIdentity": false, `, ``): `UseWorkloadIdentity: cannot be used with ProviderType "keycloak"`,
+		withServer(`"ManagedIdentity": {}, `, ``):                                    `ManagedIdentity: cannot be used with ProviderType "auto"`,
+		withAccount(`, "ProviderType": "google", "Region": "eu-west-1"`):             `Region: cannot be used with ProviderType "google"`,
+		withAccount(`, "ProviderType": "aws", "ServiceAccount": "a@b"`):              `ServiceAccount: cannot be used with ProviderType "aws"`,
+		withAccount(`, "ProviderType": "azuremanagedidentity", "ClientId": "c"`):     `ClientId: cannot be used with ProviderType "azuremanagedidentity"`,
 	} {
 		if _, err := Parse([]byte(text), Options{}); err == nil || err.Error() != pacs+want+remove {
 			t.Errorf("got  %v\nwant %s", err, want)

@@ -94,12 +94,12 @@ func readAccount(c *checker, e jsonObject, s *Server) {
 	case ProviderManagedIdentity:
 		identity := e.takeObject("ManagedIdentity")
 		if len(identity.values) > 1 {
-			c.addError(identity.path, InvalidValue, "found more than one of \"ClientId\", \"ObjectId\", \"ResourceId\"; one names the identity")
+			c.addError(identity.path, InvalidValue, "found more than one of \"ClientId\", \"ObjectId\", \"ResourceId\"; keep one")
 		}
 		identity.decode(&s.Account.ManagedIdentity)
 		if s.Scope == "" {
 			s.Scope = dicomScope
-			warnAzureGovernment(c, e.path.child("Scope"), s.URL, "the audience of the DICOM service, with /.default")
+			warnAzureGovernment(c, e.path.child("Scope"), s.URL, "the audience of the DICOM service, followed by /.default")
 		}
 	case ProviderGoogle:
 		readGoogle(c, e, &s.Account)
@@ -121,7 +121,7 @@ func readAWS(c *checker, e jsonObject, aws *AWS) {
 	}
 	aws.SessionToken = c.readSecretRef(e, "SessionToken")
 	if aws.SessionToken.IsSet() && aws.AccessKeyID == "" {
-		c.addError(e.path.child("SessionToken"), InvalidValue, "goes with AccessKeyId and its secret, which are missing")
+		c.addError(e.path.child("SessionToken"), InvalidValue, "requires AccessKeyId and SecretAccessKey; set them, or remove the session token")
 	}
 }
 
@@ -157,7 +157,7 @@ func readAuthorizedUser(c *checker, e jsonObject) SecretRef {
 		}
 	}
 	if len(file) <= len(authorizedUserKeys) {
-		c.addError(e.path, MissingKey, "%s go together; one of them is missing", quoteAll(authorizedUserKeys))
+		c.addError(e.path, MissingKey, "%s must all be set, but one of them is missing", quoteAll(authorizedUserKeys))
 	}
 	text, _ := json.Marshal(file) //nolint:errchkjson // a map of strings always encodes
 	return SecretRef{at: e.path.child(authorizedUserKeys[2]), inline: NewSecret(string(text))}

@@ -59,13 +59,13 @@ func TestServers_AzureGovernmentWarnsAboutPublicCloudDefaults(t *testing.T) {
 func TestServers_WrongTenants(t *testing.T) {
 	for keys, why := range map[string]string{
 		`"TenantId": "common"`:   `TenantId: found "common"; allowed: the tenant's id`,
-		`"TenantId": ""`:         `TenantId: is empty; is ${VAR} set?`,
+		`"TenantId": ""`:         `TenantId: is empty; enter a value, or check that its ${VAR} is set`,
 		`"TenantId": "../x.com"`: `TenantId: found "../x.com"`,
 		`"TenantId": "` + tenant + `", "AuthorityHost": "http://login.microsoftonline.us"`:                                     `AuthorityHost: found`,
 		`"TenantId": "` + tenant + `", "AuthorityHost": "https://login.microsoftonline.us"`:                                    `Scope: is missing; with AuthorityHost`,
-		`"TenantId": "` + tenant + `", "ProviderType": "keycloak"`:                                                             `is of no use with ProviderType "keycloak"`,
+		`"TenantId": "` + tenant + `", "ProviderType": "keycloak"`:                                                             `cannot be used with ProviderType "keycloak"`,
 		`"AuthorityHost": "https://login.microsoftonline.us"`:                                                                  `TenantId: is empty`,
-		`"TenantId": "` + tenant + `", "TokenEndpoint": "https://login.microsoftonline.com/` + tenant[:35] + `0/oauth2/token"`: `another tenant than that of TokenEndpoint`,
+		`"TenantId": "` + tenant + `", "TokenEndpoint": "https://login.microsoftonline.com/` + tenant[:35] + `0/oauth2/token"`: `differs from the tenant in TokenEndpoint`,
 	} {
 		if _, err := Parse([]byte(withEntraClient(keys)), Options{}); err == nil || !strings.Contains(err.Error(), why) || strings.Contains(err.Error(), "\n") {
 			t.Errorf("%s: got\n%v\nwant %s", keys, err, why)
@@ -129,11 +129,11 @@ func TestParse_OldTemplateForAWS(t *testing.T) {
 	}
 	const of = `DicomWebOAuth.Servers "aws": `
 	want := []string{
-		of + `DicomWebRoot: is an old spelling; write "Url"`,
-		of + `TokenEndpoint: has no effect: requests to AWS are signed; remove it`,
-		of + `ClientId: is an old spelling; write "AccessKeyId"`,
-		of + `ClientSecret: is an old spelling; write "SecretAccessKey"`,
-		of + `Url: is that of another API of HealthImaging; using that of DICOMweb, write "` + s.URL + `"`,
+		of + `DicomWebRoot: is an old name; rename it to "Url"`,
+		of + `TokenEndpoint: has no effect, because requests to AWS are signed and need no token endpoint; remove it`,
+		of + `ClientId: is an old name; rename it to "AccessKeyId"`,
+		of + `ClientSecret: is an old name; rename it to "SecretAccessKey"`,
+		of + `Url: this URL belongs to HealthImaging's native API, so the DICOMweb URL is used instead; change it to "` + s.URL + `"`,
 	}
 	if got := warningsOf(cfg); got != strings.Join(want, "\n") {
 		t.Errorf("warnings\n%s", got)
@@ -150,7 +150,7 @@ func TestParse_OldTemplateForGoogle(t *testing.T) {
 		"DicomWebRoot": "https://healthcare.googleapis.com/v1/projects/p/locations/l/datasets/d/dicomStores/s/dicomWeb",
 		"ProviderType": "google", "TokenEndpoint": "https://oauth2.googleapis.com/token", "ClientId": "x", "ClientSecret": "y",
 		"Scope": "https://www.googleapis.com/auth/cloud-healthcare"}}}}`,
-		`DicomWebOAuth.Servers "google": ClientId: Google gives no token`, "key file of the service account")
+		`DicomWebOAuth.Servers "google": ClientId: Google does not issue tokens`, "key file of the service account")
 }
 
 func TestServers_SmartConfigurationLeadsToTheTokenEndpoint(t *testing.T) {
@@ -160,5 +160,5 @@ func TestServers_SmartConfigurationLeadsToTheTokenEndpoint(t *testing.T) {
 		t.Errorf("%+v", s)
 	}
 	wantParseError(t, strings.Replace(text, document, "https://fhir.example.com/r4", 1),
-		`DicomWeb.OAuth.Servers[0] "pacs": SmartConfiguration: found "https://fhir.example.com/r4"`, "that of the server in front of it is FhirBase")
+		`DicomWeb.OAuth.Servers[0] "pacs": SmartConfiguration: found "https://fhir.example.com/r4"`, "use FhirBase instead")
 }

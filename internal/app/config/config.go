@@ -63,14 +63,15 @@ type Config struct {
 	Files           *safefile.DebouncedReader // the reader for those files
 	Orthanc         Orthanc                   // zero if the file holds only the section
 
-	effective      any
+	effective      any                  // the section without the values of secret settings; see Fingerprint
+	printable      any                  // see Redacted
 	settings       settingsSnapshot     // see Compare
 	secretExpiries map[string]time.Time // by server name; see CredentialExpiries
 }
 
 // Redacted returns the effective configuration: canonical keys, defaults filled
 // in, secrets replaced. It encodes to JSON that Parse reads.
-func (c *Config) Redacted() any { return c.effective }
+func (c *Config) Redacted() any { return c.printable }
 
 // RateLimit limits POST requests to the product's own routes.
 type RateLimit struct {
@@ -100,7 +101,7 @@ func readProxy(c *checker, e jsonObject, p *Proxy) {
 	if p.ReplayTotalBytes < p.ReplayBytes {
 		c.addInvalidValue(e.path.child("ReplayTotalBytes"), fmt.Sprint(p.ReplayTotalBytes), fmt.Sprintf("at least ReplayBytes (%d)", p.ReplayBytes))
 	} else if share := max(p.ReplayTotalBytes/replayShareDivisor, replayMinShare); p.ReplayBytes > share {
-		c.warn(e.path.child("ReplayBytes"), "is more than the %d that one body gets of ReplayTotalBytes, a sixth of it; raise that to %d",
+		c.warn(e.path.child("ReplayBytes"), "only %d bytes are used, because one upload may use at most a sixth of ReplayTotalBytes; raise ReplayTotalBytes to %d",
 			share, p.ReplayBytes*replayShareDivisor)
 	}
 }
@@ -129,7 +130,7 @@ const (
 
 func readResilience(c *checker, e jsonObject) (r Resilience) {
 	e.decode(&r)
-	const tightens = "found %v, used as %v: these settings tighten the built-in limits only"
+	const tightens = "found %v, but %v is used, because these settings can only make the built-in limits stricter"
 	if r.RetryMaxAttempts > maxAttempts {
 		c.warn(e.path.child("RetryMaxAttempts"), tightens, r.RetryMaxAttempts, maxAttempts)
 		r.RetryMaxAttempts = maxAttempts

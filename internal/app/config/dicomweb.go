@@ -35,13 +35,13 @@ func readHeaders(c *checker, e jsonObject) Headers {
 		value, _ := e.takeString(name)
 		switch lower := strings.ToLower(name); {
 		case name == "" || strings.ContainsFunc(name, isNotTokenChar):
-			c.addInvalidValue(at, quoteTruncated(name), "names of header fields: letters, digits and hyphens")
+			c.addInvalidValue(at, quoteTruncated(name), "header names that consist of letters, digits and hyphens")
 		case lower == "authorization":
-			c.addError(at.child(name), InvalidValue, "is the access token's; remove it here, or take the server out of OAuth")
+			c.addError(at.child(name), InvalidValue, "this header is reserved for the access token; remove it, or configure the server in DicomWeb.Servers if it does not use OAuth")
 		case slices.Contains(reservedHeaders, lower):
-			c.addError(at.child(name), InvalidValue, "is set by HTTP itself; remove it")
+			c.addError(at.child(name), InvalidValue, "this header is set automatically; remove it")
 		case strings.ContainsFunc(value, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }):
-			c.addError(at.child(name), InvalidValue, "has a control character in it")
+			c.addError(at.child(name), InvalidValue, "the value contains a control character, such as a line break; remove it")
 		}
 		all[name] = value
 	}
@@ -66,7 +66,7 @@ func readCertificate(c *checker, e jsonObject) (clientCert ClientCertificate) {
 	certAt, keyAt := e.path.child("CertificateFile"), e.path.child("CertificateKeyFile")
 	if clientCert.CertFile == "" {
 		if clientCert.KeyFile != "" || clientCert.Password.IsSet() {
-			c.addError(certAt, MissingKey, "is missing; CertificateKeyFile and its password are of no use without it")
+			c.addError(certAt, MissingKey, "is missing; set it, or remove CertificateKeyFile and its password")
 		}
 		return ClientCertificate{}
 	}
@@ -103,7 +103,7 @@ func readVerifySSL(c *checker, e jsonObject, key string) VerifySSL {
 	switch v := e.take(key).(type) {
 	case bool:
 		if !v {
-			c.warnUnsafe(at, "is false: whoever is on the way can read secrets, tokens and images; name a CA file instead")
+			c.warnUnsafe(at, "certificates are not verified, so an attacker on the network can read secrets, tokens and images; set the path of a CA file instead of false")
 		}
 		return VerifySSL{Skip: !v}
 	case string:

@@ -33,7 +33,7 @@ func TestServers_AcceptOrthancDICOMwebServerKeys(t *testing.T) {
 	if strings.Contains(all, "canary-key") {
 		t.Errorf("a header's value is shown: %s", all)
 	}
-	if !strings.Contains(warningsOf(cfg), "LegacyTLS: is true: ") {
+	if !strings.Contains(warningsOf(cfg), "LegacyTLS: outdated TLS is allowed") {
 		t.Errorf("no warning about LegacyTLS: %s", warningsOf(cfg))
 	}
 }
@@ -61,12 +61,12 @@ func TestServers_NamesWithBlanks(t *testing.T) {
 
 func TestServers_RefuseReservedHeadersAndInvalidValues(t *testing.T) {
 	for keys, want := range map[string]string{
-		`"HttpHeaders": {"authorization": "canary"}, `:     "HttpHeaders.authorization: is the access token's",
-		`"HttpHeaders": {"Host": "canary"}, `:              "HttpHeaders.Host: is set by HTTP itself",
-		`"HttpHeaders": {"Content-Length": "canary"}, `:    "is set by HTTP itself",
-		`"HttpHeaders": {"X y": "canary"}, `:               "names of header fields",
-		`"HttpHeaders": {"": "canary"}, `:                  "names of header fields",
-		`"HttpHeaders": {"X-Y": "canary\r\nHost: evil"}, `: "has a control character",
+		`"HttpHeaders": {"authorization": "canary"}, `:     "HttpHeaders.authorization: this header is reserved for the access token",
+		`"HttpHeaders": {"Host": "canary"}, `:              "HttpHeaders.Host: this header is set automatically",
+		`"HttpHeaders": {"Content-Length": "canary"}, `:    "this header is set automatically",
+		`"HttpHeaders": {"X y": "canary"}, `:               "header names that consist of",
+		`"HttpHeaders": {"": "canary"}, `:                  "header names that consist of",
+		`"HttpHeaders": {"X-Y": "canary\r\nHost: evil"}, `: "contains a control character",
 		`"HttpHeaders": {"X-Y": true}, `:                   "a string",
 		`"Timeout": 0, `:                                   "an integer from 1 to 604800",
 		`"HasDelete": "yes", `:                             "true or false",

@@ -36,7 +36,7 @@ func findSection(root map[string]any) (*configDocument, error) {
 	for _, found := range sectionCandidates(root) {
 		switch {
 		case !strings.EqualFold(found.path, found.expectedPath):
-			near = append(near, fmt.Sprintf("did you mean %q by %q?", found.expectedPath, found.path))
+			near = append(near, fmt.Sprintf("found %q, did you mean %q?", found.path, found.expectedPath))
 		case doc.section.path.path != "":
 			return nil, fmt.Errorf("found both %q and %q; keep one", doc.section.path.path, found.path)
 		default:
@@ -46,13 +46,13 @@ func findSection(root map[string]any) (*configDocument, error) {
 	switch {
 	case doc.section.values != nil:
 	case doc.section.path.path != "":
-		return nil, fmt.Errorf("%s: allowed: an object", doc.section.path.path)
+		return nil, fmt.Errorf("%s: the section must be a JSON object", doc.section.path.path)
 	case holdsOnlySection(root):
 		doc = &configDocument{section: jsonObject{values: root}}
 	case len(googleAccounts(root)) > 0:
 		doc.section = jsonObject{keyPath{path: topLevelSectionPath}, map[string]any{}}
 	default:
-		return nil, fmt.Errorf("%w; %s", errNoSection, slices.Concat(near, misplacedServerAdvice(root), []string{"orthanc-oauth init makes one"})[0])
+		return nil, fmt.Errorf("%w; %s", errNoSection, slices.Concat(near, misplacedServerAdvice(root), []string{"run \"orthanc-oauth init\" to create one"})[0])
 	}
 	return doc, nil
 }
@@ -138,20 +138,32 @@ func (d *configDocument) serverObjects() (all []jsonObject) {
 	return all
 }
 
-// rewriteStrings replaces every string in the tree v by the result of rewrite, and returns the
-// updated v.
-func (d *configDocument) rewriteStrings(v any, at keyPath, rewrite func(text string, at keyPath) string) any {
+// visitStrings calls visit for every string in the tree v that matches.
+func (d *configDocument) visitStrings(v any, at keyPath, matches func(string) bool, visit func(text string, at keyPath)) {
+	// A path is built only for a value that needs one, because an array can be very long.
+	needsPath := func(v any) bool {
+		switch t := v.(type) {
+		case string:
+			return matches(t)
+		case []any, map[string]any:
+			return true
+		}
+		return false
+	}
 	switch t := v.(type) {
 	case string:
-		return rewrite(t, at)
+		visit(t, at)
 	case []any:
-		for i := range t {
-			t[i] = d.rewriteStrings(t[i], d.itemPath(at, i, t[i]), rewrite)
+		for i, item := range t {
+			if needsPath(item) {
+				d.visitStrings(item, d.itemPath(at, i, item), matches, visit)
+			}
 		}
 	case map[string]any:
 		for _, key := range slices.Sorted(maps.Keys(t)) {
-			t[key] = d.rewriteStrings(t[key], at.child(key), rewrite)
+			if needsPath(t[key]) {
+				d.visitStrings(t[key], at.child(key), matches, visit)
+			}
 		}
 	}
-	return v
 }

@@ -27,7 +27,7 @@ func readTenant(c *checker, e jsonObject, s *Server) {
 		return
 	}
 	if s.Provider != "auto" && s.Provider != "azure" {
-		c.addError(e.path.child("TenantId"), InvalidValue, "is of no use with ProviderType %q; remove one of the two", s.Provider)
+		c.addError(e.path.child("TenantId"), InvalidValue, "cannot be used with ProviderType %q; remove one of the two settings", s.Provider)
 	}
 	if authority == "" {
 		warnAzureGovernment(c, e.path.child("AuthorityHost"), s.URL, "https://login.microsoftonline.us")
@@ -42,7 +42,7 @@ func readTenant(c *checker, e jsonObject, s *Server) {
 	case !ok || host.RawQuery != "" || strings.Trim(host.Path, "/") != "":
 		c.addInvalidValue(e.path.child("AuthorityHost"), quoteRedactedURL(authority), "an absolute https URL without path, such as https://login.microsoftonline.us")
 	case host.Hostname() != "login.microsoftonline.com" && s.Scope == "":
-		c.addError(e.path.child("Scope"), MissingKey, "is missing; with AuthorityHost it has to name that cloud's DICOM service, and end in \"/.default\"")
+		c.addError(e.path.child("Scope"), MissingKey, "is missing; with AuthorityHost, set it to the scope of that cloud's DICOM service, which ends in \"/.default\"")
 	default:
 		e.values["TokenEndpoint"] = strings.TrimRight(host.String(), "/") + "/" + tenant + "/oauth2/v2.0/token"
 	}
@@ -53,7 +53,7 @@ func readTenant(c *checker, e jsonObject, s *Server) {
 // archive is in Azure Government.
 func warnAzureGovernment(c *checker, at keyPath, archive, want string) {
 	if u, err := url.Parse(strings.ToLower(archive)); err == nil && strings.HasSuffix(u.Hostname(), ".azurehealthcareapis.us") {
-		c.warn(at, "is not set, so that of the public cloud is used, but Url is in Azure Government; set it to %s", want)
+		c.warn(at, "is not set, so the default for Azure's public cloud is used, but Url is in Azure Government; set it to %s", want)
 	}
 }
 
@@ -67,7 +67,7 @@ func checkSameTenant(c *checker, e jsonObject, endpoint, tenant string) {
 	}
 	other, _, _ := strings.Cut(strings.TrimPrefix(u.Path, "/"), "/")
 	if guidPattern.MatchString(other) && !strings.EqualFold(other, tenant) {
-		c.addError(e.path.child("TenantId"), InvalidValue, "is another tenant than that of TokenEndpoint; remove one of the two")
+		c.addError(e.path.child("TenantId"), InvalidValue, "differs from the tenant in TokenEndpoint; remove one of the two settings")
 	}
 }
 
@@ -110,7 +110,7 @@ func readWorkloadIdentity(c *checker, e jsonObject) (complete bool) {
 		} else if key != "AuthorityHost" {
 			complete = false
 			c.addError(e.path.child("UseWorkloadIdentity"), MissingVariable,
-				"environment variable %q is not set; the pod needs the label azure.workload.identity/use and a service account with the client id, or set %s", name, key)
+				"environment variable %q is not set; give the pod the label azure.workload.identity/use and a service account that is annotated with the client id, or set %s", name, key)
 		}
 	}
 	return complete

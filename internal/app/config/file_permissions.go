@@ -31,8 +31,13 @@ func (c *checker) trackTrustedFile(at keyPath, name string, secret bool) {
 }
 
 // resolveAndTrack resolves a configured file name, registers the file as trusted, and returns its
-// path.
+// path. A name that may be a pasted secret is not registered, and is kept out of all read errors.
 func (c *checker) resolveAndTrack(at keyPath, name string, secret bool) string {
+	if c.mayBePastedSecret(name) {
+		path := c.inConfigFolder(name)
+		c.opts.Files.Conceal(path)
+		return path
+	}
 	name = c.resolvePath(at, name)
 	c.trackTrustedFile(at, name, secret)
 	return name
@@ -55,18 +60,26 @@ func (c *checker) resolvePath(at keyPath, name string) string {
 	if name == "" || filepath.IsAbs(name) || len(c.opts.SourcePaths) == 0 {
 		return name
 	}
-	folder := c.opts.SourcePaths[0]
-	if !isFolder(folder) {
-		folder = filepath.Dir(folder)
-	}
-	inConfigFolder := filepath.Join(folder, name)
+	inConfigFolder := c.inConfigFolder(name)
 	if safefile.IsMissing(name) || c.opts.OtherWorkingDir && !safefile.IsMissing(inConfigFolder) {
 		return inConfigFolder
 	}
 	if c.opts.OtherWorkingDir {
-		c.warn(at, "file %q is in this command's working directory only; an instance looks for it in %q", name, folder)
+		c.warn(at, "file %q exists only in the current directory, but Orthanc will look for %q; use an absolute path", name, inConfigFolder)
 	}
 	return name
+}
+
+// inConfigFolder returns the path that a file name has relative to the configuration's folder.
+func (c *checker) inConfigFolder(name string) string {
+	if filepath.IsAbs(name) || len(c.opts.SourcePaths) == 0 {
+		return name
+	}
+	folder := c.opts.SourcePaths[0]
+	if !isFolder(folder) {
+		folder = filepath.Dir(folder)
+	}
+	return filepath.Join(folder, name)
 }
 
 // warnFilePermissions adds one warning for each trusted file that users other than its owner can
@@ -74,12 +87,12 @@ func (c *checker) resolvePath(at keyPath, name string) string {
 func (c *checker) warnFilePermissions() {
 	c.trackConfigAndCAFiles()
 	for _, e := range safefile.FindExposures(c.trustedFiles) {
-		format := "file %q is part of the configuration, and %s; run: %s"
+		format := "file %q is part of the configuration, but %s; run: %s"
 		switch {
 		case e.Folder:
-			format = "folder %q leads to files of the configuration, and %s; run: %s"
+			format = "folder %q contains files of the configuration, but %s; run: %s"
 		case slices.Contains(c.trustedFiles, safefile.File{Path: e.Path, Secret: true}):
-			format = "file %q holds a secret, and %s; run: %s"
+			format = "file %q contains a secret, but %s; run: %s"
 		}
 		c.warnUnsafe(c.firstNamedAt[e.Path], format, e.Path, e.Description, e.Fix)
 		c.warnings[len(c.warnings)-1].Exposed = true
@@ -125,5 +138,5 @@ func holdsSecret(file string) bool {
 		return false
 	}
 	normalizer{newChecker(Options{Sidecar: true}), doc}.normalizeSection()
-	return strings.Contains(fmt.Sprint(doc.redactedSection()), secret.Redacted)
+	return strings.Contains(fmt.Sprint(redactTree(doc.section.values, sectionSchema)), secret.Redacted)
 }

@@ -28,7 +28,7 @@ func TestParse_WarnsOfAConfigurationWithASecret(t *testing.T) {
 		cfg, err := parseAt(dir, Options{Expand: true, SourcePaths: []string{dir}})
 		must(t, err)
 		warnings := fmt.Sprint(cfg.Warnings)
-		if strings.Contains(warnings, `oauth.json" holds a secret`) != want || strings.Contains(warnings, "orthanc.json") {
+		if strings.Contains(warnings, `oauth.json" contains a secret`) != want || strings.Contains(warnings, "orthanc.json") {
 			t.Errorf("%s: want a warning: %v, got %s", keys, want, warnings)
 		}
 	}

@@ -51,7 +51,7 @@ func readPaths(paths []string, readOnlyFile func(path string) ([]byte, error)) (
 				return nil, fmt.Errorf("folder %q: %w", path, unwrapPathError(err))
 			}
 			if len(names) == 0 || len(names) > maxFiles {
-				return nil, fmt.Errorf("folder %q holds %d *.json files; allowed: 1 to %d", path, len(names), maxFiles)
+				return nil, fmt.Errorf("folder %q contains %d *.json files; allowed: 1 to %d", path, len(names), maxFiles)
 			}
 		}
 		for _, name := range names {
@@ -101,14 +101,13 @@ func unwrapPathError(err error) error {
 }
 
 // mergeFiles parses files and merges their top-level keys as Orthanc does: each key may appear in
-// only one file. Mistakes that Orthanc's parser tolerates are reported only if the configuration
-// was given as a single file.
+// only one file.
 func mergeFiles(files []File, opts Options) (parsedJSON, error) {
 	if len(files) == 1 && files[0].Name == "" {
 		return readJSON(files[0].Text, opts)
 	}
 	whole, from := map[string]any{}, map[string]string{}
-	var newer []string
+	var newer, tolerated []string
 	for _, f := range files {
 		part, err := readJSON(f.Text, opts)
 		if err != nil {
@@ -116,19 +115,22 @@ func mergeFiles(files []File, opts Options) (parsedJSON, error) {
 		}
 		object, ok := part.tree.(map[string]any)
 		if !ok {
-			return parsedJSON{}, fmt.Errorf("file %q does not hold a JSON object", f.Name)
+			return parsedJSON{}, fmt.Errorf("file %q does not contain a JSON object; it must start with {", f.Name)
 		}
 		for _, text := range part.rejectedByNewer {
 			newer = append(newer, fmt.Sprintf("file %q: %s", f.Name, text))
 		}
+		for _, text := range part.tolerated {
+			tolerated = append(tolerated, fmt.Sprintf("file %q: %s", f.Name, text))
+		}
 		for _, key := range slices.Sorted(maps.Keys(object)) {
 			if other, twice := from[key]; twice {
-				return parsedJSON{}, fmt.Errorf("key %q stands in %q and in %q; Orthanc takes it from one file only", key, other, f.Name)
+				return parsedJSON{}, fmt.Errorf("key %q appears in both %q and %q, but Orthanc allows it in only one file; merge the two", key, other, f.Name)
 			}
 			whole[key], from[key] = object[key], f.Name
 		}
 	}
-	return parsedJSON{tree: whole, rejectedByNewer: newer}, nil
+	return parsedJSON{tree: whole, rejectedByNewer: newer, toleratedInParts: tolerated}, nil
 }
 
 // SetsNothing reports whether a file is readable and has no keys, such as a packaged example that

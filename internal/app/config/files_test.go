@@ -32,13 +32,13 @@ func TestRead_MergesAFolderAsOrthancDoes(t *testing.T) {
 
 	write("z.json", `{"DicomWeb": {}}`)
 	_, err = parseAt(dir, Options{})
-	want := `key "DicomWeb" stands in "` + dir + `/dicomweb.json" and in "` + dir + `/z.json"; Orthanc takes it from one file only`
+	want := `key "DicomWeb" appears in both "` + dir + `/dicomweb.json" and "` + dir + `/z.json", but Orthanc allows it in only one file; merge the two`
 	if err == nil || err.Error() != want {
 		t.Errorf("got  %v\nwant %s", err, want)
 	}
 	write("z.json", `{`)
 	_, err = parseAt(dir, Options{})
-	if want := `file "` + dir + `/z.json": malformed JSON at line 1, column 1: unexpected end of JSON input`; err == nil || err.Error() != want {
+	if want := `file "` + dir + `/z.json": malformed JSON at line 1, column 1: the file is empty or ends too early; check for a missing closing bracket or quote`; err == nil || err.Error() != want {
 		t.Errorf("got  %v\nwant %s", err, want)
 	}
 }
@@ -51,7 +51,7 @@ func TestRead_ReturnsFilesUnchanged(t *testing.T) {
 	dir := t.TempDir()
 	for path, want := range map[string]string{
 		dir + "/none": `"` + dir + `/none": no such file or directory`,
-		dir:           `folder "` + dir + `" holds 0 *.json files; allowed: 1 to 256`,
+		dir:           `folder "` + dir + `" contains 0 *.json files; allowed: 1 to 256`,
 	} {
 		if _, err := Read(path); err == nil || err.Error() != want {
 			t.Errorf("got  %v\nwant %s", err, want)

@@ -70,7 +70,7 @@ func readPrefixes(c *checker, at keyPath, texts []string) (prefixes []netip.Pref
 	for i, text := range texts {
 		prefix, err := netip.ParsePrefix(text)
 		if err != nil {
-			c.addInvalidValue(at.item(i), quoteTruncated(text), "a prefix like 10.0.0.0/8")
+			c.addInvalidValue(at.item(i), quoteTruncated(text), "a network such as 10.0.0.0/8")
 			continue
 		}
 		prefixes = append(prefixes, prefix.Masked())
@@ -89,20 +89,20 @@ func checkPeers(c *checker, at keyPath, peers []string) {
 		host, ok := splitAddr(peer)
 		switch {
 		case ok && netutil.IsSRVName(host):
-			c.addInvalidValue(at.item(i), quoteTruncated(peer), "a service without a port: its DNS records name that")
+			c.addInvalidValue(at.item(i), quoteTruncated(peer), "an SRV name without a port, because its DNS records supply the port")
 		case !isHost(peer) && (!ok || host == ""):
 			c.addInvalidValue(at.item(i), quoteTruncated(peer), "host, host:port or [v6]:port")
 		}
 	}
 	if len(peers) == 0 {
-		c.warn(at, "is empty: this instance shares nothing until another one names it as a peer")
+		c.warn(at, "is empty, so this instance shares no tokens unless another instance lists it in Peers; add the other instances")
 	}
 }
 
 func readPKI(c *checker, e jsonObject) (pki PeerTLS) {
 	e.decode(&pki)
 	if pki.CAFile == "" || pki.CertFile == "" || pki.KeyFile == "" {
-		c.addError(e.path, MissingKey, "needs all of CAFile, CertFile and KeyFile; one is missing or empty")
+		c.addError(e.path, MissingKey, "CAFile, CertFile and KeyFile must all be set, but one of them is missing or empty")
 		return pki
 	}
 	pki.CAFile = c.resolveCAFile(e.path.child("CAFile"), pki.CAFile)
@@ -116,18 +116,18 @@ func readPKI(c *checker, e jsonObject) (pki PeerTLS) {
 // workstation. The gossip secret still keeps those machines out, but an operator who sets up a PKI
 // expects it to be a second, independent barrier.
 func (p PeerTLS) checkPeerName(c *checker, at keyPath, ownCert *x509.Certificate) {
-	const risk = "every certificate of that CA may be an instance's"
+	const risk = "any certificate from this CA is accepted as a peer's"
 	matches := func(name string) bool { return netutil.MatchCertName(p.PeerName, name) }
 	switch name := at.child("PeerName"); {
 	case p.PeerName == "" && c.allowInsecure:
-		c.warnDegraded(at, "no PeerName: "+risk)
+		c.warnDegraded(at, "PeerName is not set, so "+risk)
 	case p.PeerName == "":
 		c.addError(name, MissingKey,
-			"is missing, so %s; set the DNS name that all instances' certificates carry, or *. and the domain of their names", risk)
+			"is missing, so %s; set it to a DNS name that the certificates of all instances contain, or to a pattern such as *.oauth.example.org", risk)
 	case !netutil.IsCertNamePattern(p.PeerName):
-		c.addInvalidValue(name, quoteTruncated(p.PeerName), "a DNS name, or *. and a domain")
+		c.addInvalidValue(name, quoteTruncated(p.PeerName), "a DNS name, or a pattern such as *.oauth.example.org")
 	case ownCert != nil && !slices.ContainsFunc(ownCert.DNSNames, matches): // every peer would refuse this certificate
-		c.addError(at.child("CertFile"), InvalidValue, "certificate %q does not carry the DNS name %q that PeerName demands; issue it with that name", p.CertFile, p.PeerName)
+		c.addError(at.child("CertFile"), InvalidValue, "certificate %q does not contain the DNS name %q that PeerName requires; reissue the certificate with that name", p.CertFile, p.PeerName)
 	}
 }
 
@@ -137,9 +137,9 @@ func (g Gossip) checkSafety(c *checker, at keyPath) {
 	switch {
 	case g.Secrets.IsSet(), netutil.IsLoopback(g.BindAddr):
 	case c.allowInsecure:
-		c.warnDegraded(at, "gossip beyond loopback without a key: whoever reaches the port can join")
+		c.warnDegraded(at, "no gossip secret is set, so anyone who can reach the gossip port can join the fleet; create a secret with \"orthanc-oauth keygen\"")
 	default:
 		c.addError(at.child("SecretKey"), MissingKey,
-			"is missing, and BindAddr %q is not loopback; make one with: orthanc-oauth keygen", g.BindAddr)
+			"is missing, but a gossip secret is required because other machines can reach BindAddr %q; create one with: orthanc-oauth keygen", g.BindAddr)
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math"
 	"strings"
 	"unicode/utf8"
 
@@ -28,6 +27,9 @@ const (
 type parsedJSON struct {
 	tree                       any
 	tolerated, rejectedByNewer []string
+	// toleratedInParts replaces tolerated if the configuration has several files. These mistakes are
+	// only warnings for a sidecar too, because released sidecars accept them.
+	toleratedInParts []string
 }
 
 // readJSON parses the JSON dialect that Orthanc accepts. Beyond RFC 8259, it allows comments,
@@ -36,14 +38,16 @@ type parsedJSON struct {
 // opts.Expand is set, variables are substituted first.
 func readJSON(raw []byte, opts Options) (parsedJSON, error) {
 	if len(raw) > maxFileBytes {
-		return parsedJSON{}, fmt.Errorf("file of %d bytes; allowed: at most %d", len(raw), maxFileBytes)
+		return parsedJSON{}, fmt.Errorf("the file has %d bytes; the limit is %d (8 MiB)", len(raw), maxFileBytes)
 	}
 	if secret.IsUTF16(raw) {
 		return parsedJSON{}, errors.New("the file " + secret.UTF16Advice)
 	}
 	replacement := []byte(string(utf8.RuneError))
-	raw = bytes.ToValidUTF8(bytes.TrimPrefix(raw, []byte(byteOrderMark)), replacement)
-	raw = bytes.ReplaceAll(raw, []byte(unsetMarker), replacement)
+	raw = bytes.TrimPrefix(raw, []byte(byteOrderMark))
+	if !utf8.Valid(raw) || bytes.Contains(raw, []byte(unsetMarker)) {
+		raw = bytes.ReplaceAll(bytes.ToValidUTF8(raw, replacement), []byte(unsetMarker), replacement)
+	}
 	r := &treeReader{sourceText: sourceText{original: raw, current: raw}}
 	if opts.Expand {
 		r.expandVariables(opts.Sidecar, opts.Getenv)
@@ -52,21 +56,21 @@ func readJSON(raw []byte, opts Options) (parsedJSON, error) {
 	if err := r.checkSyntax(opts); err != nil {
 		return parsedJSON{}, err
 	}
-	r.dec = json.NewDecoder(bytes.NewReader(r.current))
-	r.dec.UseNumber()
-	tree := r.readValue(0)
-	if len(r.problems) > 0 {
-		return parsedJSON{tree: tree}, errors.New(strings.Join(r.problems, "; "))
+	tree := r.readTree()
+	if problems := r.problems.all(); len(problems) > 0 {
+		return parsedJSON{tree: tree}, errors.New(strings.Join(problems, "; "))
 	}
-	return parsedJSON{tree, r.tolerated, r.rejectedByNewer}, nil
+	return parsedJSON{tree: tree, tolerated: r.tolerated.all(), rejectedByNewer: r.rejectedByNewer}, nil
 }
 
 // checkSyntax cuts off any text after the top-level value, and returns other syntax errors with
 // their line and column. It runs before the tree is built, because encoding/json reports a reliable
 // offset only from Unmarshal.
 func (r *treeReader) checkSyntax(opts Options) error {
-	var whole json.RawMessage
-	err := json.Unmarshal(r.current, &whole)
+	if json.Valid(r.current) {
+		return nil
+	}
+	err := json.Unmarshal(r.current, new(json.RawMessage))
 	syntax, ok := errors.AsType[*json.SyntaxError](err)
 	if !ok {
 		return err
@@ -80,7 +84,7 @@ func (r *treeReader) checkSyntax(opts Options) error {
 		}
 		return errors.New(problem)
 	}
-	r.tolerated = append(r.tolerated, problem+"; all from there on is not read")
+	r.report(&r.tolerated, at, "there is text after the end of the JSON, which Orthanc ignores; remove it, or check for an extra closing brace")
 	r.current = r.current[:at]
 	return nil
 }
@@ -88,6 +92,9 @@ func (r *treeReader) checkSyntax(opts Options) error {
 // explainSyntaxError rewords a syntax error for the person who edits the file. It also names the
 // whole offending character: encoding/json names only its first byte, so that “ appears as â.
 func explainSyntaxError(err *json.SyntaxError, rest []byte) string {
+	if strings.Contains(err.Error(), "unexpected end") {
+		return "the file is empty or ends too early; check for a missing closing bracket or quote"
+	}
 	_, where, isCharacter := strings.Cut(err.Error(), "' ")
 	if !isCharacter {
 		return err.Error()
@@ -95,68 +102,17 @@ func explainSyntaxError(err *json.SyntaxError, rest []byte) string {
 	found, _ := utf8.DecodeRune(rest)
 	switch {
 	case bytes.HasPrefix(rest, []byte("/*")):
-		return "a comment does not end"
+		return "a comment is not closed with */"
+	case describeHiddenCharacter(string(found)) != "" && found >= utf8.RuneSelf:
+		return "the line " + describeHiddenCharacter(string(found)) + " outside a string, probably from copy and paste; replace it with a normal space"
+	case where == "in string escape code":
+		return fmt.Sprintf(`a backslash cannot be followed by %q; write a backslash in a string as \\`, found)
+	case where == "looking for beginning of value":
+		return fmt.Sprintf("expected a value, such as text in straight double quotes, but found %q", found)
 	case where == "after object key:value pair", where == "after array element":
 		return fmt.Sprintf("a comma or a bracket is missing before %q", found)
 	case where == "looking for beginning of object key string":
-		return fmt.Sprintf("found %q where a key in straight quotes is due", found)
+		return fmt.Sprintf("expected a key in straight double quotes, but found %q", found)
 	}
 	return fmt.Sprintf("invalid character %q %s", found, where)
-}
-
-// treeReader builds a tree of map[string]any, []any, string, json.Number, bool
-// and nil.
-type treeReader struct {
-	sourceText
-	dec       *json.Decoder
-	tolerated []string
-}
-
-// readValue reads the next value. The syntax has already been checked.
-func (r *treeReader) readValue(depth int) (value any) {
-	if depth == maxDepth+1 {
-		r.problems = append(r.problems, r.messageAtCursor(fmt.Sprintf("nested deeper than %d levels", maxDepth)))
-	}
-	token, _ := r.dec.Token()
-	switch token {
-	case json.Delim('{'):
-		value = r.readObject(depth + 1)
-	case json.Delim('['):
-		array := []any{}
-		for r.dec.More() {
-			array = append(array, r.readValue(depth+1))
-		}
-		value = array
-	default:
-		// Reject a huge exponent here, before other code computes with the number.
-		if n, ok := token.(json.Number); ok && math.IsInf(toFloat(n), 0) {
-			r.problems = append(r.problems, r.messageAtCursor("a number is out of range"))
-		}
-		return token
-	}
-	_, _ = r.dec.Token() // the closing bracket
-	return value
-}
-
-func (r *treeReader) readObject(depth int) map[string]any {
-	object := make(map[string]any)
-	for r.dec.More() {
-		token, _ := r.dec.Token()
-		key := stripUnsetVariables(valueOr(token, ""))
-		if _, twice := object[key]; twice {
-			r.tolerated = append(r.tolerated, r.messageAtCursor(fmt.Sprintf("key %q stands twice in one object", key))+"; the last one counts")
-		}
-		object[key] = r.readValue(depth)
-	}
-	return object
-}
-
-// messageAtCursor formats a problem with the line and column of the token that was read last.
-func (r *treeReader) messageAtCursor(problem string) string {
-	return r.malformedMessage(max(0, int(r.dec.InputOffset())-1), problem)
-}
-
-func toFloat(n json.Number) float64 {
-	f, _ := n.Float64()
-	return f
 }

@@ -29,17 +29,17 @@ func canonicalKey(key string, known []string) string {
 // probably meant.
 func unknownKeyMessage(p *schemaProperty, key string, value any) string {
 	if object, _ := value.(map[string]any); p == sectionSchema && object["Url"] != nil {
-		return fmt.Sprintf("unknown key %q; a server belongs into Servers", key)
+		return fmt.Sprintf("unknown key %q; if this is a server, move it into Servers", key)
 	}
 	known := slices.Sorted(maps.Keys(p.Properties))
 	if near := nearestKey(key, known); near != "" {
 		return fmt.Sprintf("unknown key %q, did you mean %q?", key, near)
 	}
 	if location := describeKeyLocation(p, key); location != "" {
-		return fmt.Sprintf("unknown key %q; it belongs %s", key, location)
+		return fmt.Sprintf("unknown key %q; move it %s", key, location)
 	}
 	if p == serverSchema { // a server has too many keys to list
-		return fmt.Sprintf("unknown key %q; orthanc-oauth schema prints those of a server", key)
+		return fmt.Sprintf("unknown key %q; run \"orthanc-oauth schema\" to list the keys of a server", key)
 	}
 	return fmt.Sprintf("unknown key %q; allowed: %s", key, strings.Join(known, ", "))
 }
@@ -48,7 +48,7 @@ func unknownKeyMessage(p *schemaProperty, key string, value any) string {
 // known anywhere.
 func describeKeyLocation(p *schemaProperty, key string) string {
 	if _, ok := serverSchema.Properties[key]; ok {
-		return "into a server"
+		return "into an entry of Servers"
 	}
 	for _, name := range slices.Sorted(maps.Keys(sectionSchema.Properties)) {
 		// Password in a server is not a misplaced Redis key.
@@ -57,7 +57,7 @@ func describeKeyLocation(p *schemaProperty, key string) string {
 		}
 	}
 	if _, ok := sectionSchema.Properties[key]; ok {
-		return "beside Servers"
+		return "to the same level as Servers"
 	}
 	return ""
 }

@@ -34,7 +34,7 @@ func TestParse_AcceptsKeysInAnyCase(t *testing.T) {
 
 // A legacy key causes the same warning regardless of its case.
 func TestParse_WarnsOfAnOldSpellingInAnyCase(t *testing.T) {
-	const want = `DicomWeb.OAuth.CacheType: is an old spelling; write "CacheBackend"`
+	const want = `DicomWeb.OAuth.CacheType: is an old name; rename it to "CacheBackend"`
 	if got := warningsOf(mustParse(t, withServer("", `"cachetype": "memory", "logfile": "/x", "enable": true, `), Options{})); !strings.Contains(got, want) {
 		t.Errorf("warnings %q, want %q", got, want)
 	}

@@ -31,8 +31,8 @@ type legacyKey struct {
 }
 
 const (
-	noJWTReason        = "this plugin does not validate tokens, the archive does; remove the key"
-	noDirectModeReason = "there is no direct mode: a refused token could not be replaced; use \"proxy\""
+	noJWTReason        = "this plugin does not validate tokens, because the archive does that; remove the setting"
+	noDirectModeReason = "direct mode is not supported, because it cannot replace a token that the archive rejects; use \"proxy\""
 )
 
 var legacyKeys = []legacyKey{
@@ -43,13 +43,13 @@ var legacyKeys = []legacyKey{
 	{scope: inServer, key: "RefreshBufferSeconds", renamedTo: "TokenRefreshBufferSeconds"},
 	{scope: inServer, key: "Type", renamedTo: "ProviderType"},
 	{scope: inServer, key: "DicomWebRoot", renamedTo: "Url"},
-	{scope: inBoth, key: "LogFile", noEffectHint: "Orthanc's own log receives this plugin's lines (--logfile, --logdir); the sidecar writes to standard error"},
+	{scope: inBoth, key: "LogFile", noEffectHint: "the plugin writes to Orthanc's log (--logfile, --logdir), and the sidecar writes to standard error"},
 	{scope: inBoth, key: "AuditLogging", noEffectHint: "use SecurityLog"},
-	{scope: inBoth, key: "TokenValidation", noEffectHint: "the DICOMweb server validates its tokens"},
+	{scope: inBoth, key: "TokenValidation", noEffectHint: "the archive validates the tokens"},
 	{scope: inBoth, key: "RateLimiting", noEffectHint: "use RateLimitRequests"},
-	{scope: inBoth, key: "TokenLifetime", noEffectHint: "the provider's expires_in counts; AssumedLifetimeSeconds is used if it sends none"},
-	{scope: inBoth, key: "RequireHTTPS", noEffectHint: "TokenEndpoint is always https, and a Url with http causes a warning"},
-	{scope: inServer, key: "Pkcs11", refuseReason: "only Orthanc itself reads keys from smart cards; use CertificateFile and CertificateKeyFile"},
+	{scope: inBoth, key: "TokenLifetime", noEffectHint: "the identity provider sets the lifetime (expires_in); AssumedLifetimeSeconds applies if it does not"},
+	{scope: inBoth, key: "RequireHTTPS", noEffectHint: "TokenEndpoint must use https except on loopback, and a Url with http causes a warning"},
+	{scope: inServer, key: "Pkcs11", refuseReason: "this plugin cannot read keys from smart cards; use CertificateFile and CertificateKeyFile"},
 	{scope: inBoth, key: "JWTPublicKey", refuseReason: noJWTReason},
 	{scope: inBoth, key: "JWTAudience", refuseReason: noJWTReason},
 	{scope: inBoth, key: "JWTIssuer", refuseReason: noJWTReason},
@@ -80,7 +80,7 @@ func migrateLegacyKeys(c *checker, e jsonObject, p *schemaProperty) {
 		case k.enablesFeature(e.take(k.key)):
 			c.addError(at, InvalidValue, "%s", k.refuseReason)
 		default:
-			c.warn(at, "has no effect yet")
+			c.warn(at, "has no effect; remove it")
 		}
 	}
 	if p == sectionSchema || p == serverSchema {
@@ -109,11 +109,11 @@ func renameLegacyKey(c *checker, e jsonObject, oldName, newKey string) {
 	case e.has(newKey) && isSynonym:
 		c.addError(e.path, InvalidValue, "found both %q and %q; keep one", newKey, oldName)
 	case e.has(newKey):
-		c.addError(e.path, InvalidValue, "found both %q and its old spelling %q; keep the first", newKey, oldName)
+		c.addError(e.path, InvalidValue, "found both %q and its old name %q; remove the old one", newKey, oldName)
 	default:
 		e.values[newKey] = value
 		if !isSynonym {
-			c.warn(e.path.child(oldName), "is an old spelling; write %q", newKey)
+			c.warn(e.path.child(oldName), "is an old name; rename it to %q", newKey)
 		}
 	}
 }
@@ -133,11 +133,11 @@ func splitRedisURL(c *checker, section jsonObject) {
 	at := section.path.child("RedisUrl")
 	switch redis, ok := parseRedisURL(valueOr(section.take("RedisUrl"), "")); {
 	case section.has("Redis"):
-		c.addError(section.path, InvalidValue, "found both \"Redis\" and its old spelling \"RedisUrl\"; keep the first")
+		c.addError(section.path, InvalidValue, "found both \"Redis\" and its old name \"RedisUrl\"; remove the old one")
 	case !ok: // the URL may hold a password
 		c.addInvalidValue(at, "a value that is not shown", "redis://[user:password@]host[:port][/db], rediss://... or unix:///path[?db=0]")
 	default:
-		c.warn(at, "is an old spelling; write \"Redis\" with \"Host\", \"Port\", \"DB\", \"Password\", \"SSL\"")
+		c.warn(at, "is an old setting; replace it with a \"Redis\" object that has \"Host\", \"Port\", \"DB\", \"Password\", \"SSL\"")
 		section.values["Redis"] = redis
 	}
 }

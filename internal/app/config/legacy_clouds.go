@@ -16,7 +16,7 @@ func migrateLegacyCloudServer(c *checker, e jsonObject) {
 	switch strings.ToLower(valueOr(e.values["ProviderType"], "")) {
 	case ProviderManagedIdentity:
 		if dropEndpoint(e, "microsoftonline.com") {
-			c.warn(e.path.child("TokenEndpoint"), "has no effect: Azure gives this machine its tokens; remove it")
+			c.warn(e.path.child("TokenEndpoint"), "has no effect, because a managed identity gets its tokens from Azure directly; remove it")
 		}
 	case ProviderAWS:
 		migrateLegacyAWS(c, e)
@@ -30,7 +30,7 @@ var healthImagingNativeURL = regexp.MustCompile(`^https://(?:runtime-)?medical-i
 
 func migrateLegacyAWS(c *checker, e jsonObject) {
 	if dropEndpoint(e, "amazonaws.com") {
-		c.warn(e.path.child("TokenEndpoint"), "has no effect: requests to AWS are signed; remove it")
+		c.warn(e.path.child("TokenEndpoint"), "has no effect, because requests to AWS are signed and need no token endpoint; remove it")
 	}
 	for _, key := range [][2]string{{"ClientId", "AccessKeyId"}, {"ClientSecret", "SecretAccessKey"}, {"ClientSecretFile", "SecretAccessKeyFile"}} {
 		if old, replacement := key[0], key[1]; e.values[old] == "" && coerceBool(e.values["UseInstanceProfile"]) == true {
@@ -41,7 +41,7 @@ func migrateLegacyAWS(c *checker, e jsonObject) {
 	}
 	if store := healthImagingNativeURL.FindStringSubmatch(valueOr(e.values["Url"], "")); store != nil {
 		replacement := "https://dicom-medical-imaging." + store[1] + ".amazonaws.com/datastore/" + store[2] + "/"
-		c.warn(e.path.child("Url"), "is that of another API of HealthImaging; using that of DICOMweb, write %q", replacement)
+		c.warn(e.path.child("Url"), "this URL belongs to HealthImaging's native API, so the DICOMweb URL is used instead; change it to %q", replacement)
 		e.values["Url"] = replacement
 	}
 }
@@ -51,7 +51,7 @@ func migrateLegacyGoogle(c *checker, e jsonObject) {
 	if client := append([]string{"ClientId"}, clientSecretKeys...); slices.ContainsFunc(client, e.has) {
 		e.deleteKeys(client...)
 		c.addError(e.path.child("ClientId"), InvalidValue,
-			"Google gives no token for a client id and secret; remove both, and set ServiceAccountFile to the key file of the service account")
+			"Google does not issue tokens for a client id and secret; remove both, and set ServiceAccountFile to the key file of the service account")
 	}
 }
 
@@ -94,11 +94,11 @@ func (n normalizer) addGoogleAccounts() {
 		case account.values == nil:
 			n.addInvalidValue(account.path, unknownProperty.describeValue(accounts[name]), "an object")
 		case slices.ContainsFunc(servers, func(server any) bool { return rawServerName(server) == name }):
-			n.warn(account.path, "is also configured in this plugin's section, which takes precedence; remove it here")
+			n.warn(account.path, "this server is also in the OAuth section, which takes precedence; remove it here")
 		default:
 			n.googleAccountNames[name] = true
 			servers = append(servers, readGoogleAccount(n.checker, account, base))
-			n.warn(account.path, "is served by orthanc-oauth; remove Orthanc's Google Cloud plugin, which would go on replacing this server by one of its own, with tokens that are not shared")
+			n.warn(account.path, "orthanc-oauth now handles this account; remove Orthanc's Google Cloud plugin, or it will keep overwriting this server and requesting its own tokens")
 		}
 	}
 	section["Servers"] = servers

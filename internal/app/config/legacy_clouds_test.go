@@ -28,7 +28,7 @@ func TestParse_AccountsOfTheGoogleCloudPlugin(t *testing.T) {
 			cfg.Servers[0].Account.File == "" && !cfg.Servers[0].Account.User.IsSet() || !*cfg.Servers[0].DICOMweb.HasDelete {
 			t.Errorf("%s: %+v", text, cfg.Servers)
 		}
-		if got := warningsOf(cfg); !strings.HasPrefix(got, `GoogleCloudPlatform.Accounts "my-google": is served by orthanc-oauth; remove Orthanc's Google Cloud plugin`) {
+		if got := warningsOf(cfg); !strings.HasPrefix(got, `GoogleCloudPlatform.Accounts "my-google": orthanc-oauth now handles this account; remove Orthanc's Google Cloud plugin`) {
 			t.Errorf("warnings %q", got)
 		}
 	}
@@ -55,7 +55,7 @@ func TestParse_WrongAccountsOfTheGoogleCloudPlugin(t *testing.T) {
 		withGooglePlugin(`"ServiceAccountFile": "/none"`, ``):                                                                at + `ServiceAccountFile: file "/none": no such file or directory`,
 		withGooglePlugin(`"AuthorizedUserClientId": "x"`, ``):                                                                at + `one of "ServiceAccountFile", "AuthorizedUserFile" is required, or all of "AuthorizedUserClientId", "AuthorizedUserClientSecret", "AuthorizedUserRefreshToken"`,
 		strings.Replace(withGooglePlugin(authorizedUserJSON, ``), `"hospital"`, `""`, 1):                                     at + `Project: is missing or empty`,
-		strings.Replace(withGooglePlugin(authorizedUserJSON, ``), `canary-refresh`, ``, 1):                                   at + `AuthorizedUserRefreshToken: is empty; is ${VAR} set?`,
+		strings.Replace(withGooglePlugin(authorizedUserJSON, ``), `canary-refresh`, ``, 1):                                   at + `AuthorizedUserRefreshToken: is empty; enter a value, or check that its ${VAR} is set`,
 		strings.Replace(withGooglePlugin(authorizedUserJSON, ``), `"my-google": {`, `"my-google": {"Name": 1}, "x/y": {`, 1): ``,
 	} {
 		if _, err := Parse([]byte(text), Options{}); err == nil || !strings.HasPrefix(err.Error(), want) || strings.Contains(err.Error(), "canary") {

@@ -22,8 +22,8 @@ func TestParse_AcceptsThePythonPluginsDocumentedExamples(t *testing.T) {
 			"Password": "${REDIS_PASSWORD}", "Prefix": "orthanc:oauth:"}, "Servers": [{"Name": "a", ` + server + `}]}}}`,
 			BackendRedis,
 			[]string{
-				`DicomWeb.OAuth.Redis: Redis beyond loopback without TLS`,
-				`Plugins: loads dicomweb_oauth_plugin.py, the Python plugin that this one supersedes; take it out, and orthanc-python if nothing else needs it`,
+				`DicomWeb.OAuth.Redis: Redis is on another machine and is used without TLS; protect it with SSL and Password`,
+				`Plugins: loads dicomweb_oauth_plugin.py, the Python plugin that orthanc-oauth replaces; remove it, and remove orthanc-python too if no other script needs it`,
 			},
 		},
 		{
@@ -37,10 +37,10 @@ func TestParse_AcceptsThePythonPluginsDocumentedExamples(t *testing.T) {
 			"Servers": {"a": {` + server + `, "RefreshBufferSeconds": 60, "Type": "Generic"}}}}}`,
 			BackendMemory,
 			[]string{
-				`DicomWeb.OAuth.CacheType: is an old spelling; write "CacheBackend"`,
-				`DicomWeb.OAuth.Servers "a": RefreshBufferSeconds: is an old spelling; write "TokenRefreshBufferSeconds"`,
-				`DicomWeb.OAuth.Servers "a": Type: is an old spelling; write "ProviderType"`,
-				`DicomWeb.OAuth.ConfigVersion: 1.0 is read as 2.0; write "2.0"`,
+				`DicomWeb.OAuth.CacheType: is an old name; rename it to "CacheBackend"`,
+				`DicomWeb.OAuth.Servers "a": RefreshBufferSeconds: is an old name; rename it to "TokenRefreshBufferSeconds"`,
+				`DicomWeb.OAuth.Servers "a": Type: is an old name; rename it to "ProviderType"`,
+				`DicomWeb.OAuth.ConfigVersion: version 1.0 is treated as 2.0; change the value to "2.0"`,
 			},
 		},
 		{
@@ -51,24 +51,24 @@ func TestParse_AcceptsThePythonPluginsDocumentedExamples(t *testing.T) {
 		{
 			"a root level of somebody else", `{"LogLevel": {"core": 1}, "DicomWeb": {"OAuth": {"Servers": {"a": {` + server + `}}}}}`,
 			BackendMemory,
-			[]string{`LogLevel: found an object at the root of the file, which is not taken; allowed: "debug", "info", "warn", "warning", "error", "critical", "default"`},
+			[]string{`LogLevel: found an object at the top level of the file, which is ignored; allowed: "debug", "info", "warn", "warning", "error", "critical", "default"`},
 		},
 		{
 			"Redis URL", `{"DicomWeb": {"OAuth": {"CacheBackend": "redis", "RedisUrl": "redis://:p@localhost:6379/0", "Servers": {"a": {` + server + `}}}}}`,
 			BackendRedis,
-			[]string{`DicomWeb.OAuth.RedisUrl: is an old spelling; write "Redis" with "Host", "Port", "DB", "Password", "SSL"`},
+			[]string{`DicomWeb.OAuth.RedisUrl: is an old setting; replace it with a "Redis" object that has "Host", "Port", "DB", "Password", "SSL"`},
 		},
 		{
 			"keys without effect", `{"DicomWeb": {"OAuth": {"LogFile": "/x", "AuditLogging": {"Enabled": true}, "TokenValidation": true,
 			"RateLimiting": {}, "Servers": {"a": {` + server + `, "TokenLifetime": 3600, "RequireHTTPS": true}}}}}`,
 			BackendMemory,
 			[]string{
-				`DicomWeb.OAuth.LogFile: has no effect: Orthanc's own log receives this plugin's lines (--logfile, --logdir); the sidecar writes to standard error`,
+				`DicomWeb.OAuth.LogFile: has no effect: the plugin writes to Orthanc's log (--logfile, --logdir), and the sidecar writes to standard error`,
 				`DicomWeb.OAuth.AuditLogging: has no effect: use SecurityLog`,
-				`DicomWeb.OAuth.TokenValidation: has no effect: the DICOMweb server validates its tokens`,
+				`DicomWeb.OAuth.TokenValidation: has no effect: the archive validates the tokens`,
 				`DicomWeb.OAuth.RateLimiting: has no effect: use RateLimitRequests`,
-				`DicomWeb.OAuth.Servers "a": TokenLifetime: has no effect: the provider's expires_in counts; AssumedLifetimeSeconds is used if it sends none`,
-				`DicomWeb.OAuth.Servers "a": RequireHTTPS: has no effect: TokenEndpoint is always https, and a Url with http causes a warning`,
+				`DicomWeb.OAuth.Servers "a": TokenLifetime: has no effect: the identity provider sets the lifetime (expires_in); AssumedLifetimeSeconds applies if it does not`,
+				`DicomWeb.OAuth.Servers "a": RequireHTTPS: has no effect: TokenEndpoint must use https except on loopback, and a Url with http causes a warning`,
 			},
 		},
 		{
@@ -76,7 +76,7 @@ func TestParse_AcceptsThePythonPluginsDocumentedExamples(t *testing.T) {
 			"UseManagedIdentity": false, "TenantId": "", "Mode": "proxy"}}}}}`,
 			BackendMemory,
 			[]string{
-				`DicomWeb.OAuth.DisableJWTValidation: has no effect yet`,
+				`DicomWeb.OAuth.DisableJWTValidation: has no effect; remove it`,
 			},
 		},
 	}
@@ -124,13 +124,13 @@ func wantParseError(t *testing.T, text, where, why string) {
 
 func TestParse_RefusesGooglesTokenEndpoint(t *testing.T) {
 	text := strings.Replace(withServer(``, ``), "https://idp.example.com/token", "https://oauth2.googleapis.com/token", 1)
-	wantParseError(t, text, `DicomWeb.OAuth.Servers[0] "pacs": TokenEndpoint: `, "Google has no client-secret grant; set ProviderType \"google\" and ServiceAccountFile")
+	wantParseError(t, text, `DicomWeb.OAuth.Servers[0] "pacs": TokenEndpoint: `, "set ProviderType to \"google\" and use ServiceAccountFile")
 }
 
 func TestParse_WarnsOfAnAzureScopeWithoutDefault(t *testing.T) {
 	text := strings.Replace(withServer(`"Scope": "https://dicom.healthcareapis.azure.com", `, ``),
 		"https://idp.example.com/token", "https://login.microsoftonline.com/t/oauth2/v2.0/token", 1)
-	const want = `DicomWeb.OAuth.Servers[0] "pacs": Scope: Entra ID's v2.0 endpoint wants a scope that ends in "/.default"`
+	const want = `DicomWeb.OAuth.Servers[0] "pacs": Scope: Entra ID's v2.0 endpoint requires a scope that ends in "/.default"`
 	if got := warningsOf(mustParse(t, text, Options{})); got != want {
 		t.Errorf("warnings %q, want %q", got, want)
 	}
@@ -160,7 +160,7 @@ func TestExpand_AsOrthancDoes(t *testing.T) {
 	if secret, err := cfg.Servers[0].ClientSecret.Load(); err != nil || secret.Reveal() != `0123456789\0123456789` || cfg.Redis.Addrs[0] != "localhost:6380" {
 		t.Errorf("%q, %v, %v: the escapes of JSON count in a value", secret.Reveal(), err, cfg.Redis.Addrs)
 	}
-	if _, err := Parse([]byte("{\n \"Name\": \"${}\"}"), Options{Expand: true}); err == nil || err.Error() != `malformed JSON at line 2, column 11: "${}" names no variable, and Orthanc does not start with it` {
+	if _, err := Parse([]byte("{\n \"Name\": \"${}\"}"), Options{Expand: true}); err == nil || err.Error() != `malformed JSON at line 2, column 11: the variable name after ${ is missing, so Orthanc will not start` {
 		t.Error(err)
 	}
 }
@@ -220,5 +220,5 @@ func TestParse_LegacyKeysAreCoercedLikeOtherKeys(t *testing.T) {
 	if cfg := mustParse(t, withGooglePlugin(authorizedUserJSON, `"DicomWebOAuth": {"Enabled": "false"}, `), Options{}); warningsOf(cfg) != "" {
 		t.Errorf("a section that is off warns: %s", warningsOf(cfg))
 	}
-	wantParseError(t, withServer(`"Mode": "Direct", `, ``), `DicomWeb.OAuth.Servers[0] "pacs": Mode: "direct": there is no direct mode`, `use "proxy"`)
+	wantParseError(t, withServer(`"Mode": "Direct", `, ``), `DicomWeb.OAuth.Servers[0] "pacs": Mode: direct mode is not supported`, `use "proxy"`)
 }

@@ -30,7 +30,7 @@ func (n normalizer) normalizeSection() {
 	n.normalizeObject(n.section, sectionSchema)
 	if n.section.values["ConfigVersion"] == "1.0" {
 		// 2.0 only added ProviderType and TokenRefreshBufferSeconds, whose defaults apply anyway.
-		n.warn(n.section.path.child("ConfigVersion"), "1.0 is read as 2.0; write \"2.0\"")
+		n.warn(n.section.path.child("ConfigVersion"), "version 1.0 is treated as 2.0; change the value to \"2.0\"")
 		n.section.values["ConfigVersion"] = "2.0"
 	}
 }
@@ -50,7 +50,7 @@ func (n normalizer) convertServersToArray() {
 			continue
 		}
 		if own, has := server["Name"]; has && own != name {
-			n.addError(at.child("Name"), InvalidValue, "differs from the key that names this server; remove it")
+			n.addError(at.child("Name"), InvalidValue, "differs from the name under which this server is listed; remove Name")
 		}
 		server["Name"] = name
 		list = append(list, server)
@@ -62,7 +62,7 @@ func (n normalizer) convertServersToArray() {
 // also warns about invalid UTF-8, as older editors save it, because the original characters are
 // lost.
 func (n normalizer) checkStrings() {
-	n.rewriteStrings(n.section.values, n.section.path, func(text string, at keyPath) string {
+	n.visitStrings(n.section.values, n.section.path, isDamaged, func(text string, at keyPath) {
 		for _, variable := range unsetVariable.FindAllStringSubmatch(text, -1) {
 			n.warnOrFailSidecar(at, MissingVariable, unsetVariableMessage(variable[1]))
 		}
@@ -70,11 +70,16 @@ func (n normalizer) checkStrings() {
 			n.suppressErrors(at)
 		}
 		if strings.ContainsRune(text, utf8.RuneError) {
-			n.warn(at, "holds bytes that are not UTF-8; save the file as UTF-8")
+			n.warn(at, "the value contains characters that are not valid UTF-8; save the file as UTF-8")
 		}
-		return stripUnsetVariables(text)
 	})
-	n.rewriteStrings(n.root, keyPath{}, func(text string, _ keyPath) string { return stripUnsetVariables(text) })
+	stripUnsetVariablesIn(n.section.values)
+	stripUnsetVariablesIn(n.root)
+}
+
+// isDamaged reports whether a string contains an unset variable or invalid UTF-8.
+func isDamaged(text string) bool {
+	return strings.Contains(text, unsetMarker) || strings.ContainsRune(text, utf8.RuneError)
 }
 
 // rootKeys are the keys of the section that may also appear at the root of orthanc.json.
@@ -93,7 +98,7 @@ func (n normalizer) adoptRootKeys() {
 		if value = p.coerceValue(value); p.acceptsValue(value) {
 			n.section.values[key] = value
 		} else {
-			n.warn(keyPath{path: key}, "found %s at the root of the file, which is not taken; allowed: %s", p.describeValue(value), p.describeAllowed())
+			n.warn(keyPath{path: key}, "found %s at the top level of the file, which is ignored; allowed: %s", p.describeValue(value), p.describeAllowed())
 		}
 	}
 }
@@ -105,18 +110,23 @@ func (n normalizer) normalizeObject(e jsonObject, p *schemaProperty) {
 	migrateLegacyKeys(n.checker, e, p)
 	for _, key := range p.Required {
 		if !e.has(key) {
-			n.addError(e.path, MissingKey, "%q is missing; it is %s", key, p.Properties[key].describeAllowed())
+			n.addError(e.path, MissingKey, "%q is missing; set it to %s", key, p.Properties[key].describeAllowed())
 			n.suppressErrors(e.path.child(key))
 		}
 	}
-	for _, key := range e.keys() {
-		if p.child(key) != nil {
+	unknown := slices.DeleteFunc(e.keys(), func(key string) bool { return p.child(key) != nil })
+	for i, key := range unknown {
+		if i >= maxListed {
+			e.take(key)
 			continue
 		}
 		n.addError(e.path, InvalidValue, "%s", unknownKeyMessage(p, key, e.take(key)))
 		if meant := nearestKey(key, slices.Sorted(maps.Keys(p.Properties))); meant != "" && e.values[meant] == nil {
 			n.suppressErrors(e.path.child(meant))
 		}
+	}
+	if len(unknown) > maxListed {
+		n.addError(e.path, InvalidValue, "only the first %d unknown keys are listed; there are %d more", maxListed, len(unknown)-maxListed)
 	}
 	for _, key := range e.keys() {
 		child, given := p.child(key), e.take(key)
@@ -140,7 +150,7 @@ func (n normalizer) normalizeKeyCase(e jsonObject, p *schemaProperty) {
 			continue
 		}
 		if value := e.take(key); e.has(canonical) {
-			n.addError(e.path, InvalidValue, "found both %q and %q, which differ in case only; keep one", canonical, key)
+			n.addError(e.path, InvalidValue, "found both %q and %q, which differ only in upper and lower case; keep one", canonical, key)
 		} else {
 			e.values[canonical] = value
 		}
@@ -152,7 +162,11 @@ func (n normalizer) normalizeKeyCase(e jsonObject, p *schemaProperty) {
 func (n normalizer) normalizeValue(value any, p *schemaProperty, at keyPath) (_ any, ok bool) {
 	value = p.coerceValue(value)
 	if _, isNumber := value.(json.Number); isNumber && p.wantsString() {
-		n.addError(at, InvalidValue, "is a number of which Orthanc may change digits; write it in quotes")
+		n.addError(at, InvalidValue, "the value is a number, and Orthanc may change its digits; put it in quotes")
+		return value, false
+	}
+	if exceeded := p.describeExceededLimit(value); exceeded != "" {
+		n.addError(at, InvalidValue, "%s", exceeded)
 		return value, false
 	}
 	if ok = p.acceptsValue(value); !ok {

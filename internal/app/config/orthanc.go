@@ -104,7 +104,7 @@ func misplacedServerAdvice(root map[string]any) (advice []string) {
 	servers := objectAt(root, "DicomWeb", "Servers")
 	for _, name := range slices.Sorted(maps.Keys(servers)) {
 		if i := slices.IndexFunc(oauthKeys, jsonObject{values: objectAt(servers, name)}.has); i >= 0 {
-			advice = append(advice, fmt.Sprintf("server %q in DicomWeb.Servers has %q, which only this plugin reads: move the server to %s.Servers", name, oauthKeys[i], nestedSectionPath))
+			advice = append(advice, fmt.Sprintf("server %q in DicomWeb.Servers has the OAuth setting %q, which has no effect there; move the server to %s.Servers", name, oauthKeys[i], nestedSectionPath))
 		}
 	}
 	return advice
@@ -138,7 +138,7 @@ func warnPythonPlugin(c *checker, root map[string]any) {
 	const script = "dicomweb_oauth_plugin.py"
 	for _, key := range []string{"PythonScript", "Plugins"} {
 		if slices.ContainsFunc(stringsOf(root[key]), func(file string) bool { return path.Base(file) == script }) {
-			c.warn(keyPath{path: key}, "loads %s, the Python plugin that this one supersedes; take it out, and orthanc-python if nothing else needs it", script)
+			c.warn(keyPath{path: key}, "loads %s, the Python plugin that orthanc-oauth replaces; remove it, and remove orthanc-python too if no other script needs it", script)
 		}
 	}
 }
@@ -147,25 +147,27 @@ func warnPythonPlugin(c *checker, root map[string]any) {
 func warnOrthanc(c *checker, cfg *Config, root map[string]any) {
 	o, at := cfg.Orthanc, keyPath{path: "DicomWeb"}
 	if !o.DicomWebEnabled {
-		c.warn(at.child("Enable"), "is false: the plugin registers its servers with Orthanc's DICOMweb plugin, which is off")
+		c.warn(at.child("Enable"), "Orthanc's DICOMweb plugin is disabled, so the OAuth servers cannot be used; set this to true")
 	}
 	if o.ServersInDatabase {
-		c.warnUnsafe(at.child("ServersInDatabase"), "is true: Orthanc keeps the plugin's loopback address and password in its database until a regular stop")
+		c.warnUnsafe(at.child("ServersInDatabase"), "Orthanc stores the plugin's local address and password in its database until it shuts down cleanly; set this to false unless you need it")
 	}
 	if cfg.Resend && root["JobsHistorySize"] == json.Number("0") {
-		c.warn(keyPath{path: "JobsHistorySize"}, "is 0: Resend misses jobs that fail at once; set it to 10 or more")
+		c.warn(keyPath{path: "JobsHistorySize"}, "is 0, so Resend cannot see jobs that fail immediately; set it to 10 or more")
 	}
 	for _, server := range cfg.Servers {
 		if _, both := o.DicomWebServers[server.Name]; both {
-			c.warn(at.child("Servers"), "%q is an OAuth server as well, whose registration replaces this entry; remove it here", server.Name)
+			c.warn(at.child("Servers"), "%q is also an OAuth server, which replaces this entry; remove the entry%s",
+				server.Name, describeDroppedOptions(objectAt(root, "DicomWeb", "Servers")[server.Name]))
 		}
 	}
 	for _, entry := range slices.Sorted(maps.Keys(o.TakenOver)) {
-		c.warn(at.child("Servers"), "%q leads to the Python plugin; the OAuth server %q is registered in its place", entry, o.TakenOver[entry])
+		c.warn(at.child("Servers"), "%q points to the former Python plugin, so its requests now go directly to the OAuth server %q%s",
+			entry, o.TakenOver[entry], describeDroppedOptions(objectAt(root, "DicomWeb", "Servers")[entry]))
 	}
 	if proxy := o.HTTPProxy.Reveal(); proxy != "" {
 		if _, err := netutil.ParseProxy(proxy); err != nil {
-			c.warn(keyPath{path: "HttpProxy"}, "cannot be read, so no server can be reached; allowed: host:port or http://user:password@host:port")
+			c.warn(keyPath{path: "HttpProxy"}, "is not a valid proxy address, so requests through the proxy will fail; allowed: host:port or http://user:password@host:port")
 		}
 	}
 	if o.HTTPSCACertificates != "" {
@@ -175,6 +177,25 @@ func warnOrthanc(c *checker, cfg *Config, root map[string]any) {
 	for _, advice := range misplacedServerAdvice(root) {
 		c.warn(keyPath{}, "%s", advice)
 	}
+}
+
+// describeDroppedOptions names the options of an entry in DicomWeb.Servers that are lost when an
+// OAuth server replaces it, as the end of a sentence. It returns "" if the entry has only a URL. It
+// never shows a value, because the options include passwords and headers.
+func describeDroppedOptions(entry any) string {
+	options := slices.Sorted(maps.Keys(objectAt(entry)))
+	if list, _ := entry.([]any); len(list) > 1 { // the short form: URL, user and password
+		options = []string{"Password", "Username"}
+	}
+	options = slices.DeleteFunc(options, func(key string) bool { return strings.EqualFold(key, "Url") })
+	if len(options) == 0 {
+		return ""
+	}
+	text := " (these options of the entry are ignored: " + quoteAll(options)
+	if movable := slices.DeleteFunc(options, func(key string) bool { return serverSchema.Properties[key] == nil }); len(movable) > 0 {
+		text += "; set " + quoteAll(movable) + " on the OAuth server instead"
+	}
+	return text + ")"
 }
 
 // warnUnusableCAFile warns if Orthanc's CA file is unusable, and lists the servers that depend on
@@ -188,6 +209,6 @@ func warnUnusableCAFile(c *checker, file string, servers []Server) {
 	}
 	at := keyPath{path: "HttpsCACertificates"}
 	if err := c.validateCAFile(at, file); err != nil && len(affected) > 0 {
-		c.warn(at, "%v; until it is there these servers cannot be used: %s", err, strings.Join(affected, ", "))
+		c.warn(at, "%v; these servers cannot be used until you fix the file: %s", err, strings.Join(affected, ", "))
 	}
 }

@@ -26,7 +26,7 @@ func ParseFiles(files []File, opts Options) (*Config, error) {
 	c := newChecker(opts)
 	doc, err := c.readFiles(files)
 	if errors.Is(err, errNoSection) && !opts.Sidecar {
-		return &Config{IdleReason: err.Error(), Warnings: c.warnings, effective: map[string]any{}}, nil
+		return &Config{IdleReason: err.Error(), Warnings: c.warnings, effective: map[string]any{}, printable: map[string]any{}}, nil
 	}
 	if err != nil {
 		return &Config{}, Errors{{InvalidValue, keyPath{}.newWarning("%v", err)}}
@@ -51,9 +51,12 @@ func (c *checker) readFiles(files []File) (*configDocument, error) {
 	for _, note := range read.tolerated {
 		c.warnOrFailSidecar(keyPath{}, InvalidValue, note)
 	}
+	for _, note := range read.toleratedInParts {
+		c.warn(keyPath{}, "%s", note)
+	}
 	root := objectAt(read.tree)
 	if root == nil {
-		return nil, errors.New("the file does not hold a JSON object")
+		return nil, errors.New("the file does not contain a JSON object; it must start with {")
 	}
 	doc, err := findSection(root)
 	if err == nil {
@@ -67,7 +70,8 @@ func (c *checker) readFiles(files []File) (*configDocument, error) {
 func readDocument(c *checker, doc *configDocument) *Config {
 	cfg := &Config{}
 	if doc.section.values["Enabled"] == false {
-		cfg.IdleReason, cfg.effective = handleDisabledSection(c, doc.section.path.child("Enabled")), doc.redactedSection()
+		cfg.IdleReason = handleDisabledSection(c, doc.section.path.child("Enabled"))
+		cfg.recordEffective(c, doc)
 	} else {
 		readSection(c, cfg, doc)
 	}
@@ -97,7 +101,7 @@ func handleDisabledSection(c *checker, at keyPath) string {
 	}
 	c.errs = nil
 	if c.opts.Sidecar {
-		c.addError(at, InvalidValue, "is false, so there is nothing to serve")
+		c.addError(at, InvalidValue, "is false, so the sidecar cannot start; set it to true")
 	}
 	return at.path + " is false"
 }
@@ -106,11 +110,13 @@ func handleDisabledSection(c *checker, at keyPath) string {
 func readSection(c *checker, cfg *Config, doc *configDocument) {
 	section := doc.section
 	// Explicit settings can be told apart from defaults only before fillDefaults.
-	newerRedis := newerRedisKey(objectAt(section.values, "Redis"))
+	newerRedis := hasNewerRedisKeys(objectAt(section.values, "Redis"))
 	_, cfg.Proxy.TimeoutIsSet = objectAt(section.values, "Proxy")["TimeoutSeconds"]
+	warnPastedValues(c, doc, section.path, "", section.values)
 	fillDefaults(doc, c.opts.Sidecar)
 	// This must come first, because reading removes keys from the section.
-	cfg.effective, cfg.settings = doc.redactedSection(), doc.snapshotSettings()
+	cfg.recordEffective(c, doc)
+	cfg.settings = doc.snapshotSettings()
 	cfg.LogLevel = parseLogLevel(valueOr(section.take("LogLevel"), ""))
 	section.decode(cfg)
 	section.decode(&cfg.RateLimit)
@@ -121,6 +127,7 @@ func readSection(c *checker, cfg *Config, doc *configDocument) {
 	c.requireNonEmpty(section.path.child("SecurityLog"), cfg.SecurityLog)
 	readProxy(c, section.takeObject("Proxy"), &cfg.Proxy)
 	readBackend(c, cfg, section, newerRedis)
+	warnPeerPorts(c, section.path.child("Gossip").child("Peers"), cfg.Gossip, doc.root)
 	readServers(c, cfg, section.path.child("Servers"), doc.serverObjects())
 	cfg.Redis.checkIdentity(c, section.path.child("Redis"), cfg.Servers)
 	if c.opts.Sidecar {
@@ -128,7 +135,7 @@ func readSection(c *checker, cfg *Config, doc *configDocument) {
 	}
 }
 
-func readBackend(c *checker, cfg *Config, section jsonObject, newerRedis string) {
+func readBackend(c *checker, cfg *Config, section jsonObject, newerRedis bool) {
 	switch cfg.Backend {
 	case BackendRedis:
 		cfg.Redis = readRedis(c, section.takeObject("Redis"), newerRedis)
@@ -137,7 +144,7 @@ func readBackend(c *checker, cfg *Config, section jsonObject, newerRedis string)
 	}
 	for _, key := range []string{"Redis", "Gossip"} {
 		if section.has(key) {
-			c.warn(section.path.child(key), "is not used: CacheBackend is %q", cfg.Backend)
+			c.warn(section.path.child(key), "these settings are ignored, because CacheBackend is %q", cfg.Backend)
 		}
 	}
 }

@@ -96,7 +96,7 @@ func TestParse_AcceptsAllThreeSectionLocations(t *testing.T) {
 func TestParse_NoServersIsOnlyAWarning(t *testing.T) {
 	// The second example in the Python plugin's guide has no servers.
 	cfg := mustParse(t, withSection(`"Enabled": true, "CacheBackend": "memory"`), Options{})
-	if got, want := warningsOf(cfg), "DicomWeb.OAuth.Servers: has no enabled server: nothing to do"; got != want {
+	if got, want := warningsOf(cfg), "DicomWeb.OAuth.Servers: no server is enabled, so no tokens are requested; add one with \"orthanc-oauth init\""; got != want {
 		t.Errorf("warnings %q, want %q", got, want)
 	}
 }
@@ -110,7 +110,7 @@ func TestParse_ErrorsInADisabledSectionAreWarnings(t *testing.T) {
 
 func TestParse_IsIdleWithoutASectionOrSwitchedOff(t *testing.T) {
 	const missing = `no section "DicomWeb.OAuth" or "DicomWebOAuth"; `
-	const none = missing + `orthanc-oauth init makes one`
+	const none = missing + `run "orthanc-oauth init" to create one`
 	for text, want := range map[string]string{
 		`{}`:                  none,
 		`{"Name": "orthanc"}`: none,
@@ -118,11 +118,11 @@ func TestParse_IsIdleWithoutASectionOrSwitchedOff(t *testing.T) {
 		`{"Plugins": [], "Redis": {"Host": "of another plugin"}, "Proxy": 5, "CacheBackend": "odd"}`: none, // a file with Plugins is never a bare section
 		`{"DicomWeb": 5}`: none,
 		`{"DicomWeb": {"Root": "/", "Host": "x"}, "Auth": {}}`: none,
-		`{"DicomWeb": {"Oauht": {"Enabled": true}}}`:           missing + `did you mean "DicomWeb.OAuth" by "DicomWeb.Oauht"?`,
-		`{"DicomWebb": {"OAuth": {}}}`:                         missing + `did you mean "DicomWeb.OAuth" by "DicomWebb.OAuth"?`,
-		`{"DicomWeb.OAuth": {"Enabled": true}}`:                missing + `did you mean "DicomWebOAuth" by "DicomWeb.OAuth"?`,
+		`{"DicomWeb": {"Oauht": {"Enabled": true}}}`:           missing + `found "DicomWeb.Oauht", did you mean "DicomWeb.OAuth"?`,
+		`{"DicomWebb": {"OAuth": {}}}`:                         missing + `found "DicomWebb.OAuth", did you mean "DicomWeb.OAuth"?`,
+		`{"DicomWeb.OAuth": {"Enabled": true}}`:                missing + `found "DicomWeb.OAuth", did you mean "DicomWebOAuth"?`,
 		`{"DicomWeb": {"Servers": {"own": {"Url": "https://a.example"}, "pacs": {"Url": "https://b.example", "TokenEndpoint": "https://c.example"}}}}`: missing +
-			`server "pacs" in DicomWeb.Servers has "TokenEndpoint", which only this plugin reads: move the server to DicomWeb.OAuth.Servers`,
+			`server "pacs" in DicomWeb.Servers has the OAuth setting "TokenEndpoint", which has no effect there; move the server to DicomWeb.OAuth.Servers`,
 		`{"DicomWeb": {"OAuth": {"Enable": false}}}`:                                       "DicomWeb.OAuth.Enabled is false",
 		`{"DicomWeb": {"OAuth": {"Enable": false, "Servers": [{"Name": "cut off"}]}}}`:     "DicomWeb.OAuth.Enabled is false",
 		`{"DicomWebOAuth": {"Enabled": false}}`:                                            "DicomWebOAuth.Enabled is false",
@@ -193,8 +193,8 @@ func TestParse_ResilienceTightensOnly(t *testing.T) {
 	if r := cfg.Servers[0].Resilience; r.RetryMaxAttempts != 3 || r.RetryInitialDelay != 250*time.Millisecond {
 		t.Errorf("loosened: %+v", r)
 	}
-	const want = `DicomWeb.OAuth.Servers[0] "pacs": ResilienceConfig.RetryMaxAttempts: found 10, used as 3: these settings tighten the built-in limits only
-DicomWeb.OAuth.Servers[0] "pacs": ResilienceConfig.RetryInitialDelay: found 0s, used as 250ms: these settings tighten the built-in limits only`
+	const want = `DicomWeb.OAuth.Servers[0] "pacs": ResilienceConfig.RetryMaxAttempts: found 10, but 3 is used, because these settings can only make the built-in limits stricter
+DicomWeb.OAuth.Servers[0] "pacs": ResilienceConfig.RetryInitialDelay: found 0s, but 250ms is used, because these settings can only make the built-in limits stricter`
 	if got := warningsOf(cfg); got != want {
 		t.Errorf("warnings\n%s\nwant\n%s", got, want)
 	}
@@ -219,25 +219,26 @@ func TestParse_ProviderBySuffixOfTheHost(t *testing.T) {
 }
 
 func TestParse_RedisShapes(t *testing.T) {
-	const degraded = "DicomWeb.OAuth.Redis: Redis beyond loopback without "
+	const degraded = "DicomWeb.OAuth.Redis: Redis is on another machine and is used without "
+	const advice = "; protect it with SSL and Password"
 	tests := []struct {
 		name, section, network, addr, degraded string
 		tls                                    bool
 	}{
 		{"default", `"CacheBackend": "redis"`, "tcp", "localhost:6379", "", false},
-		{"guide, option 1", `"CacheBackend": "redis", "Redis": {"Host": "redis.example.com", "Port": 6379, "DB": 0, "Password": "p", "Prefix": "orthanc:oauth:"}`, "tcp", "redis.example.com:6379", degraded + "TLS", false},
+		{"guide, option 1", `"CacheBackend": "redis", "Redis": {"Host": "redis.example.com", "Port": 6379, "DB": 0, "Password": "p", "Prefix": "orthanc:oauth:"}`, "tcp", "redis.example.com:6379", degraded + "TLS" + advice, false},
 		{"guide, Azure", `"CacheBackend": "redis", "Redis": {"Host": "c.redis.cache.windows.net", "Port": 6380, "DB": 0, "Password": "p", "SSL": true}`, "tcp", "c.redis.cache.windows.net:6380", "", true},
-		{"guide, Memorystore", `"CacheBackend": "redis", "Redis": {"Host": "10.0.0.3", "Port": 6379, "DB": 0}`, "tcp", "10.0.0.3:6379", degraded + "TLS and a password", false},
+		{"guide, Memorystore", `"CacheBackend": "redis", "Redis": {"Host": "10.0.0.3", "Port": 6379, "DB": 0}`, "tcp", "10.0.0.3:6379", degraded + "TLS or a password" + advice, false},
 		{"socket", `"CacheBackend": "redis", "Redis": {"Host": "/run/redis.sock"}`, "unix", "/run/redis.sock", "", false},
 		{"URL", `"CacheType": "redis", "RedisUrl": "rediss://u:p@r.example.com:7000/3"`, "tcp", "r.example.com:7000", "", true},
 		{"URL of a socket", `"CacheType": "redis", "RedisUrl": "unix:///run/redis.sock?db=3"`, "unix", "/run/redis.sock", "", false},
-		{"cluster, allowed", `"CacheBackend": "redis", "AllowInsecure": true, "Redis": {"Mode": "cluster", "Addrs": ["r:7000"]}`, "tcp", "r:7000", degraded + "TLS and a password", false},
-		{"cluster with a password", `"CacheBackend": "redis", "Redis": {"Mode": "cluster", "Addrs": ["r:7000"], "Password": "p"}`, "tcp", "r:7000", degraded + "TLS", false},
-		{"Sentinel with a password", `"CacheBackend": "redis", "Redis": {"Mode": "sentinel", "MasterName": "m", "Addrs": ["r:26379"], "Password": "p"}`, "tcp", "r:26379", degraded + "TLS", false},
-		{"cluster with TLS", `"CacheBackend": "redis", "Redis": {"Mode": "cluster", "Addrs": ["r:7000"], "SSL": true}`, "tcp", "r:7000", degraded + "a password", true},
-		{"newer key, allowed", `"CacheBackend": "redis", "AllowInsecure": true, "Redis": {"Host": "10.0.0.3", "ReadTimeoutMs": 500}`, "tcp", "10.0.0.3:6379", degraded + "TLS and a password", false},
+		{"cluster, allowed", `"CacheBackend": "redis", "AllowInsecure": true, "Redis": {"Mode": "cluster", "Addrs": ["r:7000"]}`, "tcp", "r:7000", degraded + "TLS or a password" + advice, false},
+		{"cluster with a password", `"CacheBackend": "redis", "Redis": {"Mode": "cluster", "Addrs": ["r:7000"], "Password": "p"}`, "tcp", "r:7000", degraded + "TLS" + advice, false},
+		{"Sentinel with a password", `"CacheBackend": "redis", "Redis": {"Mode": "sentinel", "MasterName": "m", "Addrs": ["r:26379"], "Password": "p"}`, "tcp", "r:26379", degraded + "TLS" + advice, false},
+		{"cluster with TLS", `"CacheBackend": "redis", "Redis": {"Mode": "cluster", "Addrs": ["r:7000"], "SSL": true}`, "tcp", "r:7000", degraded + "a password" + advice, true},
+		{"newer key, allowed", `"CacheBackend": "redis", "AllowInsecure": true, "Redis": {"Host": "10.0.0.3", "ReadTimeoutMs": 500}`, "tcp", "10.0.0.3:6379", degraded + "TLS or a password" + advice, false},
 		{"newer key on loopback", `"CacheBackend": "redis", "Redis": {"Host": "127.0.0.1", "ReadTimeoutMs": 500}`, "tcp", "127.0.0.1:6379", "", false},
-		{"open URL", `"CacheType": "redis", "RedisUrl": "redis://r.example.com:6379/3"`, "tcp", "r.example.com:6379", degraded + "TLS and a password", false},
+		{"open URL", `"CacheType": "redis", "RedisUrl": "redis://r.example.com:6379/3"`, "tcp", "r.example.com:6379", degraded + "TLS or a password" + advice, false},
 		{"IPv6", `"CacheBackend": "redis", "Redis": {"Host": "::1"}`, "tcp", "[::1]:6379", "", false},
 	}
 	for _, tt := range tests {
@@ -321,9 +322,9 @@ func TestParse_HostsAreNames(t *testing.T) {
 	}
 	for hosts, want := range map[string]string{
 		`"pacs"`:            `Hosts: found "pacs"; allowed: an array of host names without port`,
-		`["*.example.com"]`: `Hosts[0]: found "*.example.com"; allowed: a host name without port and wildcard`,
-		`["a", "b:8043"]`:   `Hosts[1]: found "b:8043"; allowed: a host name without port and wildcard`,
-		`[""]`:              `Hosts[0]: is empty; is ${VAR} set?`,
+		`["*.example.com"]`: `Hosts[0]: found "*.example.com"; allowed: a host name without a port or a wildcard`,
+		`["a", "b:8043"]`:   `Hosts[1]: found "b:8043"; allowed: a host name without a port or a wildcard`,
+		`[""]`:              `Hosts[0]: is empty; enter a value, or check that its ${VAR} is set`,
 	} {
 		_, err := Parse([]byte(with(hosts)), Options{Sidecar: true})
 		if err == nil || err.Error() != "DicomWeb.OAuth."+want {
@@ -334,26 +335,26 @@ func TestParse_HostsAreNames(t *testing.T) {
 
 func TestParse_SidecarRefusesUnprotectedListeners(t *testing.T) {
 	tests := []struct{ keys, want string }{
-		{``, `DicomWeb.OAuth.UsersFile: is missing; it is the path of a file with the credentials of the data path (orthanc-oauth hash-password)
-DicomWeb.OAuth.AdminTokenFile: is missing; it is the path of a file with the bearer token of the admin routes`},
-		{`"UsersFile": "", "AdminTokenFile": "/nowhere", `, `DicomWeb.OAuth.UsersFile: is empty; is ${VAR} set?
+		{``, `DicomWeb.OAuth.UsersFile: is missing; set it to the path of a file that lists the users who may send DICOMweb requests (create each line with "orthanc-oauth hash-password")
+DicomWeb.OAuth.AdminTokenFile: is missing; set it to the path of a file that contains the bearer token for the admin routes`},
+		{`"UsersFile": "", "AdminTokenFile": "/nowhere", `, `DicomWeb.OAuth.UsersFile: is empty; enter a value, or check that its ${VAR} is set
 DicomWeb.OAuth.AdminTokenFile: file "/nowhere": no such file or directory`},
 		{
 			`"UsersFile": "@", "AdminTokenFile": "@", "Listen": ":8043", "AdminListen": "8044", `,
-			`DicomWeb.OAuth.Listen: found ":8043", which is not loopback; set ListenTLS, or AllowInsecure
+			`DicomWeb.OAuth.Listen: other machines can reach ":8043", so TLS is required; set ListenTLS, or set AllowInsecure to accept the risk
 DicomWeb.OAuth.AdminListen: found "8044"; allowed: host:port`,
 		},
 		{
 			`"UsersFile": "@", "AdminTokenFile": "@", "Listen": "127.0.0.1:8044", `,
-			`DicomWeb.OAuth.AdminListen: found "127.0.0.1:8044", which is taken by Listen`,
+			`DicomWeb.OAuth.AdminListen: found "127.0.0.1:8044", which Listen already uses; choose a different port`,
 		},
 		{
 			`"UsersFile": "@", "AdminTokenFile": "@", "ListenTLS": {"CertFile": "@"}, `,
-			`DicomWeb.OAuth.ListenTLS: CertFile and KeyFile go together; one of them is missing or empty`,
+			`DicomWeb.OAuth.ListenTLS: CertFile and KeyFile must both be set, but one of them is missing or empty`,
 		},
 		{
 			`"UsersFile": "@", "AdminTokenFile": "@", "ListenTLS": {"CertFile": "@", "KeyFile": "@"}, `,
-			`DicomWeb.OAuth.ListenTLS: files "@" and "@" are not a PEM certificate and its key`,
+			`DicomWeb.OAuth.ListenTLS: files "@" and "@" are not a matching certificate and unencrypted private key in PEM format`,
 		},
 	}
 	file := writeFile(t, "secret", "hush")
@@ -395,7 +396,7 @@ func TestParse_RelativeFilesAreFoundInTheConfigurationFolder(t *testing.T) {
 	elsewhere = true // as in the check command, which must find the file that an instance would use
 	reads(folder, secret, filepath.Join(folder, "ca.pem"))
 	cfg := mustParse(t, text, Options{SourcePaths: []string{t.TempDir()}, OtherWorkingDir: true})
-	if want := `ClientSecretFile: file "secret" is in this command's working directory only; an instance looks for it in`; !strings.Contains(warningsOf(cfg), want) {
+	if want := `ClientSecretFile: file "secret" exists only in the current directory, but Orthanc will look for`; !strings.Contains(warningsOf(cfg), want) {
 		t.Errorf("warnings %s, want %s", warningsOf(cfg), want)
 	}
 }
@@ -403,7 +404,7 @@ func TestParse_RelativeFilesAreFoundInTheConfigurationFolder(t *testing.T) {
 func TestParse_WarnsOfAnOAuthServerAmongOrthancsOwn(t *testing.T) {
 	cfg := mustParse(t, `{"DicomWeb": {"Servers": {"own": ["http://a/"], "cloud": {"Url": "http://b/", "ClientId": "x"}},
 		"OAuth": {"Servers": {"pacs": {`+minimalServer+`}}}}}`, Options{})
-	if got, want := warningsOf(cfg), `server "cloud" in DicomWeb.Servers has "ClientId", which only this plugin reads: move the server to DicomWeb.OAuth.Servers`; got != want {
+	if got, want := warningsOf(cfg), `server "cloud" in DicomWeb.Servers has the OAuth setting "ClientId", which has no effect there; move the server to DicomWeb.OAuth.Servers`; got != want {
 		t.Errorf("warnings\n%s", got)
 	}
 }
@@ -423,11 +424,11 @@ func TestParse_Orthanc(t *testing.T) {
 	if !reflect.DeepEqual(cfg.Orthanc, want) || cfg.Orthanc.HTTPProxy.Reveal() != "http://u:hush@proxy:3128" {
 		t.Errorf("orthanc %+v", cfg.Orthanc)
 	}
-	const warnings = `DicomWeb.Enable: is false: the plugin registers its servers with Orthanc's DICOMweb plugin, which is off
-DicomWeb.ServersInDatabase: is true: Orthanc keeps the plugin's loopback address and password in its database until a regular stop
-JobsHistorySize: is 0: Resend misses jobs that fail at once; set it to 10 or more
-DicomWeb.Servers: "pacs" is an OAuth server as well, whose registration replaces this entry; remove it here
-HttpsCACertificates: file "/ca.pem": no such file or directory; until it is there these servers cannot be used: pacs`
+	const warnings = `DicomWeb.Enable: Orthanc's DICOMweb plugin is disabled, so the OAuth servers cannot be used; set this to true
+DicomWeb.ServersInDatabase: Orthanc stores the plugin's local address and password in its database until it shuts down cleanly; set this to false unless you need it
+JobsHistorySize: is 0, so Resend cannot see jobs that fail immediately; set it to 10 or more
+DicomWeb.Servers: "pacs" is also an OAuth server, which replaces this entry; remove the entry
+HttpsCACertificates: file "/ca.pem": no such file or directory; these servers cannot be used until you fix the file: pacs`
 	if got := warningsOf(cfg); got != warnings {
 		t.Errorf("warnings\n%s", got)
 	}
@@ -449,7 +450,7 @@ func TestParse_SchemeAndPortOfTheWebPage(t *testing.T) {
 func TestParse_InvalidHttpProxyWarnsWithoutShowingIt(t *testing.T) {
 	for proxy, warned := range map[string]bool{`DOMAIN\\svc:100%@proxy:3128`: false, `http://u:canary@`: true, `ftp://u:canary@proxy`: true} {
 		cfg := mustParse(t, `{"HttpProxy": "`+proxy+`", "DicomWeb": {"OAuth": {"Servers": {"pacs": {`+minimalServer+`}}}}}`, Options{})
-		if got := warningsOf(cfg); strings.Contains(got, "HttpProxy: cannot be read") != warned || strings.Contains(got, "canary") {
+		if got := warningsOf(cfg); strings.Contains(got, "HttpProxy: is not a valid proxy address") != warned || strings.Contains(got, "canary") {
 			t.Errorf("%s: warnings %s", proxy, got)
 		}
 	}
@@ -522,7 +523,7 @@ func TestParse_CertificateFiles(t *testing.T) {
 func TestParse_WrongCertificateFiles(t *testing.T) {
 	cert, key := writeKeyPair(t)
 	for keys, want := range map[string]string{
-		`"VerifySSL": "` + key + `"`: `VerifySSL: file "` + key + `" holds no PEM certificate`,
+		`"VerifySSL": "` + key + `"`: `VerifySSL: file "` + key + `" contains no PEM certificate`,
 	} {
 		_, err := Parse([]byte(withServer(keys+`, `, ``)), Options{})
 		if err == nil || err.Error() != `DicomWeb.OAuth.Servers[0] "pacs": `+want {
@@ -530,7 +531,7 @@ func TestParse_WrongCertificateFiles(t *testing.T) {
 		}
 	}
 	for files, want := range map[string]string{
-		`"CertFile": "` + cert + `", "KeyFile": "` + cert + `"`: `: files "` + cert + `" and "` + cert + `" are not a PEM certificate and its key`,
+		`"CertFile": "` + cert + `", "KeyFile": "` + cert + `"`: `: files "` + cert + `" and "` + cert + `" are not a matching certificate and unencrypted private key in PEM format`,
 		`"CertFile": "/nowhere", "KeyFile": "` + key + `"`:      `.CertFile: file "/nowhere": no such file or directory`,
 		`"CertFile": "` + cert + `", "KeyFile": "/nowhere"`:     `.KeyFile: file "/nowhere": no such file or directory`,
 	} {
@@ -549,10 +550,10 @@ func TestParse_PeerNameIsRequiredAndMustMatchOwnCertificate(t *testing.T) {
 	}
 	const at = `DicomWeb.OAuth.Gossip.TLS.`
 	for name, want := range map[string]string{
-		``:                                     at + `PeerName: is missing, so every certificate of that CA may be an instance's; set the DNS name that all instances' certificates carry, or *. and the domain of their names`,
-		`, "PeerName": "10.0.0.1"`:             at + `PeerName: found "10.0.0.1"; allowed: a DNS name, or *. and a domain`,
-		`, "PeerName": "other.pacs.example"`:   at + `CertFile: certificate "` + cert + `" does not carry the DNS name "other.pacs.example" that PeerName demands; issue it with that name`,
-		`, "PeerName": "*.oauth.pacs.example"`: at + `CertFile: certificate "` + cert + `" does not carry the DNS name "*.oauth.pacs.example" that PeerName demands; issue it with that name`,
+		``:                                     at + `PeerName: is missing, so any certificate from this CA is accepted as a peer's; set it to a DNS name that the certificates of all instances contain, or to a pattern such as *.oauth.example.org`,
+		`, "PeerName": "10.0.0.1"`:             at + `PeerName: found "10.0.0.1"; allowed: a DNS name, or a pattern such as *.oauth.example.org`,
+		`, "PeerName": "other.pacs.example"`:   at + `CertFile: certificate "` + cert + `" does not contain the DNS name "other.pacs.example" that PeerName requires; reissue the certificate with that name`,
+		`, "PeerName": "*.oauth.pacs.example"`: at + `CertFile: certificate "` + cert + `" does not contain the DNS name "*.oauth.pacs.example" that PeerName requires; reissue the certificate with that name`,
 	} {
 		if _, err := Parse([]byte(gossip(name, "")), Options{}); err == nil || err.Error() != want {
 			t.Errorf("with %s\n%v\nwant\n%s", name, err, want)
@@ -562,17 +563,17 @@ func TestParse_PeerNameIsRequiredAndMustMatchOwnCertificate(t *testing.T) {
 		mustParse(t, gossip(name, ""), Options{})
 	}
 	open := mustParse(t, gossip("", `"AllowInsecure": true, `), Options{})
-	if want := "no PeerName"; len(open.Degraded) != 1 || !strings.Contains(open.Degraded[0], want) {
+	if want := "PeerName is not set"; len(open.Degraded) != 1 || !strings.Contains(open.Degraded[0], want) {
 		t.Errorf("degraded %q, want one with %q", open.Degraded, want)
 	}
 }
 
 func TestProxy_WarnsIfReplayBytesExceedsItsShare(t *testing.T) {
-	const at = "DicomWeb.OAuth.Proxy.ReplayBytes: is more than the "
+	const at = "DicomWeb.OAuth.Proxy.ReplayBytes: only "
 	for keys, want := range map[string]string{
 		``: "", `"ReplayBytes": 0`: "", `"ReplayBytes": 3145728, "ReplayTotalBytes": 3145728`: "", `"ReplayBytes": 11184810`: "",
-		`"ReplayBytes": 11184811`:                             at + "11184810 that one body gets of ReplayTotalBytes, a sixth of it; raise that to 67108866",
-		`"ReplayBytes": 4194304, "ReplayTotalBytes": 4194304`: at + "3145728 that one body gets of ReplayTotalBytes, a sixth of it; raise that to 25165824",
+		`"ReplayBytes": 11184811`:                             at + "11184810 bytes are used, because one upload may use at most a sixth of ReplayTotalBytes; raise ReplayTotalBytes to 67108866",
+		`"ReplayBytes": 4194304, "ReplayTotalBytes": 4194304`: at + "3145728 bytes are used, because one upload may use at most a sixth of ReplayTotalBytes; raise ReplayTotalBytes to 25165824",
 	} {
 		if got := warningsOf(mustParse(t, withServer(``, `"Proxy": {`+keys+`}, `), Options{})); got != want {
 			t.Errorf("%s: got %q, want %q", keys, got, want)
@@ -595,9 +596,9 @@ func TestParse_TakesOverFromThePythonPlugin(t *testing.T) {
 	if want := map[string]string{"old name": "pacs", "slash": "pacs"}; !maps.Equal(cfg.Orthanc.TakenOver, want) {
 		t.Errorf("taken over: %v", cfg.Orthanc.TakenOver)
 	}
-	const warnings = `DicomWeb.Servers: "old name" leads to the Python plugin; the OAuth server "pacs" is registered in its place
-DicomWeb.Servers: "slash" leads to the Python plugin; the OAuth server "pacs" is registered in its place
-PythonScript: loads dicomweb_oauth_plugin.py, the Python plugin that this one supersedes; take it out, and orthanc-python if nothing else needs it`
+	const warnings = `DicomWeb.Servers: "old name" points to the former Python plugin, so its requests now go directly to the OAuth server "pacs" (these options of the entry are ignored: "Password", "Username")
+DicomWeb.Servers: "slash" points to the former Python plugin, so its requests now go directly to the OAuth server "pacs"
+PythonScript: loads dicomweb_oauth_plugin.py, the Python plugin that orthanc-oauth replaces; remove it, and remove orthanc-python too if no other script needs it`
 	if got := warningsOf(cfg); got != warnings {
 		t.Errorf("warnings\n%s", got)
 	}

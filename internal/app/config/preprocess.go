@@ -15,30 +15,81 @@ import (
 type sourceText struct {
 	original        []byte
 	current         []byte
-	offsetMaps      [][]offsetMapping // one list for each call of replaceMatches
-	problems        []string          // errors, such as variables that leave the JSON invalid
+	offsetMaps      [][]offsetMapping // one list for each call of apply that changed the text
+	problems        messageList       // errors, such as variables that leave the JSON invalid
 	rejectedByNewer []string          // mistakes that newer versions of Orthanc refuse
 }
 
 // offsetMapping records where a replaced span ends in the new text and in the old text.
 type offsetMapping struct{ newEnd, oldEnd int }
 
-// replaceMatches replaces each match of pattern by the result of replacement. That function
-// receives the match and its groups as parts, and all text in front of the match as before.
-func (t *sourceText) replaceMatches(pattern *regexp.Regexp, replacement func(parts [][]byte, before []byte) []byte) {
-	var out []byte
-	var mappings []offsetMapping
-	last := 0
-	for _, at := range pattern.FindAllSubmatchIndex(t.current, -1) {
-		parts := make([][]byte, 0, len(at)/2)
-		for i := 0; i < len(at); i += 2 {
-			parts = append(parts, t.current[max(at[i], 0):max(at[i+1], 0)])
-		}
-		out = append(append(out, t.current[last:at[0]]...), replacement(parts, t.current[:at[0]])...)
-		last = at[1]
-		mappings = append(mappings, offsetMapping{len(out), last})
+// textEditor builds a new text from an old one by replacing spans, from the start to the end.
+type textEditor struct {
+	old, edited []byte
+	copied      int // the offset up to which old has been processed
+	mappings    []offsetMapping
+}
+
+func (e *textEditor) replace(start, end int, replacement []byte) {
+	e.edited, e.copied = append(append(e.edited, e.old[e.copied:start]...), replacement...), end
+	e.mappings = append(e.mappings, offsetMapping{len(e.edited), end})
+}
+
+// apply makes the editor's result the current text.
+func (t *sourceText) apply(e *textEditor) {
+	if t.current = e.old; len(e.mappings) > 0 {
+		t.current, t.offsetMaps = append(e.edited, e.old[e.copied:]...), append(t.offsetMaps, e.mappings)
 	}
-	t.current, t.offsetMaps = append(out, t.current[last:]...), append(t.offsetMaps, mappings)
+}
+
+// replaceMatches replaces each match of pattern by the result of replacement. That function
+// receives the match and its groups as parts, and the offset of the match.
+func (t *sourceText) replaceMatches(pattern *regexp.Regexp, replacement func(parts [][]byte, start int) []byte) {
+	out := textEditor{old: t.current}
+	var parts [][]byte
+	for next := 0; ; {
+		rest := t.current[next:]
+		at := pattern.FindSubmatchIndex(rest)
+		if at == nil {
+			break
+		}
+		parts = parts[:0]
+		for i := 0; i < len(at); i += 2 {
+			parts = append(parts, rest[max(at[i], 0):max(at[i+1], 0)])
+		}
+		if text := replacement(parts, next+at[0]); !bytes.Equal(text, parts[0]) {
+			out.replace(next+at[0], next+at[1], text)
+		}
+		next += at[1]
+	}
+	t.apply(&out)
+}
+
+// maxListed limits how many mistakes of one kind are reported. Finding the line of a mistake takes
+// time in proportion to the size of the file, and nobody reads thousands of messages.
+const maxListed = 20
+
+// messageList holds the first maxListed messages about a file, and counts the others.
+type messageList struct {
+	first   []string
+	omitted int
+}
+
+// all returns the messages, followed by the number of omitted ones if there are any.
+func (l messageList) all() []string {
+	if l.omitted == 0 {
+		return l.first
+	}
+	return append(l.first, fmt.Sprintf("only the first %d mistakes in the JSON are listed; there are %d more", maxListed, l.omitted))
+}
+
+// report adds a message about the given offset in the current text to a list.
+func (t *sourceText) report(list *messageList, at int, format string, args ...any) {
+	if len(list.first) == maxListed {
+		list.omitted++
+		return
+	}
+	list.first = append(list.first, t.malformedMessage(at, fmt.Sprintf(format, args...)))
 }
 
 // malformedMessage formats a problem with its line and column in the original file. at is an offset
@@ -60,47 +111,6 @@ func (t *sourceText) malformedMessage(at int, problem string) string {
 }
 
 const stringLiteralExpr = `"(?:[^"\\]|\\.)*"`
-
-var (
-	stringOrComment = regexp.MustCompile(`(?s)` + stringLiteralExpr + `|//[^\n]*|/\*.*?\*/`)
-	lenientToken    = regexp.MustCompile(`(?s)` + stringLiteralExpr + `|,\s*([\]}])|[-+0-9][-+0-9.eE]*|` + unsetVariableExpr)
-	controlChar     = regexp.MustCompile(`[\x00-\x1f]`)
-	lenientNumber   = regexp.MustCompile(`^(?:\+|(-))?0*([0-9].*?)\.?$`)
-)
-
-// toStrictJSON rewrites Orthanc's JSON dialect into standard JSON. It removes comments and trailing
-// commas, escapes control characters, and turns "+60", "060" and "60." into 60.
-func (t *sourceText) toStrictJSON() {
-	t.replaceMatches(stringOrComment, func(parts [][]byte, before []byte) []byte {
-		if parts[0][0] != '"' {
-			return []byte(" ")
-		}
-		return controlChar.ReplaceAllFunc(parts[0], func(c []byte) []byte {
-			if len(t.rejectedByNewer) == 0 {
-				t.rejectedByNewer = []string{t.malformedMessage(len(before), "a string has a line end or a tab in it, and newer versions of Orthanc do not start with it; write \\n or \\t")}
-			}
-			return fmt.Appendf(nil, `\u%04x`, c[0])
-		})
-	})
-	t.replaceMatches(lenientToken, func(parts [][]byte, before []byte) []byte {
-		token := parts[0]
-		switch before := bytes.TrimSpace(before); {
-		case token[0] == '"':
-			return token
-		case len(parts[2]) > 0: // an unset variable outside a string: Orthanc substitutes nothing, so the value is missing
-			t.problems = append(t.problems, t.malformedMessage(len(before), unsetVariableMessage(string(parts[2]))))
-			return []byte("null")
-		case token[0] != ',':
-			if string(token) == "-" {
-				return []byte("0") // Orthanc's parser reads a lone minus sign as 0
-			}
-			return lenientNumber.ReplaceAll(token, []byte("$1$2"))
-		case len(before) > 0 && strings.IndexByte("[{,", before[len(before)-1]) < 0:
-			return parts[1]
-		}
-		return token
-	})
-}
 
 // unsetMarker encloses the name of an unset variable until it is known which setting contains it.
 // It is a Unicode noncharacter, and readJSON removes it from the input.
@@ -126,12 +136,19 @@ const sidecarVariableExpr = `\$\{([A-Za-z_][A-Za-z0-9_]*)(:-([^}]*))?\}`
 
 // unsetVariableMessage returns the message for a variable that is not set.
 func unsetVariableMessage(name string) string {
-	return fmt.Sprintf("environment variable %q is not set; set it, or write ${%s:-default}", name, name)
+	example := "NAME"
+	if conventionalVariable.MatchString(name) {
+		example = name
+	}
+	return fmt.Sprintf("environment variable %s is not set; set it, or write ${%s:-default}", quoteUnsetVariable(name), example)
 }
 
 // expandVariables substitutes environment variables. A variable that is unset and has no default is
 // replaced by its name between two unsetMarkers.
 func (t *sourceText) expandVariables(sidecar bool, getenv func(string) (string, bool)) {
+	if !bytes.Contains(t.current, []byte("${")) {
+		return
+	}
 	value := func(name string, hasDefault bool, otherwise []byte) []byte {
 		switch value, ok := getenv(name); {
 		case ok:
@@ -144,16 +161,16 @@ func (t *sourceText) expandVariables(sidecar bool, getenv func(string) (string, 
 		return []byte(unsetMarker + name + unsetMarker)
 	}
 	if !sidecar {
-		t.replaceMatches(orthancVariable, func(p [][]byte, before []byte) []byte {
+		t.replaceMatches(orthancVariable, func(p [][]byte, start int) []byte {
 			name := string(p[1]) + string(p[2])
 			if name == "" {
-				t.problems = append(t.problems, t.malformedMessage(len(before), fmt.Sprintf("%q names no variable, and Orthanc does not start with it", p[0])))
+				t.report(&t.problems, start, "the variable name after ${ is missing, so Orthanc will not start")
 			}
 			return value(name, len(p[3]) > 0, slices.Concat(p[4], p[5], p[6]))
 		})
 		return
 	}
-	t.replaceMatches(sidecarToken, func(p [][]byte, _ []byte) []byte {
+	t.replaceMatches(sidecarToken, func(p [][]byte, _ int) []byte {
 		switch p[0][0] {
 		case '$':
 			return value(string(p[1]), len(p[2]) > 0, p[3])
@@ -172,4 +189,29 @@ func (t *sourceText) expandVariables(sidecar bool, getenv func(string) (string, 
 }
 
 // stripUnsetVariables replaces each marked unset variable by the empty string, as Orthanc does.
-func stripUnsetVariables(text string) string { return unsetVariable.ReplaceAllString(text, "") }
+func stripUnsetVariables(text string) string {
+	if !strings.Contains(text, unsetMarker) {
+		return text
+	}
+	return unsetVariable.ReplaceAllString(text, "")
+}
+
+// stripUnsetVariablesIn applies stripUnsetVariables to every string in a tree, in place, and returns
+// the tree.
+func stripUnsetVariablesIn(tree any) any {
+	switch v := tree.(type) {
+	case string:
+		if stripped := stripUnsetVariables(v); stripped != v {
+			return stripped
+		}
+	case []any:
+		for i, item := range v {
+			v[i] = stripUnsetVariablesIn(item)
+		}
+	case map[string]any:
+		for key, child := range v {
+			v[key] = stripUnsetVariablesIn(child)
+		}
+	}
+	return tree
+}

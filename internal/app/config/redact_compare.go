@@ -12,14 +12,16 @@ import (
 	"orthanc-oauth/internal/secret"
 )
 
-// redactedSection returns a copy of the section with its secrets redacted. The section of an
-// orthanc.json is placed at DicomWeb.OAuth.
-func (d *configDocument) redactedSection() any {
-	section := redactTree(d.section.values, sectionSchema)
-	if d.root == nil {
-		return section
+// recordEffective stores the section for Fingerprint and Redacted. They need separate copies,
+// because whether a file name is hidden depends on the machine, and the fingerprint must not. For
+// printing, the section of an orthanc.json is placed at DicomWeb.OAuth.
+func (c *Config) recordEffective(check *checker, doc *configDocument) {
+	section := redactTree(doc.section.values, sectionSchema)
+	c.printable = check.hidePastedSecrets(section, sectionSchema)
+	if doc.root != nil {
+		c.printable = map[string]any{"DicomWeb": map[string]any{"OAuth": c.printable}}
 	}
-	return map[string]any{"DicomWeb": map[string]any{"OAuth": section}}
+	c.effective = section
 }
 
 // unknownProperty is the schema for values that schema.json does not describe. Such a value could
@@ -65,7 +67,7 @@ func HideQuery(text string) string {
 // configuration. It leaves out per-instance settings, such as the gossip address. It also leaves
 // out secrets, so it reveals nothing about them.
 func (c *Config) Fingerprint() string {
-	shared := maps.Clone(valueOr(objectAt(c.effective, "DicomWeb")["OAuth"], objectAt(c.effective)))
+	shared := maps.Clone(objectAt(c.effective))
 	if shared == nil {
 		return "" // nothing is configured
 	}

@@ -2,8 +2,6 @@ package config
 
 import (
 	"encoding/json"
-	"fmt"
-	"maps"
 	"net"
 	"path/filepath"
 	"slices"
@@ -37,8 +35,8 @@ type Redis struct {
 	ReadTimeout      time.Duration `key:"ReadTimeoutMs"`
 }
 
-// readRedis reads the Redis object. newer is the result of newerRedisKey.
-func readRedis(c *checker, e jsonObject, newer string) (r Redis) {
+// readRedis reads the Redis object. hasNewerKeys is the result of hasNewerRedisKeys.
+func readRedis(c *checker, e jsonObject, hasNewerKeys bool) (r Redis) {
 	e.decode(&r)
 	r.checkModeKeys(c, e.path)
 	r.Password = readRedisPassword(c, e)
@@ -46,7 +44,7 @@ func readRedis(c *checker, e jsonObject, newer string) (r Redis) {
 	r.SentinelPassword = SecretRef{at: e.path.child("SentinelPassword"), inline: NewSecret(valueOr(e.take("SentinelPassword"), ""))}
 	c.loadKeyPair(e.path, &r.CertFile, &r.KeyFile)
 	r.readAddrs(c, e)
-	r.checkSafety(c, e.path, newer)
+	r.checkSafety(c, e.path, hasNewerKeys)
 	return r
 }
 
@@ -54,7 +52,7 @@ func readRedis(c *checker, e jsonObject, newer string) (r Redis) {
 // warning: an unset variable looks the same, and Redis would only respond with NOAUTH.
 func readRedisPassword(c *checker, e jsonObject) SecretRef {
 	if e.values["Password"] == "" && !e.has("PasswordFile") {
-		c.warn(e.path.child("Password"), "is empty, so none is sent; is ${VAR} set?")
+		c.warn(e.path.child("Password"), "is empty, so no password is sent; if Redis needs one, enter it or check that its ${VAR} is set")
 		return SecretRef{}
 	}
 	return c.readSecretRef(e, "Password")
@@ -65,20 +63,20 @@ func readRedisPassword(c *checker, e jsonObject) SecretRef {
 func (r Redis) checkIdentity(c *checker, at keyPath, servers []Server) {
 	switch identityServer := serverNamed(servers, r.IdentityOf); {
 	case r.IdentityOf == "" && r.CacheName != "":
-		c.addError(at.child("CacheName"), InvalidValue, "goes with IdentityOf, which is missing")
+		c.addError(at.child("CacheName"), InvalidValue, "can only be used with IdentityOf; set IdentityOf, or remove CacheName")
 	case r.IdentityOf == "":
 	case identityServer == nil:
 		c.addInvalidValue(at.child("IdentityOf"), quoteTruncated(r.IdentityOf), "the name of an enabled server in Servers")
 	case !slices.Contains([]string{"azure", ProviderManagedIdentity, ProviderAWS}, identityServer.Provider):
-		c.addInvalidValue(at.child("IdentityOf"), quoteTruncated(r.IdentityOf), "a server with an identity of Azure's or AWS's")
+		c.addInvalidValue(at.child("IdentityOf"), quoteTruncated(r.IdentityOf), "the name of a server that uses an Azure or AWS identity")
 	case r.Password.IsSet():
 		c.addError(at, InvalidValue, "found both \"IdentityOf\" and a password; keep one")
 	case !r.TLS && !r.isLocal():
-		c.addError(at.child("SSL"), InvalidValue, "found false; with IdentityOf a token would travel in the clear; allowed: true")
+		c.addError(at.child("SSL"), InvalidValue, "must be true with IdentityOf, because the token would otherwise be sent unencrypted")
 	case r.Username == "":
-		c.addError(at.child("Username"), MissingKey, "is missing; with IdentityOf it is the object id of Azure's identity, or the ElastiCache user")
+		c.addError(at.child("Username"), MissingKey, "is missing; with IdentityOf, set it to the object id of the Azure identity or to the ElastiCache user")
 	case (identityServer.Provider == ProviderAWS) != (r.CacheName != ""):
-		c.addError(at.child("CacheName"), InvalidValue, "goes with a server of AWS's in IdentityOf, and is the name of the serverless cache or the id of the replication group")
+		c.addError(at.child("CacheName"), InvalidValue, "must be set if IdentityOf names an AWS server, and only then; its value is the name of the serverless cache or the id of the replication group")
 	}
 }
 
@@ -107,17 +105,17 @@ func (r *Redis) readAddrs(c *checker, e jsonObject) {
 func (r Redis) checkModeKeys(c *checker, at keyPath) {
 	switch {
 	case r.Mode == "single" && len(r.Addrs) > 0:
-		c.addError(at.child("Addrs"), InvalidValue, "goes with Mode \"sentinel\" or \"cluster\"; Mode is \"single\", which uses Host and Port")
+		c.addError(at.child("Addrs"), InvalidValue, "can only be used with Mode \"sentinel\" or \"cluster\"; change Mode, or use Host and Port")
 	case r.Mode == "sentinel":
 		c.requireNonEmpty(at.child("MasterName"), r.MasterName)
 		if len(r.Addrs) == 0 {
-			c.addError(at.child("Addrs"), MissingKey, "is missing; Mode \"sentinel\" needs the Sentinels as host:port")
+			c.addError(at.child("Addrs"), MissingKey, "is missing; with Mode \"sentinel\", list the Sentinels here as host:port")
 		}
 	case r.Mode == "cluster" && r.DB != 0:
 		c.addInvalidValue(at.child("DB"), strconv.Itoa(r.DB), "0 in Mode \"cluster\"")
 	}
 	if !r.TLS && r.CAFile+r.CertFile+r.KeyFile+r.ServerName != "" {
-		c.addError(at.child("SSL"), InvalidValue, "found false, but CAFile, CertFile, KeyFile or ServerName is set; allowed: true")
+		c.addError(at.child("SSL"), InvalidValue, "is false, but CAFile, CertFile, KeyFile or ServerName is set; set SSL to true, or remove those settings")
 	}
 }
 
@@ -128,22 +126,22 @@ func (r Redis) isLocal() bool {
 	})
 }
 
-// newerRedisKey returns a key of the Redis object that the Python plugin's guide does not mention,
-// or "". Such a key shows that the configuration was written for this product.
-func newerRedisKey(given map[string]any) string {
-	for _, key := range slices.Sorted(maps.Keys(given)) {
+// hasNewerRedisKeys reports whether the Redis object has a key that the Python plugin's guide does
+// not mention. Such a key shows that the configuration was written for this product.
+func hasNewerRedisKeys(given map[string]any) bool {
+	for key := range given {
 		if !slices.Contains([]string{"Host", "Port", "DB", "Password", "Prefix", "SSL"}, key) {
-			return key
+			return true
 		}
 	}
-	return ""
+	return false
 }
 
 // checkSafety reports a remote Redis without TLS or without authentication. Tokens are encrypted,
 // but anybody who can reach Redis can delete or replay entries. If both protections are missing,
 // that is an error unless AllowInsecure is set. A configuration that follows the Python plugin's
 // guide must still start, so it only becomes degraded.
-func (r Redis) checkSafety(c *checker, at keyPath, newer string) {
+func (r Redis) checkSafety(c *checker, at keyPath, hasNewerKeys bool) {
 	var missing []string
 	if !r.TLS {
 		missing = append(missing, "TLS")
@@ -151,12 +149,12 @@ func (r Redis) checkSafety(c *checker, at keyPath, newer string) {
 	if !r.Password.IsSet() && r.CertFile == "" && r.IdentityOf == "" {
 		missing = append(missing, "a password")
 	}
-	message := fmt.Sprintf("Redis beyond loopback without %s", strings.Join(missing, " and "))
+	message := "Redis is on another machine and is used without " + strings.Join(missing, " or ")
 	switch {
 	case r.isLocal() || len(missing) == 0:
-	case len(missing) == 2 && newer != "" && !c.allowInsecure:
-		c.addError(at, InvalidValue, "%s, with %q, which no configuration of the Python plugin has; set SSL, Password or AllowInsecure", message, newer)
+	case len(missing) == 2 && hasNewerKeys && !c.allowInsecure:
+		c.addError(at, InvalidValue, "%s; set SSL and Password, or set AllowInsecure to accept the risk", message)
 	default:
-		c.warnDegraded(at, message)
+		c.warnDegraded(at, message+"; protect it with SSL and Password")
 	}
 }

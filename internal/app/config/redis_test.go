@@ -19,16 +19,16 @@ func TestRedis_WrongIdentities(t *testing.T) {
 	}
 	for redis, why := range map[string]string{
 		`"IdentityOf": "x", "Username": "id"`:                      `IdentityOf: found "x"; allowed: the name of an enabled server`,
-		`"IdentityOf": "pacs", "Username": "id"`:                   `IdentityOf: found "pacs"; allowed: a server with an identity`,
+		`"IdentityOf": "pacs", "Username": "id"`:                   `IdentityOf: found "pacs"; allowed: the name of a server that uses an Azure or AWS identity`,
 		`"IdentityOf": "azure"`:                                    `Username: is missing; with IdentityOf`,
 		`"IdentityOf": "azure", "Username": "id", "Password": "x"`: `keep one`,
-		`"IdentityOf": "aws", "Username": "id"`:                    `CacheName: goes with`,
-		`"CacheName": "oauth"`:                                     `CacheName: goes with IdentityOf`,
+		`"IdentityOf": "aws", "Username": "id"`:                    `CacheName: must be set if IdentityOf names an AWS server`,
+		`"CacheName": "oauth"`:                                     `CacheName: can only be used with IdentityOf`,
 		`"IdentityOf": "azure", "Username": "id", "SSL": false`:    ``,
 	} {
 		text := with(redis)
 		if why == "" {
-			text, why = strings.Replace(text, `"SSL": true, `, ``, 1), "SSL: found false; with IdentityOf"
+			text, why = strings.Replace(text, `"SSL": true, `, ``, 1), "SSL: must be true with IdentityOf"
 		}
 		if _, err := Parse([]byte(text), Options{}); err == nil || !strings.Contains(err.Error(), why) || strings.Contains(err.Error(), "\n") {
 			t.Errorf("%s: got\n%v\nwant %s", redis, err, why)

@@ -167,6 +167,24 @@ func (p *schemaProperty) acceptsValue(value any) bool {
 	return false
 }
 
+// describeExceededLimit returns a message with the size of a value and its limit if the value is too
+// large, and "" otherwise.
+func (p *schemaProperty) describeExceededLimit(value any) string {
+	size, limit, unit := 0, 0, "entries"
+	switch v := value.(type) {
+	case string:
+		size, limit, unit = utf8.RuneCountInString(v), p.MaxLength, "characters"
+	case []any:
+		size, limit = len(v), p.MaxItems
+	case map[string]any:
+		size, limit = len(v), p.MaxProperties
+	}
+	if withinBounds(size, 0, limit) {
+		return ""
+	}
+	return fmt.Sprintf("found %d %s; the limit is %d", size, unit, limit)
+}
+
 // withinBounds reports whether n is between minimum and maximum. A maximum of 0 means no upper
 // bound.
 func withinBounds(n, minimum, maximum int) bool {

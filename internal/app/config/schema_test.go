@@ -58,7 +58,7 @@ func unreadKeys(backend, provider string) (paths []string) {
 		}
 	}
 	for _, err := range c.errs {
-		if strings.HasPrefix(err.Message, "is of no use with ProviderType") {
+		if strings.HasPrefix(err.Message, "cannot be used with ProviderType") {
 			paths = append(paths, "Servers."+err.Key)
 		}
 	}

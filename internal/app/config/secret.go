@@ -99,9 +99,9 @@ func (r SecretRef) Load() (Secret, error) {
 		empty = r.newError(MissingKey, "file %q is empty", r.file)
 	case r.env != "":
 		if value, _ = r.getenv(r.env); len(value) > maxSecretBytes {
-			return Secret{}, r.newError(InvalidValue, "environment variable %q is larger than 64 KiB", r.env)
+			return Secret{}, r.newError(InvalidValue, "environment variable %q is larger than the limit of 64 KiB", r.env)
 		}
-		empty = r.newError(MissingVariable, "environment variable %q is not set or empty", r.env)
+		empty = r.newError(MissingVariable, "environment variable %s is not set or empty", quoteUnsetVariable(r.env))
 	}
 	if value == "" {
 		return Secret{}, empty
@@ -119,7 +119,7 @@ func (r SecretRef) loadIfSet() (Secret, error) {
 
 // emptyHint is the message for a required string that is empty. A likely cause is that Orthanc
 // silently replaces an unset ${VAR} by the empty string.
-const emptyHint = "is empty; is ${VAR} set?"
+const emptyHint = "is empty; enter a value, or check that its ${VAR} is set"
 
 func (r SecretRef) newError(code Code, format string, args ...any) error {
 	return &Error{code, r.at.newWarning(format, args...)}
@@ -175,7 +175,7 @@ func (k KeyRing) Load() ([][]byte, error) {
 		keys = append(keys, found...)
 	}
 	if len(keys) > maxKeys {
-		return nil, k.refs[0].newError(InvalidValue, "found %d secrets; allowed: at most %d", len(keys), maxKeys)
+		return nil, k.refs[0].newError(InvalidValue, "found %d gossip secrets; the limit is %d", len(keys), maxKeys)
 	}
 	return keys, nil
 }

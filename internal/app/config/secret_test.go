@@ -169,11 +169,11 @@ func TestParse_WarnsOfHiddenWhitespaceInASecretFile(t *testing.T) {
 		"a-secret-of-more-than-20-characters\n":       "",
 		"a-secret-of-more-than-20-characters\r\n":     "",
 		"a secret of more than 20 characters":         "",
-		"a-secret-of-more-than-20-characters\n\n":     "more than one line end",
-		"a-secret-of-more-than\n20-characters\n":      "more than one line end",
-		"a-secret-of-more-than-20-characters \n":      "a blank at its beginning or end",
-		"\ta-secret-of-more-than-20-characters\r\n":   "a blank at its beginning or end",
-		"a-secret-of-more-than-20-characters\u00a0\n": "a blank at its beginning or end",
+		"a-secret-of-more-than-20-characters\n\n":     "contains an extra line break",
+		"a-secret-of-more-than\n20-characters\n":      "contains an extra line break",
+		"a-secret-of-more-than-20-characters \n":      "ends with a space",
+		"\ta-secret-of-more-than-20-characters\r\n":   "starts with a tab",
+		"a-secret-of-more-than-20-characters\u00a0\n": "contains a no-break space",
 	} {
 		path := writeFile(t, "secret", content)
 		cfg := mustParse(t, strings.Replace(withServer(``, ``), `"ClientSecret": "a-secret-of-more-than-20-characters"`, `"ClientSecretFile": "`+path+`"`, 1), Options{})
@@ -189,10 +189,10 @@ func TestParse_NamesTheCertificateThatCannotBeRead(t *testing.T) {
 	must(t, err)
 	bad := "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
 	for content, want := range map[string]string{
-		string(good) + bad: "not used: certificate 2 (x509: ",
+		string(good) + bad: "are skipped: certificate 2 (x509: ",
 		string(good):       "",
-		bad:                "holds no certificate that can be read: certificate 1 (x509: ",
-		"nothing":          "holds no PEM certificate",
+		bad:                "contains no valid certificate: certificate 1 (x509: ",
+		"nothing":          "contains no PEM certificate",
 	} {
 		path := writeFile(t, "ca.pem", content)
 		cfg, err := Parse([]byte(withServer(`"VerifySSL": "`+path+`", `, ``)), Options{})
@@ -211,7 +211,7 @@ func TestParse_WarnsOfAWeakSecret(t *testing.T) {
 		t.Errorf("unexpected warning with the memory backend: %s", got)
 	}
 	cfg := mustParse(t, weak(`"CacheBackend": "redis", `), Options{})
-	const want = `DicomWeb.OAuth.Servers[0] "pacs": ClientSecret: the client secret has fewer than 20 characters; whoever reads the shared cache could guess it`
+	const want = `DicomWeb.OAuth.Servers[0] "pacs": ClientSecret: the client secret has fewer than 20 characters, so anyone who can read the shared cache could guess it; create a longer secret`
 	if got := warningsOf(cfg); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
@@ -231,7 +231,7 @@ func TestKeyRing_ReadsOneKeyALine(t *testing.T) {
 	if err := os.WriteFile(path, []byte(strings.Repeat(one+"\n", 4)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := ring.Load(); err == nil || !strings.Contains(err.Error(), "found 4 secrets; allowed: at most 3") {
+	if _, err := ring.Load(); err == nil || !strings.Contains(err.Error(), "found 4 gossip secrets; the limit is 3") {
 		t.Errorf("four keys: %v", err)
 	}
 }

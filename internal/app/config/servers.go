@@ -48,7 +48,7 @@ func readServers(c *checker, cfg *Config, at keyPath, servers []jsonObject) {
 	for _, e := range servers {
 		checkServerName(c, e.path.child("Name"), e.path.server, seen)
 		if e.take("Mode") == "direct" {
-			c.addError(e.path.child("Mode"), InvalidValue, "\"direct\": %s", noDirectModeReason)
+			c.addError(e.path.child("Mode"), InvalidValue, "%s", noDirectModeReason)
 		}
 		if e.take("Enabled") == false {
 			cfg.Disabled = append(cfg.Disabled, e.path.server)
@@ -57,7 +57,7 @@ func readServers(c *checker, cfg *Config, at keyPath, servers []jsonObject) {
 		}
 	}
 	if len(cfg.Servers) == 0 {
-		c.warn(at, "has no enabled server: nothing to do")
+		c.warn(at, "no server is enabled, so no tokens are requested; add one with \"orthanc-oauth init\"")
 	}
 }
 
@@ -78,7 +78,7 @@ func checkServerName(c *checker, at keyPath, name string, seen map[string]bool) 
 		c.addInvalidValue(at, quoteTruncated(name), serverSchema.Properties["Name"].describeAllowed())
 	}
 	if seen[name] {
-		c.addError(at, InvalidValue, "two servers have this name; each needs one of its own")
+		c.addError(at, InvalidValue, "two servers have this name; rename one of them")
 	}
 	seen[name] = name != ""
 }
@@ -153,14 +153,14 @@ func readClient(c *checker, e jsonObject, s *Server, shared bool) {
 
 func (s *Server) validate(c *checker, at keyPath) {
 	if s.LegacyTLS {
-		c.warnUnsafe(at.child("LegacyTLS"), "is true: whoever gets the server's key later can read what was recorded before; renew the server instead")
+		c.warnUnsafe(at.child("LegacyTLS"), "outdated TLS is allowed, so anyone who later obtains the archive's private key can decrypt recorded traffic; upgrade the archive's TLS if you can")
 	}
 	switch u, ok := parseHTTPURL(s.URL); {
 	case !c.requireNonEmpty(at.child("Url"), s.URL):
 	case !ok || u.RawQuery != "" || u.ForceQuery:
 		c.addInvalidValue(at.child("Url"), quoteRedactedURL(s.URL), serverSchema.Properties["Url"].describeAllowed())
 	case u.Scheme == "http" && !netutil.IsLoopback(u.Hostname()):
-		c.warnUnsafe(at.child("Url"), "is http: tokens and images travel in the clear; use https")
+		c.warnUnsafe(at.child("Url"), "the URL uses http, so tokens and images are sent unencrypted; use https")
 	}
 	if s.TokenEndpoint != "" { // a cloud account has no token endpoint
 		s.checkEndpoint(c, at)
@@ -172,7 +172,7 @@ func (s *Server) validate(c *checker, at keyPath) {
 		c.addInvalidValue(at.child("ClientId"), quoteTruncated(s.ClientID), "a string without control characters")
 	}
 	if s.AuthStyle == "basic_raw" && strings.Contains(s.ClientID, ":") {
-		c.addError(at.child("AuthStyle"), InvalidValue, "found \"basic_raw\", which ends a client id at its colon; use basic or post")
+		c.addError(at.child("AuthStyle"), InvalidValue, "\"basic_raw\" cannot send a ClientId that contains a colon; use \"basic\" or \"post\"")
 	}
 }
 
@@ -201,7 +201,7 @@ func readEndpoint(c *checker, e jsonObject) (endpoint string, d Discovery) {
 	}
 	endpoint, _ = e.takeString(keys[i])
 	if d = Discovery(i); d == BySMART && endpoint != "" && !strings.HasSuffix(endpoint, smartPath) {
-		c.addInvalidValue(e.path.child(keys[i]), quoteRedactedURL(endpoint), "a URL that ends in "+smartPath+"; that of the server in front of it is FhirBase")
+		c.addInvalidValue(e.path.child(keys[i]), quoteRedactedURL(endpoint), "a URL that ends in "+smartPath+"; for the base URL of a FHIR server, use FhirBase instead")
 	}
 	return endpoint, d
 }
@@ -219,11 +219,12 @@ func readClientSecret(c *checker, e jsonObject, shared bool) (ref SecretRef) {
 	}
 	if name, inEnv := e.takeString("ClientSecretEnv"); inEnv {
 		ref = c.checkSecretLoads(SecretRef{at: e.path.child("ClientSecretEnv"), env: name})
+		c.warnHiddenWhitespace(ref)
 	} else {
 		ref = c.readSecretRef(e, "ClientSecret")
 	}
 	if secret, err := ref.Load(); shared && err == nil && len(secret.Reveal()) < minStrongSecretLen {
-		c.warnUnsafe(ref.at, "the client secret has fewer than %d characters; whoever reads the shared cache could guess it", minStrongSecretLen)
+		c.warnUnsafe(ref.at, "the client secret has fewer than %d characters, so anyone who can read the shared cache could guess it; create a longer secret", minStrongSecretLen)
 	}
 	return ref
 }
@@ -240,9 +241,9 @@ func (s *Server) checkEndpoint(c *checker, at keyPath) {
 		c.addInvalidValue(at.child("TokenEndpoint"), quoteRedactedURL(s.TokenEndpoint), serverSchema.Properties["TokenEndpoint"].describeAllowed())
 	case s.Provider == ProviderGoogle:
 		c.addError(at.child("TokenEndpoint"), InvalidValue,
-			"found Google's: Google has no client-secret grant; set ProviderType \"google\" and ServiceAccountFile")
+			"this is Google's token endpoint, which does not issue tokens for a client secret; set ProviderType to \"google\" and use ServiceAccountFile")
 	case s.Provider == "azure" && strings.Contains(endpoint.Path, "/v2.0/") && !strings.HasSuffix(s.Scope, "/.default"):
-		c.warn(at.child("Scope"), "Entra ID's v2.0 endpoint wants a scope that ends in \"/.default\"")
+		c.warn(at.child("Scope"), "Entra ID's v2.0 endpoint requires a scope that ends in \"/.default\"")
 	}
 }
 
@@ -278,11 +279,11 @@ func readParams(c *checker, e jsonObject) Params {
 	for _, name := range e.keys() {
 		switch key, taken := dedicatedKeys[name]; {
 		case name == "":
-			c.addError(at, InvalidValue, "found a parameter without a name")
+			c.addError(at, InvalidValue, "a parameter has an empty name; name it or remove it")
 		case taken && key == "":
-			c.addError(at.child(name), InvalidValue, "is always \"client_credentials\"; remove it")
+			c.addError(at.child(name), InvalidValue, "this parameter is always \"client_credentials\"; remove it")
 		case taken:
-			c.addError(at.child(name), InvalidValue, "has a key of its own: %q", key)
+			c.addError(at.child(name), InvalidValue, "this parameter has its own setting; use %q instead", key)
 		}
 		all[name] = stringsOf(e.take(name))
 	}

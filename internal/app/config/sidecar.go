@@ -29,8 +29,8 @@ func (t TLSFiles) IsSet() bool { return t != TLSFiles{} }
 func readSidecar(c *checker, section jsonObject) (s Sidecar) {
 	section.decode(&s)
 	checkHosts(c, section.path.child("Hosts"), s.Hosts)
-	s.Users = readRequiredFile(c, section, "UsersFile", maxUsersFileBytes, "with the credentials of the data path (orthanc-oauth hash-password)")
-	s.AdminToken = readRequiredFile(c, section, "AdminTokenFile", maxSecretBytes, "with the bearer token of the admin routes")
+	s.Users = readRequiredFile(c, section, "UsersFile", maxUsersFileBytes, "that lists the users who may send DICOMweb requests (create each line with \"orthanc-oauth hash-password\")")
+	s.AdminToken = readRequiredFile(c, section, "AdminTokenFile", maxSecretBytes, "that contains the bearer token for the admin routes")
 	c.warnHiddenWhitespace(s.AdminToken)
 	files := section.takeObject("ListenTLS")
 	files.decode(&s.ListenTLS)
@@ -38,7 +38,7 @@ func readSidecar(c *checker, section jsonObject) (s Sidecar) {
 	checkListener(c, section.path.child("Listen"), s.Listen, s.ListenTLS.IsSet())
 	checkListener(c, section.path.child("AdminListen"), s.AdminListen, s.ListenTLS.IsSet())
 	if s.AdminListen == s.Listen && !strings.HasSuffix(s.Listen, ":0") {
-		c.addError(section.path.child("AdminListen"), InvalidValue, "found %q, which is taken by Listen", s.AdminListen)
+		c.addError(section.path.child("AdminListen"), InvalidValue, "found %q, which Listen already uses; choose a different port", s.AdminListen)
 	}
 	return s
 }
@@ -50,7 +50,7 @@ func readRequiredFile(c *checker, e jsonObject, key string, limit int64, content
 	at := e.path.child(key)
 	name, given := e.takeString(key)
 	if !given {
-		c.addError(at, MissingKey, "is missing; it is the path of a file %s", contents)
+		c.addError(at, MissingKey, "is missing; set it to the path of a file %s", contents)
 		return SecretRef{at: at}
 	}
 	return c.secretFileRef(at, name, limit)
@@ -65,9 +65,9 @@ func checkListener(c *checker, at keyPath, addr string, tls bool) {
 		c.addInvalidValue(at, quoteTruncated(addr), "host:port")
 	case tls || netutil.IsLoopback(host):
 	case c.allowInsecure:
-		c.warnDegraded(at, "listens beyond loopback without TLS: credentials travel in the clear")
+		c.warnDegraded(at, "other machines can connect without TLS, so credentials are sent unencrypted; set ListenTLS")
 	default:
-		c.addError(at, InvalidValue, "found %q, which is not loopback; set ListenTLS, or AllowInsecure", addr)
+		c.addError(at, InvalidValue, "other machines can reach %q, so TLS is required; set ListenTLS, or set AllowInsecure to accept the risk", addr)
 	}
 }
 
@@ -76,7 +76,7 @@ func checkListener(c *checker, at keyPath, addr string, tls bool) {
 func checkHosts(c *checker, at keyPath, names []string) {
 	for i, name := range names {
 		if c.requireNonEmpty(at.item(i), name) && !isHost(name) {
-			c.addInvalidValue(at.item(i), quoteTruncated(name), "a host name without port and wildcard")
+			c.addInvalidValue(at.item(i), quoteTruncated(name), "a host name without a port or a wildcard")
 		}
 		names[i] = strings.ToLower(strings.TrimSuffix(name, "."))
 	}

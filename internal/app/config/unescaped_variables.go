@@ -36,14 +36,14 @@ func unescapedVariables(file []byte, opts Options) (names []string) {
 // breaksString reports whether a value has a quote or a backslash that is not a valid escape
 // sequence of JSON.
 func breaksString(value string) bool {
-	return !json.Valid([]byte(`"` + controlChar.ReplaceAllString(value, " ") + `"`))
+	return !json.Valid([]byte(`"` + string(escapeControlCharacters([]byte(value))) + `"`))
 }
 
 // explainUnescaped names the variables and shows nothing of their values, which may be secrets.
 func explainUnescaped(names []string) string {
-	subject := `environment variable "` + names[0] + `" holds`
+	subject := `environment variable "` + names[0] + `" contains`
 	if len(names) > 1 {
-		subject = `environment variables "` + strings.Join(names, `", "`) + `" hold`
+		subject = `environment variables "` + strings.Join(names, `", "`) + `" contain`
 	}
 	return subject + " a quote or a backslash, which Orthanc inserts without escaping; " +
 		"if this file is for a sidecar, run \"orthanc-oauth check --sidecar\"; otherwise escape these characters with a backslash in the variable"

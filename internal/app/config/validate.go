@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"net/url"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode"
@@ -41,7 +42,7 @@ func (c *checker) requireKey(e jsonObject, key string) {
 func (c *checker) refuseConflictingKeys(e jsonObject, setting, value string, keys ...string) {
 	for _, key := range keys {
 		if e.take(key) != nil {
-			c.addError(e.path.child(key), InvalidValue, "is of no use with %s %q; remove one of the two", setting, value)
+			c.addError(e.path.child(key), InvalidValue, "cannot be used with %s %q; remove one of the two settings", setting, value)
 		}
 	}
 }
@@ -72,8 +73,8 @@ func (c *checker) readSecretRef(e jsonObject, key string) SecretRef {
 		c.addError(e.path, InvalidValue, "found both %q and %q; keep one", key, key+"File")
 	case isFile:
 		ref := c.secretFileRef(e.path.child(key+"File"), file, maxSecretBytes)
-		// Whe other secrets are base64 keys, which are trimmed, and a key ring has several lines.
-		if key == "ClientSecret" || key == "Password" {
+		// Base64 keys are trimmed, and a key ring has several lines.
+		if !slices.Contains(trimmedKeys, key) {
 			c.warnHiddenWhitespace(ref)
 		}
 		return ref
@@ -97,15 +98,19 @@ func (c *checker) checkSecretLoads(ref SecretRef) SecretRef {
 	return ref
 }
 
-// warnHiddenWhitespace warns if a secret contains a line break, or has leading or trailing
-// whitespace. These count as part of the secret but are hard to see.
+// warnHiddenWhitespace warns if a secret contains a line break or an invisible character, or has
+// leading or trailing whitespace. These count as part of the secret but are hard to see.
 func (c *checker) warnHiddenWhitespace(ref SecretRef) {
-	const part = "file %q has %s, which is part of the secret; remove it unless that is intended"
+	const message = "the secret in %s %s, which counts as part of the secret; remove it unless it is intended"
+	source := fmt.Sprintf("file %q", ref.file)
+	if ref.env != "" {
+		source = fmt.Sprintf("environment variable %q", ref.env)
+	}
 	secret, _ := ref.Load() // checkSecretLoads has reported any error
 	if text := secret.Reveal(); strings.ContainsAny(text, "\r\n") {
-		c.warn(ref.at, part, ref.file, "more than one line end")
-	} else if strings.TrimSpace(text) != text {
-		c.warn(ref.at, part, ref.file, "a blank at its beginning or end")
+		c.warn(ref.at, message, source, "contains an extra line break")
+	} else if found := describeHiddenCharacter(text); found != "" {
+		c.warn(ref.at, message, source, found)
 	}
 }
 
@@ -157,11 +162,11 @@ func (c *checker) validateCAFile(at keyPath, name string) error {
 	}
 	switch {
 	case good == 0 && len(skipped) == 0:
-		return fmt.Errorf("file %q holds no PEM certificate", name)
+		return fmt.Errorf("file %q contains no PEM certificate", name)
 	case good == 0:
-		return fmt.Errorf("file %q holds no certificate that can be read: %s", name, skipped[0])
+		return fmt.Errorf("file %q contains no valid certificate: %s", name, skipped[0])
 	case len(skipped) > 0:
-		c.warn(at, "file %q: not used: %s", name, strings.Join(skipped[:min(len(skipped), maxNamed)], ", "))
+		c.warn(at, "file %q contains invalid certificates, which are skipped: %s", name, strings.Join(skipped[:min(len(skipped), maxNamed)], ", "))
 	}
 	return nil
 }
@@ -171,7 +176,7 @@ func (c *checker) validateCAFile(at keyPath, name string) error {
 func (c *checker) loadKeyPair(at keyPath, certFile, keyFile *string) *x509.Certificate {
 	if *certFile == "" || *keyFile == "" {
 		if *certFile != *keyFile {
-			c.addError(at, MissingKey, "CertFile and KeyFile go together; one of them is missing or empty")
+			c.addError(at, MissingKey, "CertFile and KeyFile must both be set, but one of them is missing or empty")
 		}
 		return nil
 	}
@@ -179,7 +184,7 @@ func (c *checker) loadKeyPair(at keyPath, certFile, keyFile *string) *x509.Certi
 	key, hasKey := c.readTrustedFile(at.child("KeyFile"), keyFile, maxPEMBytes, privateFile)
 	pair, err := tls.X509KeyPair(cert, key)
 	if hasCert && hasKey && err != nil { // err is not shown, because it describes the content of a key file
-		c.addError(at, InvalidValue, "files %q and %q are not a PEM certificate and its key", *certFile, *keyFile)
+		c.addError(at, InvalidValue, "files %q and %q are not a matching certificate and unencrypted private key in PEM format", *certFile, *keyFile)
 	}
 	return pair.Leaf
 }
@@ -219,7 +224,7 @@ func parseHTTPURL(s string) (*url.URL, bool) {
 // quoteRedactedURL quotes an invalid URL for a message, without the parts that may hold a secret.
 func quoteRedactedURL(s string) string {
 	if strings.Contains(s, "@") {
-		return "a URL with a user, which is not shown"
+		return "a URL with a user name or password (not shown)"
 	}
 	return quoteTruncated(HideQuery(s))
 }

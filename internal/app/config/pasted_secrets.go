@@ -1,0 +1,75 @@
+package config
+
+import (
+	"regexp"
+	"strconv"
+	"strings"
+
+	"orthanc-oauth/internal/secret"
+	"orthanc-oauth/internal/util/safefile"
+)
+
+// An operator may paste a secret into a setting that expects the name of a file or of an
+// environment variable. Such a value is therefore shown only if it names something that exists, or
+// if it has the usual form of a name.
+
+// conventionalVariable matches the usual names of environment variables: words in capitals that are
+// joined by underscores. Secrets in hexadecimal, base32 or base64 do not match.
+var conventionalVariable = regexp.MustCompile(`^_*[A-Z]{1,16}\d{0,2}$|^[A-Z0-9]{0,16}(_+[A-Z0-9]{1,16})+$`)
+
+// quoteUnsetVariable returns the name of an unset environment variable for a message.
+func quoteUnsetVariable(name string) string {
+	if conventionalVariable.MatchString(name) {
+		return strconv.Quote(name)
+	}
+	return "(name not shown, because it may be a secret)"
+}
+
+// mayBePastedSecret reports whether a value that should name a file must not be shown.
+func (c *checker) mayBePastedSecret(name string) bool {
+	return name != "" && !safefile.LooksLikePath(name) && safefile.IsMissing(name) && safefile.IsMissing(c.inConfigFolder(name))
+}
+
+// hidePastedSecrets returns a copy of a part of the section, in which each value that should be a
+// name but may be a secret is redacted.
+func (c *checker) hidePastedSecrets(value any, p *schemaProperty) any {
+	switch v := value.(type) {
+	case map[string]any:
+		object := make(map[string]any, len(v))
+		for key, child := range v {
+			if object[key] = child; p.Properties[key] != nil {
+				object[key] = c.hidePastedSecrets(child, p.Properties[key])
+			}
+		}
+		return object
+	case []any:
+		array := make([]any, len(v))
+		for i, item := range v {
+			array[i] = c.hidePastedSecrets(item, p.Items)
+		}
+		return array
+	case string:
+		if c.mustHide(v, p) {
+			return secret.Redacted
+		}
+	}
+	return value
+}
+
+// mustHide reports whether value may be a secret although its setting expects a name.
+func (c *checker) mustHide(value string, p *schemaProperty) bool {
+	switch {
+	case value == "":
+	case p == sectionSchema.Properties["SecurityLog"]: // the file is created, so its existence proves nothing
+		return !safefile.LooksLikeNewPath(value)
+	case p == serverSchema.Properties["ClientSecretEnv"]:
+		_, isSet := c.opts.Getenv(value)
+		return !isSet && !conventionalVariable.MatchString(value)
+	case p.namesFile():
+		return c.mayBePastedSecret(value)
+	}
+	return false
+}
+
+// namesFile reports whether a string value of the property is the path of a file.
+func (p *schemaProperty) namesFile() bool { return strings.HasSuffix(p.Allowed, " file") }
