@@ -1,6 +1,6 @@
-# nfpm: the plugin, laid out as Debian's own plugins for Orthanc are: the library
-# below /usr/lib/orthanc, a link where Orthanc looks, and the trigger that restarts
-# Orthanc. The configuration is no conffile: dpkg asks about those that users edit. deploy/release runs it.
+# The nfpm definition of the plugin package, which deploy/release builds. Like Debian's own Orthanc
+# plugins, it has the library in /usr/lib/orthanc, a link in Orthanc's plugin folder, and the trigger
+# that restarts Orthanc. The configuration is not a conffile, so dpkg never prompts about edits.
 name: orthanc-dicomweb-oauth
 arch: ${ARCH}
 version: ${VERSION}
@@ -8,10 +8,10 @@ maintainer: The orthanc-oauth developers
 section: net
 priority: optional
 description: |
-  OAuth2 tokens for a fleet of Orthancs: plugin
-  Gives Orthanc's DICOMweb plugin a valid OAuth2 bearer token for each remote
-  server, and lets a fleet ask the identity provider once. Stays idle until it is
-  configured.
+  OAuth2 for Orthanc's DICOMweb client - plugin
+  Adds a valid OAuth2 token to Orthanc's requests to remote DICOMweb archives.
+  Several Orthanc servers can share one token. The plugin does nothing until you
+  configure it with "orthanc-oauth init".
 depends: ["libc6 (>= 2.17)", orthanc, orthanc-dicomweb]
 recommends: [orthanc-oauth]
 deb:

@@ -1,4 +1,5 @@
-# nfpm: the operator's program and the sidecar's service. deploy/release runs it.
+# The nfpm definition of the package with the command-line tool and the sidecar service.
+# deploy/release builds it.
 name: orthanc-oauth
 arch: ${ARCH}
 version: ${VERSION}
@@ -6,10 +7,10 @@ maintainer: The orthanc-oauth developers
 section: net
 priority: optional
 description: |
-  OAuth2 tokens for a fleet of Orthancs: commands and sidecar
-  Checks configurations, makes keys, asks running instances how they are, and
-  runs as a sidecar beside a DICOMweb client that loads no plugin. The plugin for
-  Orthanc is in orthanc-dicomweb-oauth.
+  OAuth2 for Orthanc's DICOMweb client - command-line tool and sidecar
+  Creates and checks configurations, generates keys, and shows the status of
+  running instances. It can also run as a proxy (sidecar) for a DICOMweb client
+  that cannot load plugins. The Orthanc plugin is in orthanc-dicomweb-oauth.
 suggests: [orthanc-dicomweb-oauth]
 deb:
   compression: xz
