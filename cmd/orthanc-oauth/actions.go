@@ -23,20 +23,21 @@ import (
 const actionTimeout = 25 * time.Second
 
 func newTestCommand() *cobra.Command {
-	return newServerActionCommand("test", `Test makes each instance obtain a token for a server, unless it holds one, and use it to
-search the archive for a study that does not exist. Nothing is changed.`, "Test a server's token and archive", "0 if the archive accepts the token on every instance, else 1.")
+	return newServerActionCommand("test", `Test checks that each instance can use a server. The instance requests a token if it has
+none, and uses it to search the archive for a study that does not exist. The test changes
+nothing in the archive.`, "Test whether an archive accepts the token", "0 if the archive accepts the token on every instance, otherwise 1.")
 }
 
 func newInvalidateCommand() *cobra.Command {
-	return newServerActionCommand("invalidate", `Invalidate deletes the token of a server and obtains a new one. If instances share it,
-the first one does so for all. The old token itself stays valid until it expires: to end it
-sooner, revoke it at the identity provider.`, "Replace the token of one server", "0 if every instance has a new token, else 1.")
+	return newServerActionCommand("invalidate", `Invalidate deletes the token of a server and requests a new one. If several instances share
+the token, it is replaced only once. The archive still accepts the old token until it
+expires; to prevent that, revoke it at the identity provider.`, "Replace the token of one server", "0 if every instance has a new token, otherwise 1.")
 }
 
 // requireServerArg validates the arguments of a command that needs a server name.
 func requireServerArg(_ *cobra.Command, args []string) error {
 	if len(args) == 0 {
-		return errors.New("name a server; orthanc-oauth servers lists them")
+		return errors.New("the argument SERVER is missing; to list the servers, run: orthanc-oauth servers")
 	}
 	return nil
 }
@@ -47,7 +48,7 @@ func newServerActionCommand(action, long, short, exitCodeHelp string) *cobra.Com
 	return opts.configureCommand(&cobra.Command{
 		Use:   action + " SERVER [URL...]",
 		Short: short,
-		Long:  long + "\n\nSERVER is a name in Servers.",
+		Long:  long + "\n\nSERVER is the name of a configured server, as listed by \"orthanc-oauth servers\".",
 		Example: "  orthanc-oauth " + action + " archive\n" +
 			"  orthanc-oauth " + action + " archive --token-file admin.token http://127.0.0.1:8044 --json",
 		Args: requireServerArg,
@@ -60,24 +61,24 @@ func newServerActionCommand(action, long, short, exitCodeHelp string) *cobra.Com
 func newClearCommand() *cobra.Command {
 	return newReportCommand(&cobra.Command{
 		Use:   "clear [URL...]",
-		Short: "Delete all tokens",
-		Long: `Clear deletes the tokens of all servers, also on the instances that share them. The next
-request to each server obtains a new token.`,
+		Short: "Delete all cached tokens",
+		Long: `Clear deletes the cached tokens of all servers, including on the instances that share them.
+The next transfer to each server requests a new token.`,
 		Example: `  orthanc-oauth clear
   orthanc-oauth clear --user admin --password-file pw http://orthanc-1:8042`,
-	}, defaultTimeout, "0 if every instance succeeds, else 1.", postRequest("cache/clear"), printActionResults)
+	}, defaultTimeout, "0 if every instance succeeds, otherwise 1.", postRequest("cache/clear"), printActionResults)
 }
 
 func newReloadCommand() *cobra.Command {
 	return newReportCommand(&cobra.Command{
 		Use:   "reload [URL...]",
-		Short: "Take a changed configuration into use without a restart",
-		Long: `Reload makes instances read their configuration files again. Servers are added, changed
-and removed. Unchanged ones keep their tokens, and running transfers finish. If something
-is wrong or needs a restart, nothing changes, and the answer says why.`,
+		Short: "Apply configuration changes without a restart",
+		Long: `Reload makes instances read their configuration files again, and applies added, changed and
+removed servers. Unchanged servers keep their tokens, and running transfers finish. If the
+configuration has an error or needs a restart, nothing changes, and the output says why.`,
 		Example: `  orthanc-oauth check /etc/orthanc && orthanc-oauth reload
   orthanc-oauth reload --token-file admin.token http://127.0.0.1:8044`,
-	}, actionTimeout, "0 if the files are in use everywhere, else 1.", postRequest("reload"), printActionResults)
+	}, actionTimeout, "0 if every instance has applied the configuration, otherwise 1.", postRequest("reload"), printActionResults)
 }
 
 func newResendCommand() *cobra.Command {
@@ -111,7 +112,7 @@ does not know what Orthanc sends.`,
 // reported as unknown without a request.
 func serverActionRequest(name, action string) instanceRequest[actionResult] {
 	if name == "" || strings.HasPrefix(name, ".") || strings.ContainsAny(name, `/\`) {
-		return failWithoutRequest("no server of this name is configured; orthanc-oauth servers lists them")
+		return failWithoutRequest("no server of this name is configured; to list the servers, run: orthanc-oauth servers")
 	}
 	if action == "resend" && strings.HasSuffix(name, ".") {
 		return failWithoutRequest("nothing was sent: Orthanc drops a dot at the end of a name, which could select another server; check the name with orthanc-oauth servers")
@@ -189,7 +190,7 @@ func (c *instanceClient) postAction(ctx context.Context, instance, route string)
 	a := actionResult{URL: instance}
 	res, err := c.send(ctx, http.MethodPost, instance+"/dicomweb-oauth/"+route)
 	if err != nil {
-		a.Error = withProxyHint(instance, err).Error()
+		a.Error = withAddressHints(instance, err).Error()
 		return a
 	}
 	defer res.Body.Close()
@@ -204,7 +205,7 @@ func (c *instanceClient) postAction(ctx context.Context, instance, route string)
 	a.OK = res.StatusCode == http.StatusOK && err == nil && failed.ErrorCode == ""
 	switch {
 	case err != nil:
-		a.Error = withProxyHint(instance, fmt.Errorf("the instance answered %s, and not as an orthanc-oauth does", res.Status)).Error()
+		a.Error = withAddressHints(instance, fmt.Errorf("the response (%s) is not from orthanc-oauth; check the address", res.Status)).Error()
 	case failed.ErrorCode != "":
 		a.Error, a.Advice = failed.ErrorCode+": "+failed.Message, failed.Troubleshooting
 		if cause, _ := failed.Details["cause"].(string); cause != "" {
@@ -234,7 +235,7 @@ func printActionResults(w io.Writer, instances []actionResult) error {
 		}
 		t.addRow(a.URL, result, token, strings.TrimSuffix(details, "; "))
 		for _, advice := range a.Advice {
-			t.addNote(a.URL + ": do: " + advice)
+			t.addNote(a.URL + ": fix: " + advice)
 		}
 	}
 	return t.print(nil)

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"os"
@@ -21,6 +22,7 @@ import (
 
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/reply"
+	"orthanc-oauth/internal/app/setup"
 	"orthanc-oauth/internal/netx/netutil"
 	"orthanc-oauth/internal/util/sanitize"
 )
@@ -38,16 +40,18 @@ type clientOptions struct {
 	json                                  bool
 }
 
+// instanceURLHelp explains the URL argument of commands.
+const instanceURLHelp = "URL is the HTTP address of an Orthanc, or the AdminListen address of a sidecar.\nThe default is " + defaultInstance + "."
+
 // exitCodeHelpDefault describes the exit code of commands that only display information.
-const exitCodeHelpDefault = "0 if every instance answers, else 1."
+const exitCodeHelpDefault = "0 if every instance responds, otherwise 1."
 
 // configureCommand adds the connection flags and --json to cmd and sets its default timeout. It
 // also extends the help with an explanation of URLs and of the exit code.
 func (o *clientOptions) configureCommand(cmd *cobra.Command, timeout time.Duration, exitCodeHelp string) *cobra.Command {
-	cmd.Long += "\n\nA URL is an Orthanc's own address, or a sidecar's AdminListen; without one,\n" +
-		defaultInstance + ".\n\nExit code: " + exitCodeHelp
+	cmd.Long += "\n\n" + instanceURLHelp + "\n\nExit code: " + exitCodeHelp
 	o.addConnectionFlags(cmd)
-	cmd.Flags().BoolVar(&o.json, "json", false, "print one JSON array")
+	cmd.Flags().BoolVar(&o.json, "json", false, "print the results as a JSON array")
 	cmd.Flag("timeout").DefValue, o.timeout = timeout.String(), timeout
 	return cmd
 }
@@ -66,13 +70,13 @@ type instanceRequest[T any] = func(c *instanceClient, ctx context.Context, url s
 // addConnectionFlags adds the flags for credentials, CA file and timeout.
 func (o *clientOptions) addConnectionFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&o.user, "user", "", "name of an Orthanc user")
-	f.StringVar(&o.passwordFile, "password-file", "", "file with that user's password")
-	f.StringVar(&o.tokenFile, "token-file", "", "file with a sidecar's admin token")
+	f.StringVar(&o.user, "user", "", "Orthanc user to log in as")
+	f.StringVar(&o.passwordFile, "password-file", "", "file that contains the password of the Orthanc user")
+	f.StringVar(&o.tokenFile, "token-file", "", "file that contains the admin token of a sidecar")
 	f.StringVar(&o.caFile, "ca-file", "", "PEM file of the CA that signed the instances' certificates")
 	f.DurationVar(&o.timeout, "timeout", defaultTimeout, "how long to wait for an instance")
-	cmd.MarkFlagsRequiredTogether("user", "password-file")
-	cmd.MarkFlagsMutuallyExclusive("user", "token-file")
+	markFlagsRequireEachOther(cmd, "user", "password-file")
+	markFlagsExcludeEachOther(cmd, "user", "token-file")
 }
 
 // requestAll sends request to all instances concurrently, and returns the results in the order of
@@ -109,9 +113,9 @@ func parseInstanceURL(address string) (string, error) {
 	u, err := url.Parse(address)
 	switch {
 	case err != nil || u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https":
-		return "", errors.New("the address of an instance is written like http://orthanc-1:8042")
+		return "", errors.New("invalid instance address; use the form http://orthanc-1:8042")
 	case u.User != nil:
-		return "", errors.New("leave the password out of the address; use --user and --password-file")
+		return "", errors.New("the address must not contain a user name or password; use --user and --password-file instead")
 	}
 	return strings.TrimRight(address, "/"), nil
 }
@@ -166,36 +170,49 @@ func (o clientOptions) newClient() (*instanceClient, error) {
 		Transport: transport, Timeout: o.timeout,
 		// Instances never redirect, and following a redirect could leak the credentials.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}, authorize: func(*http.Request) {}, authFailureText: "the instance requires credentials: --user with --password-file, or --token-file"}
+	}, authorize: func(*http.Request) {}, authFailureText: "the instance requires a login; add --user and --password-file for Orthanc, or --token-file for a sidecar"}
 	if o.caFile != "" {
 		pem, err := os.ReadFile(o.caFile)
 		if err != nil {
-			return nil, fmt.Errorf("read CA file: %w", err)
+			return nil, fmt.Errorf("cannot read --ca-file: %w", err)
 		}
 		transport.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: x509.NewCertPool()}
 		if !transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("CA file %s holds no PEM certificate", o.caFile)
+			return nil, fmt.Errorf("--ca-file: %s contains no PEM certificate", o.caFile)
 		}
 	}
 	name := o.passwordFile + o.tokenFile
 	if name == "" {
 		return c, nil
 	}
-	content, err := os.ReadFile(name)
+	flag := "--password-file"
+	if o.tokenFile != "" {
+		flag = "--token-file"
+	}
+	content, err := readSecretFile(name)
 	if err != nil {
-		return nil, fmt.Errorf("read credentials: %w", err)
+		return nil, fmt.Errorf("%s: %w", flag, err)
 	}
 	secret := strings.TrimRight(string(content), "\r\n")
 	if strings.ContainsAny(secret, "\r\n") {
-		return nil, fmt.Errorf("read credentials: %s holds more than one line", name)
+		return nil, fmt.Errorf("%s: %s must contain only one line", flag, name)
 	}
 	c.authorize = func(r *http.Request) { r.SetBasicAuth(o.user, secret) }
-	c.authFailureText = "the instance refuses this user, or the password in " + name
+	c.authFailureText = "the instance rejected the login; check --user and the password in " + name
 	if o.tokenFile != "" {
 		c.authorize = func(r *http.Request) { r.Header.Set("Authorization", "Bearer "+secret) }
-		c.authFailureText = "the instance refuses the token in " + name + "; a sidecar accepts the one in its AdminTokenFile, at AdminListen; Orthanc needs --user and --password-file"
+		c.authFailureText = "the instance rejected the token in " + name + "; for a sidecar, use the token in its AdminTokenFile and its AdminListen address; for Orthanc, use --user and --password-file instead"
 	}
 	return c, nil
+}
+
+// readSecretFile reads a file that holds a secret. Its errors leave out a name that may be the
+// secret itself.
+func readSecretFile(name string) ([]byte, error) {
+	if err := setup.RejectPastedSecret(name); err != nil {
+		return nil, err
+	}
+	return os.ReadFile(name)
 }
 
 // maxResponseBytes limits the size of an instance's response.
@@ -212,24 +229,33 @@ func (c *instanceClient) get(ctx context.Context, instance, route string, into a
 func (c *instanceClient) requestJSON(ctx context.Context, method, url string, into any) error {
 	body, err := c.requestBody(ctx, method, url)
 	if err != nil {
-		return withProxyHint(url, err)
+		return withAddressHints(url, err)
 	}
 	envelope := struct{ Data any }{into}
 	if err := json.Unmarshal(body, &envelope); err != nil {
-		return withProxyHint(url, fmt.Errorf("the answer is not the status of an orthanc-oauth: %w", err))
+		return withAddressHints(url, fmt.Errorf("the response is not from orthanc-oauth; check the address: %w", err))
 	}
 	return nil
 }
 
+// withAddressHints adds to err what may be wrong with the way to the instance: a missing port, or a
+// proxy.
+func withAddressHints(rawURL string, err error) error {
+	u, _ := url.Parse(rawURL) // parseInstanceURL has validated it
+	if _, responded := errors.AsType[instanceError](err); !responded && u.Scheme == "http" && u.Port() == "" {
+		err = fmt.Errorf("%w; the address has no port, so port 80 was used; for Orthanc's usual port, try %s", err, net.JoinHostPort(u.Hostname(), "8042"))
+	}
+	return withProxyHint(u, err)
+}
+
 // withProxyHint adds to err that the request went through an HTTP proxy, if it did, because the
 // proxy may have caused the error.
-func withProxyHint(rawURL string, err error) error {
-	u, _ := url.Parse(rawURL) // parseInstanceURL has validated it
+func withProxyHint(u *url.URL, err error) error {
 	if ambiguity := netutil.FindProxyAmbiguity(u, "", os.Getenv); ambiguity != nil {
 		return fmt.Errorf("%w; %s", err, ambiguity)
 	}
 	if proxy, _ := netutil.ProxyFor(u, ""); proxy != nil {
-		return fmt.Errorf("%w; asked through the proxy %s; NO_PROXY=%s goes without", err, proxy.Host, sanitize.ShellArgOrPlaceholder(u.Hostname(), "host"))
+		return fmt.Errorf("%w; the request went through the proxy %s; to connect directly, set NO_PROXY=%s", err, proxy.Host, sanitize.ShellArgOrPlaceholder(u.Hostname(), "host"))
 	}
 	return err
 }
@@ -252,9 +278,9 @@ func (c *instanceClient) requestBody(ctx context.Context, method, url string) ([
 		}
 		return body, err
 	case http.StatusBadRequest: // how Go's HTTPS servers respond to plain HTTP
-		return nil, fmt.Errorf("the instance answered %s; does it require https?", res.Status)
+		return nil, fmt.Errorf("the instance responded with %s; if it requires HTTPS, start the address with https://", res.Status)
 	}
-	return nil, fmt.Errorf("the instance answered %s", res.Status)
+	return nil, fmt.Errorf("the instance responded with %s", res.Status)
 }
 
 // authError reports that an instance rejected the operator's credentials.
@@ -292,7 +318,7 @@ func (c *instanceClient) newAuthError(host string) error {
 	if netutil.IsLoopback(host) {
 		return authError(c.authFailureText)
 	}
-	return authError(c.authFailureText + "; an Orthanc refuses all other machines unless RemoteAccessAllowed is true")
+	return authError(c.authFailureText + "; Orthanc also rejects all requests from other machines unless RemoteAccessAllowed is true")
 }
 
 // explainTransportError adds a hint to the error of a failed request. It removes the URL, which the
@@ -305,11 +331,11 @@ func (c *instanceClient) explainTransportError(err error) error {
 	switch {
 	case hint != "":
 	case errors.Is(err, syscall.ECONNREFUSED):
-		hint = "is Orthanc running, and is this its HTTP port?"
+		hint = "check that Orthanc is running and that this is its HTTP port"
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET):
-		hint = "is this its HTTP port, and does it require https?"
+		hint = "check that this is the instance's HTTP port; if it requires HTTPS, start the address with https://"
 	case netutil.IsTimeout(err):
-		return fmt.Errorf("timeout after %v; the instance hangs, or a firewall drops the connection", c.http.Timeout)
+		return fmt.Errorf("timeout after %v; the instance is not responding, or a firewall blocks the connection", c.http.Timeout)
 	default:
 		return err
 	}
@@ -321,14 +347,19 @@ func (c *instanceClient) explainTransportError(err error) error {
 func notFoundError(body io.Reader) error {
 	var response struct{ Data reply.ErrorBody }
 	if json.NewDecoder(io.LimitReader(body, maxResponseBytes)).Decode(&response) != nil || response.Data.ErrorCode == "" {
-		return errors.New("there is no orthanc-oauth at this address")
+		return errors.New("orthanc-oauth is not running at this address; check the address, and that Orthanc has loaded the plugin")
 	}
 	if response.Data.Message == admin.NoRoute {
-		return errors.New("the instance does not know this: it is a sidecar, or older than this command")
+		return instanceError("the instance does not support this command, because it is a sidecar or runs an older version")
 	}
 	return errorWithAdvice(response.Data)
 }
 
+// instanceError is an error that an instance has reported, which shows that its address is right.
+type instanceError string
+
+func (e instanceError) Error() string { return string(e) }
+
 func errorWithAdvice(e reply.ErrorBody) error {
-	return errors.New(strings.Join(append([]string{e.Message}, e.Troubleshooting...), "; "))
+	return instanceError(strings.Join(append([]string{e.Message}, e.Troubleshooting...), "; "))
 }

@@ -118,11 +118,11 @@ func TestReports_OfARunningSidecar(t *testing.T) {
 		return nil
 	})
 	wantContains(runAsOperator(exitOK, "servers"), "/dicom-web/")
-	wantContains(runAsOperator(exitOK, "members"), "itself", "pacs", "no other instance has answered yet")
+	wantContains(runAsOperator(exitOK, "members"), "itself", "pacs", "no other instance has responded yet")
 	wantContains(runAsOperator(exitOK, "keys"), "pacs", "valid for", "idp")
 	wantContains(runAsOperator(exitOK, "token", "pacs"), "valid for", "idp")
 	wantContains(runAsOperator(exitFailed, "token", "pasc"), "no server of this name")
-	if got := runCommand(t, "", "members", "http://"+p.admin); got.code != exitFailed || !strings.Contains(got.out, "requires credentials") {
+	if got := runCommand(t, "", "members", "http://"+p.admin); got.code != exitFailed || !strings.Contains(got.out, "requires a login") {
 		t.Errorf("%+v", got)
 	}
 }
@@ -165,7 +165,7 @@ func TestWatch_AtATerminal(t *testing.T) {
 func TestFitToTerminal_WrapsAndTruncates(t *testing.T) {
 	t.Parallel()
 	got := fitToTerminal("head\n"+strings.Repeat("x", 30)+"\n  one two three four\n1\n2\n3\n", 13, 5)
-	want := cursorHome + strings.Join([]string{"head", strings.Repeat("x", 12), "  one two", "  three four", "... and more"}, clearToLineEnd+"\r\n") + clearToLineEnd + clearToScreenEnd
+	want := cursorHome + strings.Join([]string{"head", strings.Repeat("x", 12), "  one two", "  three four", "... enlarge "}, clearToLineEnd+"\r\n") + clearToLineEnd + clearToScreenEnd
 	if got != want {
 		t.Errorf("got  %q\nwant %q", got, want)
 	}
@@ -181,7 +181,7 @@ func TestToken_IsRevealedAtATerminalOnly(t *testing.T) {
 		return cmd
 	}
 	out, err := reveal().CombinedOutput()
-	if err == nil || !strings.Contains(string(out), "at a terminal only") || strings.Contains(string(out), "idptest-") {
+	if err == nil || !strings.Contains(string(out), "only at a terminal") || strings.Contains(string(out), "idptest-") {
 		t.Errorf("into a pipe: %v %s", err, out)
 	}
 	ours, theirs := openPTY(t)
@@ -189,7 +189,7 @@ func TestToken_IsRevealedAtATerminalOnly(t *testing.T) {
 	go func() { _, _ = io.Copy(output, ours) }()
 	cmd := reveal()
 	cmd.Stdout, cmd.Stderr = theirs, errOut
-	if err := cmd.Run(); err != nil || !strings.Contains(errOut.String(), "Valid for") {
+	if err := cmd.Run(); err != nil || !strings.Contains(errOut.String(), "access to the archive for") {
 		t.Errorf("at a terminal: %v %s", err, errOut)
 	}
 	eventually(t, func() error {
@@ -234,15 +234,15 @@ func TestInstanceClient_ExplainsFailedRequests(t *testing.T) {
 		args []string
 		want string
 	}{
-		{[]string{gone.URL}, "is Orthanc running"},
+		{[]string{gone.URL}, "check that Orthanc is running"},
 		{[]string{silent, "--timeout", "100ms"}, "timeout after 100ms"},
 		{[]string{strings.Replace(guarded, "http:", "https:", 1)}, "no TLS at this port"},
-		{[]string{strings.Replace(secure.URL, "https:", "http:", 1)}, "does it require https?"},
-		{[]string{rude}, "does it require https?"},
-		{[]string{guarded}, "requires credentials: --user with --password-file"},
-		{[]string{guarded, "--user", "admin", "--password-file", file("pw", "secret\n")}, "refuses this user, or the password in " + filepath.Join(dir, "pw")},
-		{[]string{guarded, "--token-file", file("token", "secret\n")}, "refuses the token in " + filepath.Join(dir, "token")},
-		{[]string{guarded, "--token-file", file("two", "a\nb\n")}, "more than one line"},
+		{[]string{strings.Replace(secure.URL, "https:", "http:", 1)}, "start the address with https://"},
+		{[]string{rude}, "start the address with https://"},
+		{[]string{guarded}, "requires a login; add --user and --password-file"},
+		{[]string{guarded, "--user", "admin", "--password-file", file("pw", "secret\n")}, "check --user and the password in " + filepath.Join(dir, "pw")},
+		{[]string{guarded, "--token-file", file("token", "secret\n")}, "rejected the token in " + filepath.Join(dir, "token")},
+		{[]string{guarded, "--token-file", file("two", "a\nb\n")}, "only one line"},
 		{[]string{idle.URL}, "the plugin is idle: no section; correct the configuration, then restart Orthanc"},
 	} {
 		if got := runCommand(t, "", append([]string{"servers"}, c.args...)...); got.code != exitFailed || !strings.Contains(got.out+got.errOut, c.want) {
@@ -279,7 +279,7 @@ func TestInstanceClient_NamesTheProxyThatItUsed(t *testing.T) {
 	for _, args := range [][]string{{"status"}, {"test", "pacs"}} {
 		cmd := programCommand(t, append(args, "http://orthanc-1.example:8042")...)
 		cmd.Env = append(cmd.Env, "http_proxy="+proxy, "HTTP_PROXY="+proxy)
-		want := "asked through the proxy " + strings.TrimPrefix(proxy, "http://") + "; NO_PROXY=orthanc-1.example"
+		want := "went through the proxy " + strings.TrimPrefix(proxy, "http://") + "; to connect directly, set NO_PROXY=orthanc-1.example"
 		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), want) {
 			t.Errorf("%v: %v, want %q in\n%s", args, err, want, out)
 		}
@@ -293,6 +293,33 @@ func TestInstanceClient_MentionsRemoteAccessOnlyForRemoteHosts(t *testing.T) {
 		c := &instanceClient{authFailureText: "refused"}
 		if got := c.newAuthError(host).Error(); strings.Contains(got, "RemoteAccessAllowed") != names || !strings.HasPrefix(got, "refused") {
 			t.Errorf("%s: %s", host, got)
+		}
+	}
+}
+
+// An address without a port means port 80. If no instance responds there, the error suggests
+// Orthanc's port.
+func TestClient_SuggestsOrthancsPort(t *testing.T) {
+	t.Parallel()
+	webServer, instance := startFakeServer(t, http.NotFound), startFilledInstance(t, admin.Healthy).URL
+	for _, tt := range []struct {
+		address, listener string
+		wantHint          bool
+	}{
+		{"http://localhost", "http://127.0.0.1:1", true},
+		{"http://localhost", webServer, true},
+		{"http://localhost:80", webServer, false},
+		{"http://localhost", instance, false},
+	} {
+		client, err := clientOptions{}.newClient()
+		must(t, err)
+		client.http.Transport = &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, network, strings.TrimPrefix(tt.listener, "http://"))
+		}}
+		for _, text := range []string{client.fetchStatus(t.Context(), tt.address).Error, client.postAction(t.Context(), tt.address, "nothing").Error} {
+			if strings.Contains(text, "try localhost:8042") != tt.wantHint {
+				t.Errorf("%s at %s: %q", tt.address, tt.listener, text)
+			}
 		}
 	}
 }

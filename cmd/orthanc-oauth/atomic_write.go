@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // These are the modes of written files. Secrets and settings are for the owner and at most the
@@ -22,6 +24,33 @@ const (
 // keeps its owner and group. The new content is synced before the rename, because otherwise a power
 // loss could destroy both the old and the new content.
 func writeFileDurably(name, content string, mode fs.FileMode, replace bool) error {
+	return writeFileWithAccess(name, content, replace, func(f *os.File) error {
+		if old, err := os.Stat(name); err == nil && replace {
+			return inheritOwnerAndMode(f, old, mode)
+		}
+		return f.Chmod(mode)
+	})
+}
+
+// rewriteFileDurably atomically replaces the content of an existing file. The file keeps its owner,
+// group, exact mode and access control list. If name is a symbolic link, its target is rewritten.
+func rewriteFileDurably(name, content string) error {
+	target, err := filepath.EvalSymlinks(name)
+	if err != nil {
+		return err
+	}
+	old, err := os.Stat(target)
+	if err != nil {
+		return err
+	}
+	return writeFileWithAccess(target, content, true, func(f *os.File) error {
+		return errors.Join(inheritOwner(f, old), f.Chmod(old.Mode().Perm()), inheritACL(f, target))
+	})
+}
+
+// writeFileWithAccess implements writeFileDurably. It calls setAccess before the new content
+// replaces the old one.
+func writeFileWithAccess(name, content string, replace bool, setAccess func(*os.File) error) error {
 	var f *os.File
 	var err error
 	if replace {
@@ -33,11 +62,7 @@ func writeFileDurably(name, content string, mode fs.FileMode, replace bool) erro
 		return err
 	}
 	_, err = f.WriteString(content)
-	modeErr := f.Chmod(mode)
-	if old, statErr := os.Stat(name); statErr == nil && replace {
-		modeErr = inheritOwnerAndMode(f, old, mode)
-	}
-	err = errors.Join(err, modeErr, f.Sync(), f.Close())
+	err = errors.Join(err, setAccess(f), f.Sync(), f.Close())
 	if err == nil && replace {
 		err = os.Rename(f.Name(), name)
 	}
@@ -56,7 +81,7 @@ func syncFolder(file string) error {
 		err = folder.Sync()
 	}
 	if err != nil && !errors.Is(err, syscall.EINVAL) {
-		return fmt.Errorf("%s is written, but its folder could not be synced: %w", file, err)
+		return fmt.Errorf("%s was written, but its folder could not be synced: %w", file, err)
 	}
 	return nil
 }
@@ -64,14 +89,29 @@ func syncFolder(file string) error {
 // inheritOwnerAndMode gives f the owner and group of the file that it will replace, and no more
 // readers than that file has. A secret never stays readable by all users.
 func inheritOwnerAndMode(f *os.File, old os.FileInfo, mode fs.FileMode) error {
-	if owner, ok := old.Sys().(*syscall.Stat_t); ok {
-		if err := f.Chown(int(owner.Uid), int(owner.Gid)); err != nil {
-			return err
-		}
+	if err := inheritOwner(f, old); err != nil {
+		return err
 	}
 	maxMode := publicMode
 	if mode == secretMode {
 		maxMode = settingsMode
 	}
 	return f.Chmod(old.Mode().Perm()&maxMode | secretMode)
+}
+
+func inheritOwner(f *os.File, old os.FileInfo) error {
+	if owner, ok := old.Sys().(*syscall.Stat_t); ok {
+		return f.Chown(int(owner.Uid), int(owner.Gid))
+	}
+	return nil
+}
+
+// inheritACL gives f the POSIX access control list of the file named old, if that file has one.
+func inheritACL(f *os.File, old string) error {
+	const attribute, maxAttributeBytes = "system.posix_acl_access", 64 << 10
+	acl := make([]byte, maxAttributeBytes)
+	if n, err := unix.Getxattr(old, attribute, acl); err == nil {
+		return unix.Fsetxattr(int(f.Fd()), attribute, acl[:n], 0)
+	}
+	return nil
 }

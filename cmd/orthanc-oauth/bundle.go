@@ -24,7 +24,7 @@ func (c *instanceClient) fetchBundleFiles(ctx context.Context, url string) map[s
 		route, _, _ := strings.Cut(name, ".")
 		body, err := c.requestBody(ctx, http.MethodGet, url+"/dicomweb-oauth/"+route)
 		if err != nil {
-			body = []byte("no answer: " + err.Error() + "\n")
+			body = []byte("no response: " + err.Error() + "\n")
 		}
 		files[name] = body
 	}
@@ -61,11 +61,11 @@ func writeBundle(cmd *cobra.Command, name string, results []doctorResult) error 
 		err = failed.Err // drop the path, which the message below includes
 	}
 	if errors.Is(err, fs.ErrExist) {
-		err = errors.New("it already exists; name another file")
+		err = errors.New("the file already exists; choose another name")
 	}
 	if err != nil {
-		return fmt.Errorf("write %s: %w; nothing of it was kept", name, err)
+		return fmt.Errorf("cannot write %s: %w", name, err)
 	}
-	cmd.PrintErrf("Written: %s\n", sanitize.Line(name))
+	cmd.PrintErrf("Support bundle written to %s\n", sanitize.Line(name))
 	return nil
 }

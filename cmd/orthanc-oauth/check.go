@@ -20,36 +20,33 @@ import (
 	"orthanc-oauth/tokens/provider/aws"
 )
 
-const checkHelp = `Check reads an orthanc.json, or a file that holds only the DicomWeb.OAuth section,
-exactly as the plugin and "serve" do. FILE may be - for standard input, or a
-folder of files, which are merged as Orthanc merges them. Name what stands on Orthanc's
-command line, in the same order.
+const checkHelp = `Check validates a configuration in the same way as the plugin and "serve" do. FILE is an
+orthanc.json, a file with only the orthanc-oauth settings, a folder of *.json files, or - for
+standard input. Pass the same paths as you pass to Orthanc, in the same order.
 
-It prints the effective configuration to standard output, with defaults filled in
-and secrets redacted. Warnings and errors go to standard error; each names the key,
-the server, what was found and what is allowed.
+Check prints the effective configuration to standard output, with defaults filled in and
+secrets hidden. It prints warnings and errors to standard error.
 
-Check reads the secret files and tests whether the gossip port is free. It sends
-nothing over the network. Run it as Orthanc's user, to be sure that Orthanc can read
-the files.
+Run check as Orthanc's user, because root can read files that Orthanc cannot. Check reads
+the secret files and tests whether another program uses the gossip port. It sends nothing
+over the network. It replaces ${VAR} with the value from this shell's environment, which
+may differ from Orthanc's.
 
-Without a section, or with "Enabled": false in it, the plugin stays idle, and check
-says so; with --sidecar that is an error.
+If the configuration has no settings for orthanc-oauth, or sets "Enabled" to false, check
+reports that the plugin stays idle. With --sidecar, that is an error.
 
-${VAR} is replaced from this shell's environment.
-
-Exit code: 0 if there are no errors (warnings are allowed), else 1.`
+Exit code: 0 if there are no errors (warnings are allowed), otherwise 1.`
 
 func newCheckCommand() *cobra.Command {
 	var sidecar, asJSON bool
 	cmd := &cobra.Command{
 		Use:   "check FILE...",
-		Short: "Check a configuration, and print what is in effect",
+		Short: "Validate a configuration and print the effective settings",
 		Long:  checkHelp,
 		Example: `  orthanc-oauth check /etc/orthanc/orthanc.json
 
-  # What Debian's Orthanc reads: all *.json files of a folder
-  orthanc-oauth check /etc/orthanc
+  # All *.json files that Debian's Orthanc reads, as Orthanc's user
+  runuser -u orthanc -- orthanc-oauth check /etc/orthanc
 
   # Errors and warnings only
   orthanc-oauth check /etc/orthanc > /dev/null
@@ -82,8 +79,8 @@ func newCheckCommand() *cobra.Command {
 			return err
 		},
 	}
-	cmd.Flags().BoolVar(&sidecar, "sidecar", false, "also check what \"serve\" needs")
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print one JSON object, errors and warnings included")
+	cmd.Flags().BoolVar(&sidecar, "sidecar", false, "also check the settings that only a sidecar needs")
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print the result as JSON, including errors and warnings")
 	return cmd
 }
 
@@ -103,7 +100,7 @@ func loadAndValidate(cmd *cobra.Command, sidecar bool, names ...string) (*config
 		files, err = config.Read(names...)
 	}
 	if err != nil {
-		return nil, nil, fmt.Errorf("read configuration: %w", err)
+		return nil, nil, fmt.Errorf("cannot read the configuration: %w", err)
 	}
 	return validateConfig(files, sidecar, names...)
 }
@@ -216,11 +213,11 @@ func newSchemaCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "schema",
 		Short: "Print the JSON Schema of the configuration",
-		Long: `Schema prints the JSON Schema (draft 2020-12) of the DicomWeb.OAuth section, for
-editors that complete and check as you type. It contains only the current keys;
-"check" also accepts older spellings.`,
+		Long: `Schema prints the JSON Schema (draft 2020-12) of the orthanc-oauth settings. Editors
+can use it for completion and validation. The schema lists only the current key names;
+"check" also accepts older names.`,
 		Example: `  orthanc-oauth schema > dicomweb-oauth.schema.json`,
-		Args:    cobra.NoArgs,
+		Args:    requireArgsFromUsage,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			_, err := cmd.OutOrStdout().Write(config.Schema())
 			return err
@@ -250,12 +247,14 @@ func addGossipWarnings(ctx context.Context, conf *config.Config) {
 	g := conf.Gossip
 	switch err := tryBindPort(ctx, g); {
 	case errors.Is(err, syscall.EADDRINUSE):
-		warn("Gossip", "port "+strconv.Itoa(g.BindPort)+" is in use on this machine, "+portInUseHint(g.BindPort))
+		if !isPortHeldByInstance(g.BindPort) { // a running instance frees the port when it restarts
+			warn("Gossip", portInUseWarning(g.BindPort))
+		}
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		warn("Gossip", "this machine does not have the address "+g.BindAddr+" now; until it has, an instance shares no tokens")
+		warn("Gossip", "this machine does not have the address "+g.BindAddr+", so this instance cannot share tokens; correct Gossip.BindAddr, or add the address to a network interface")
 	}
 	if len(g.Peers) > 0 && len(otherHosts(g)) == 0 {
-		warn("Gossip.Peers", "leads to this machine's own instance only; name the others")
+		warn("Gossip.Peers", "lists only this instance; add the host names of the other instances")
 	}
 }
 
@@ -278,13 +277,13 @@ func otherHosts(g config.Gossip) (hosts []string) {
 	return hosts
 }
 
-// portInUseHint suggests which program may be using a port.
-func portInUseHint(port int) string {
-	others := "another program"
+// portInUseWarning explains that the gossip port is taken, and how to find the program.
+func portInUseWarning(port int) string {
+	program := "another program"
 	if port == 7946 {
-		others += " (Docker Swarm uses it as well)"
+		program += " (Docker Swarm uses this port too)"
 	}
-	return "by a running instance or " + others + "; until it is free, an instance shares no tokens"
+	return fmt.Sprintf("port %d is in use by %s, so this instance cannot share tokens; find the program with \"ss -lntup sport = %[1]d\" and stop it, or set another Gossip.BindPort on all instances", port, program)
 }
 
 func tryBindPort(ctx context.Context, g config.Gossip) error {

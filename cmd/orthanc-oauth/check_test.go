@@ -24,7 +24,7 @@ func TestCheck_WarnsOfAPortInUseAndANonLocalAddress(t *testing.T) {
 			t.Errorf("%s: %s, want %q", addr, got, want)
 		}
 	}
-	if got := portInUseHint(7946); !strings.Contains(got, "Docker Swarm") {
+	if got := portInUseWarning(7946); !strings.Contains(got, "Docker Swarm") {
 		t.Errorf("7946 is used %s", got)
 	}
 }
@@ -40,7 +40,7 @@ func TestCheck_WarnsOfPeersThatAreThisInstanceOnly(t *testing.T) {
 			conf.Gossip.Peers = strings.Split(peers, ",")
 		}
 		addGossipWarnings(t.Context(), conf)
-		if got := strings.Contains(fmt.Sprint(conf.Warnings), "own instance only"); got != warned {
+		if got := strings.Contains(fmt.Sprint(conf.Warnings), "lists only this instance"); got != warned {
 			t.Errorf("%s: %v", peers, conf.Warnings)
 		}
 	}

@@ -28,7 +28,7 @@ type configFile struct {
 func (f *configFile) parse(contents []config.File, err error, files *safefile.DebouncedReader) (*config.Config, error) {
 	f.lastDigest.Store(configDigest(contents, err))
 	if err != nil {
-		return nil, fmt.Errorf("read configuration: %w", err)
+		return nil, fmt.Errorf("cannot read the configuration: %w", err)
 	}
 	return config.ParseFiles(contents, config.Options{Sidecar: true, Expand: true, SourcePaths: []string{f.path}, Files: files})
 }

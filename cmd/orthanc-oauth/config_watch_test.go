@@ -80,12 +80,12 @@ func TestReload_PrintsTheOutcome(t *testing.T) {
 	section := p.sectionWith("")
 	section["LogLevel"], section["Listen"] = "debug", "127.0.0.1:1"
 	p.saveConfig(section)
-	if got := reload(); got.code != exitFailed || !strings.Contains(got.out, "Servers") || !strings.Contains(got.out, "do: correct") {
+	if got := reload(); got.code != exitFailed || !strings.Contains(got.out, "Servers") || !strings.Contains(got.out, "fix: correct") {
 		t.Errorf("a server without a name: %+v", got)
 	}
 	delete(section["Servers"].(map[string]any), "")
 	p.saveConfig(section)
-	if got := reload(); got.code != exitFailed || !strings.Contains(got.out, "needs a restart: Listen") || !strings.Contains(got.out, "do: restart") {
+	if got := reload(); got.code != exitFailed || !strings.Contains(got.out, "needs a restart: Listen") || !strings.Contains(got.out, "fix: restart") {
 		t.Errorf("%+v", got)
 	}
 }

@@ -32,22 +32,20 @@ func newDoctorCommand() *cobra.Command {
 	var opts doctorOptions
 	cmd := &cobra.Command{
 		Use:   "doctor [URL...]",
-		Short: "Find out what is wrong, and how to fix it",
-		Long: `Doctor makes running instances (plugins and sidecars) check everything that a transfer
-needs: configuration and secret files; for each server the connection to its identity
-provider and its archive, certificates, clocks, the token, and whether the archive accepts
-it; sharing between the instances; disk space and open files.
+		Short: "Diagnose problems and show how to fix them",
+		Long: `Doctor makes running instances (plugins and sidecars) check everything that a transfer needs:
+the configuration and secret files, the connections to each identity provider and archive,
+certificates, clocks, tokens, token sharing between instances, disk space and open files.
+To test a token, it searches the archive for a study that does not exist. It never shows a
+token or a secret. An instance reuses its result for 5 s.
 
-With --pre it checks a configuration before anything is installed. For up to 15 s it runs
-a temporary instance, which obtains tokens but joins no fleet. Run it on the machine, and as
-the user, that Orthanc will use.
+With --pre, doctor checks a configuration that is not in use yet. It runs a temporary
+instance for up to 15 s, which requests tokens but does not join the fleet. Run it on
+Orthanc's machine, as Orthanc's user.
 
-The doctor searches each archive for a study that does not exist. It shows no token and no
-secret. A result is reused for 5 s.
-
---bundle writes a file for support, with this report, status, configuration, versions and
-metrics. It contains host names, file names and client ids, but no secrets, tokens, user
-names or patient data.`,
+With --bundle, doctor also writes a file for support, with this report, the status, the
+configuration, versions and metrics. The file contains host names, file names and client
+IDs, but no secrets, tokens, user names or patient data.`,
 		Example: `  orthanc-oauth doctor
   orthanc-oauth doctor --user admin --password-file pw http://orthanc-1:8042 http://orthanc-2:8042
 
@@ -58,7 +56,7 @@ names or patient data.`,
   orthanc-oauth doctor --bundle orthanc-oauth.tar.gz`,
 		RunE: func(cmd *cobra.Command, urls []string) error { return opts.run(cmd, urls) },
 	}
-	opts.configureCommand(cmd, doctorTimeout, "0 if nothing is wrong; 1 if something is, or if an instance does not answer.")
+	opts.configureCommand(cmd, doctorTimeout, "0 if all checks pass; 1 if a check fails or an instance does not respond.")
 	cmd.Flags().StringVar(&opts.pre, "pre", "", "check this configuration (file or folder) instead of a running instance")
 	cmd.Flags().StringVar(&opts.bundle, "bundle", "", "write a support bundle (.tar.gz) to this new file")
 	return cmd
@@ -85,7 +83,7 @@ func (o doctorOptions) collectReports(cmd *cobra.Command, urls []string) ([]doct
 		})
 	}
 	if len(urls) > 0 {
-		return nil, errors.New("--pre examines a configuration: leave the URL out")
+		return nil, errors.New("--pre checks a configuration instead of a running instance; remove the URL")
 	}
 	e, err := o.diagnoseOffline(cmd)
 	return []doctorResult{e}, err
@@ -153,7 +151,7 @@ func printDoctor(w io.Writer, results []doctorResult, marks map[doctor.State]str
 	for _, e := range results {
 		fmt.Fprintln(t, sanitize.Line(e.URL))
 		if e.Error != "" {
-			fmt.Fprintf(t, "  %s  no answer: %s\n", marks[doctor.StateFailed], sanitize.Line(e.Error))
+			fmt.Fprintf(t, "  %s  no response: %s\n", marks[doctor.StateFailed], sanitize.Line(e.Error))
 			continue
 		}
 		failed := 0
@@ -162,16 +160,16 @@ func printDoctor(w io.Writer, results []doctorResult, marks map[doctor.State]str
 			for _, f := range g.Findings {
 				fmt.Fprintf(t, "  %s\t%s\t%s\n", marks[f.State], sanitize.Line(f.Name), sanitize.Line(f.Observed))
 				if f.Fix != "" {
-					fmt.Fprintf(t, "  \t\tdo: %s\n", sanitize.Line(f.Fix))
+					fmt.Fprintf(t, "  \t\tfix: %s\n", sanitize.Line(f.Fix))
 				}
 				if f.State == doctor.StateFailed {
 					failed++
 				}
 			}
 		}
-		summary := "Nothing is wrong."
+		summary := "No problems found."
 		if failed > 0 {
-			summary = pluralize(failed, "thing") + " to fix."
+			summary = pluralize(failed, "problem") + " to fix."
 		}
 		if _, err := fmt.Fprintf(t, "\n%s\n", summary); err != nil {
 			return err

@@ -45,7 +45,7 @@ func TestDoctor_ReportsOnASidecarAndWritesARedactedBundle(t *testing.T) {
 	must(t, p.get(t.Context()))
 	token, bundle := filepath.Join(p.dir, "admin.token"), filepath.Join(t.TempDir(), "bundle.tar.gz")
 	got := runCommand(t, "", "doctor", "--token-file", token, "--bundle", bundle, "http://"+p.admin)
-	for _, want := range []string{"✓  token ", "✓  archive ", "✗  redis  cannot be used: unreachable", "do: is Redis running", "1 thing to fix."} {
+	for _, want := range []string{"✓  token ", "✓  archive ", "✗  redis  cannot be used: unreachable", "fix: is Redis running", "1 problem to fix."} {
 		if got.code != exitFailed || !strings.Contains(got.out, want) {
 			t.Errorf("code %d, want %q in\n%s%s", got.code, want, got.out, got.errOut)
 		}
@@ -62,7 +62,7 @@ func TestDoctor_ReportsOnASidecarAndWritesARedactedBundle(t *testing.T) {
 	if text := fmt.Sprint(files, got); strings.Contains(text, "canary") {
 		t.Errorf("a canary in\n%s", text)
 	}
-	if again := runCommand(t, "", "doctor", "--token-file", token, "--bundle", bundle, "http://"+p.admin); !strings.Contains(again.errOut, "it already exists; name another file") {
+	if again := runCommand(t, "", "doctor", "--token-file", token, "--bundle", bundle, "http://"+p.admin); !strings.Contains(again.errOut, "the file already exists; choose another name") {
 		t.Errorf("%+v", again)
 	}
 }
@@ -106,7 +106,7 @@ func TestDoctor_ReportsAnUnreachableInstance(t *testing.T) {
 	if got.code != exitFailed || !strings.Contains(got.out, "WRONG") || strings.Contains(got.out, "✗") || !strings.Contains(got.out, "connection refused") {
 		t.Errorf("%+v", got)
 	}
-	if got := runCommand(t, "", "doctor", "--pre", "x", "http://127.0.0.1:1"); got.code != exitFailed || !strings.Contains(got.errOut, "leave the URL out") {
+	if got := runCommand(t, "", "doctor", "--pre", "x", "http://127.0.0.1:1"); got.code != exitFailed || !strings.Contains(got.errOut, "remove the URL") {
 		t.Errorf("%+v", got)
 	}
 }
@@ -120,7 +120,7 @@ func TestDoctor_LeavesNoPartialBundleOnAFullDisk(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), "unshare", append([]string{"--mount", "sh", "-c", script, "sh", disk}, doctor.Args...)...) //nolint:gosec // runs this test binary
 	cmd.Env, cmd.Dir, cmd.ExtraFiles = doctor.Env, doctor.Dir, doctor.ExtraFiles
 	out, err := cmd.CombinedOutput()
-	want := "error: write " + disk + "/bundle.tar.gz: no space left on device; nothing of it was kept\ncode 1\nother\n"
+	want := "error: cannot write " + disk + "/bundle.tar.gz: no space left on device\ncode 1\nother\n"
 	if err != nil || string(out) != want {
 		t.Errorf("%v\n%s\nwant\n%s", err, out, want)
 	}

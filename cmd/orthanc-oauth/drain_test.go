@@ -96,7 +96,7 @@ func TestServe_CancelsTransfersBeforeItIsKilled(t *testing.T) {
 			if err := u.finish(); err == nil || !strings.Contains(err.Error(), "503") {
 				t.Errorf("the upload: %v, want 503", err)
 			}
-			must(t, p.hasLogged("transfers under way are cancelled")())
+			must(t, p.hasLogged("cancelling running transfers to stop")())
 		})
 	}
 }
@@ -167,5 +167,5 @@ func TestServe_RefusesASocketThatIsNotItsOwn(t *testing.T) {
 	if err := p.cmd.Run(); err == nil {
 		t.Error("it runs")
 	}
-	must(t, p.hasLogged("systemd holds "+unit.Addr().String())())
+	must(t, p.hasLogged("systemd listens on "+unit.Addr().String())())
 }

@@ -18,21 +18,21 @@ func newFailuresCommand() *cobra.Command {
 	var server string
 	cmd := newReportCommand(&cobra.Command{
 		Use:   "failures [URL...]",
-		Short: "Show why sends, queries and retrieves failed",
-		Long: `Failures lists the last transfers that failed, with the cause and what to do. Orthanc
+		Short: "Show why sends, queries and retrievals failed",
+		Long: `Failures lists the most recent failed transfers, with their cause and what to do. Orthanc
 itself reports all of them as "Error in the network protocol". An instance (plugin or
-sidecar) remembers the last 64 failures of each server until it is restarted. A plugin
-adds the archive's own words after "It says". They may name a patient; nothing else does.
+sidecar) keeps the last 64 failures of each server until it restarts. A plugin also shows
+the archive's own error text, after "The archive said". Only that text can name a patient.
 
-FAILED says where to look: token (no token could be obtained), archive (it refused the
-request or could not be reached), or caller (the client disconnected). SENT is how much of
-an upload had been sent. REQUEST is the transfer's id, which is also in the log; it is the
-client's X-Request-Id, if that is a UUID, a ULID or hexadecimal. JOB is the id of Orthanc's
-job, if it is known: see its route /jobs/JOB.`,
+FAILED shows where the problem is: token (the token request failed), archive (the archive
+rejected the request or was unreachable), or caller (the client disconnected). SENT is how
+much of an upload was sent before it failed. REQUEST is the ID of the transfer in the log;
+it is the client's X-Request-Id if that is a UUID, a ULID or hexadecimal. JOB is the ID of
+Orthanc's job, if known; Orthanc shows the job at /jobs/JOB.`,
 		Example: `  orthanc-oauth failures
   orthanc-oauth failures --server archive --user admin --password-file pw http://orthanc-1:8042
   orthanc-oauth failures --token-file admin.token http://127.0.0.1:8044 --json`,
-	}, defaultTimeout, "0 if every instance answers, even if transfers have failed, else 1.", func(c *instanceClient, ctx context.Context, instance string) (f failuresResult) {
+	}, defaultTimeout, "0 if every instance responds, even if transfers have failed; otherwise 1.", func(c *instanceClient, ctx context.Context, instance string) (f failuresResult) {
 		f.resultHeader = c.get(ctx, instance, "failures?server="+url.QueryEscape(server), &f.Failures)
 		return f
 	}, printFailures)
@@ -51,11 +51,11 @@ func printFailures(w io.Writer, instances []failuresResult) error {
 	var todo adviceList
 	for _, i := range instances {
 		if t.checkResponded(i.resultHeader) && len(i.Failures.Failures) == 0 {
-			t.addRow(i.URL, "none", "", "", "", "", "", "", "no failures since the start")
+			t.addRow(i.URL, "none", "", "", "", "", "", "", "no failures since the instance started")
 		}
 		for _, f := range i.Failures.Failures {
 			t.addRow(i.URL, f.Time.Local().Format(time.DateTime), f.Server, f.Operation, f.Side, uploadProgress(f), f.RequestID, f.Job,
-				strings.TrimSuffix(f.Cause+". It says: "+f.ArchiveText, ". It says: "))
+				strings.TrimSuffix(f.Cause+". The archive said: "+f.ArchiveText, ". The archive said: "))
 			todo.add(f.Cause, f.Advice)
 		}
 	}

@@ -39,13 +39,13 @@ func TestFailures_OfASidecar(t *testing.T) {
 	t.Parallel()
 	p := startProcess(t, nil)
 	args := []string{"failures", "--token-file", p.dir + "/admin.token", "http://" + p.admin}
-	if got := runCommand(t, "", args...); got.code != exitOK || !strings.Contains(got.out, "no failures since the start") {
+	if got := runCommand(t, "", args...); got.code != exitOK || !strings.Contains(got.out, "no failures since the instance started") {
 		t.Errorf("%+v", got)
 	}
 	if got := runCommand(t, "", append(args, "--server", "pasc")...); got.code != exitFailed || !strings.Contains(got.out, "no server of this name") {
 		t.Errorf("%+v", got)
 	}
-	if got := runCommand(t, "", "failures", "http://"+p.admin); got.code != exitFailed || !strings.Contains(got.out, "requires credentials") {
+	if got := runCommand(t, "", "failures", "http://"+p.admin); got.code != exitFailed || !strings.Contains(got.out, "requires a login") {
 		t.Errorf("%+v", got)
 	}
 }

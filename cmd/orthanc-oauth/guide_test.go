@@ -109,7 +109,7 @@ func TestRecovery_CommandsWork(t *testing.T) {
 	fleet.mustRunBlock(t, fleet[0], "", page["Backup"][0])
 
 	fresh := &sidecarProcess{dir: t.TempDir()}
-	if out := fleet.mustRunBlock(t, fresh, "", page["Restore one instance"][0]); !strings.Contains(out, "Nothing is wrong.") {
+	if out := fleet.mustRunBlock(t, fresh, "", page["Restore one instance"][0]); !strings.Contains(out, "No problems found.") {
 		t.Errorf("the new instance:\n%s", out)
 	}
 	fleet.mustRunBlock(t, fresh, "", page["If the gossip secret is lost"][0])
@@ -130,7 +130,7 @@ func TestGuide_CommandsWork(t *testing.T) {
 	// An instance joins before it has derived its keys. Until the other instance has learned about
 	// them, its doctor reports different settings.
 	eventually(t, func() error {
-		if out, _ := fleet.runBlock(t, fresh.dir, "", "orthanc-oauth doctor"); strings.Count(out, "Nothing is wrong.") != len(fleet) {
+		if out, _ := fleet.runBlock(t, fresh.dir, "", "orthanc-oauth doctor"); strings.Count(out, "No problems found.") != len(fleet) {
 			return fmt.Errorf("the fleet has not settled:\n%s", out)
 		}
 		return nil

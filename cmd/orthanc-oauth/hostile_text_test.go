@@ -45,6 +45,20 @@ func wantPlainText(t *testing.T, where, text string) {
 	}
 }
 
+// responseText returns the body of a route's response as text. It unpacks the support bundle.
+func responseText(t *testing.T, route string, body []byte) (text string) {
+	t.Helper()
+	if route != "GET bundle" {
+		return string(body)
+	}
+	file := filepath.Join(t.TempDir(), "bundle.tar.gz")
+	must(t, os.WriteFile(file, body, 0o600))
+	for _, content := range readBundle(t, file) {
+		text += content
+	}
+	return text
+}
+
 // wantValuePreserved checks that decoding the JSON in text yields maliciousText unchanged.
 func wantValuePreserved(t *testing.T, where, text string) {
 	t.Helper()
@@ -60,7 +74,7 @@ func TestHostileText_OfAnInstanceStaysText(t *testing.T) {
 	instance := startInstanceWithText(t, admin.Healthy, maliciousText).URL
 	for _, route := range adminRoutes {
 		_, _, res, body := requestRoute(t, instance, route)
-		if wantPlainText(t, route, string(body)); strings.HasSuffix(res.Header.Get("Content-Type"), "json") && strings.Contains(string(body), "onerror") {
+		if wantPlainText(t, route, responseText(t, route, body)); strings.HasSuffix(res.Header.Get("Content-Type"), "json") && strings.Contains(string(body), "onerror") {
 			wantValuePreserved(t, route, string(body))
 		}
 	}
@@ -150,7 +164,7 @@ func TestHostileText_InInitAnswersNeverReachesPrintedCommands(t *testing.T) {
 	}
 	n := newInitEnv(t)
 	got := runCommand(t, "", "init", "generic", "--with", "key", "--token-endpoint", n.token, "--url", n.archive, "--client-id", "x"+injection, "-o", output)
-	if wantNoInjectedCommand(t, "init", got.out); !strings.Contains(got.out, "--client-id CLIENT-ID ") || !strings.Contains(got.out, "cp -p CONFIGURATION-FILE ") {
+	if wantNoInjectedCommand(t, "init", got.out); !strings.Contains(got.out, "--client-id CLIENT-ID ") || !strings.Contains(got.out, "cp -pi CONFIGURATION-FILE ") {
 		t.Errorf("nothing says what to put there:\n%s%s", got.out, got.errOut)
 	}
 }
@@ -212,7 +226,7 @@ func TestHostileText_FromProvidersAndArchivesLeaksNoNames(t *testing.T) {
 	for _, route := range adminRoutes {
 		if strings.HasPrefix(route, "GET") {
 			_, _, _, body := requestRoute(t, "http://"+p.admin, route)
-			others[route] = string(body)
+			others[route] = responseText(t, route, body)
 		}
 	}
 	p.stop()

@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -10,14 +9,13 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/setup"
 )
 
 // initOptions holds the flags of init that are not answers to a provider's questions.
 type initOptions struct {
-	output, server, methodName string
-	force, dryRun, json        bool
+	output, server, methodName  string
+	force, update, dryRun, json bool
 }
 
 // orthancFolder is the configuration folder of Debian's Orthanc and of the container images.
@@ -33,33 +31,35 @@ func newInitCommand() *cobra.Command {
 	}
 	cmd := &cobra.Command{
 		Use:   "init",
-		Short: "Create a first configuration, and test it",
-		Long: `Init creates the configuration for one DICOMweb server and tests it with the archive.
-Name the kind of identity provider:
+		Short: "Configure an archive and test the connection",
+		Long: `Init configures one DICOMweb archive and tests the connection to it. Name your identity
+provider:
 
 ` + list.String() + `
-At a terminal it asks for everything that the flags do not set. It writes a separate
-file for Orthanc, lists the permissions to grant at the provider, checks the file,
-obtains one token, and uses it to search the archive for a study that does not exist.
-Then it prints the result and what is left to do. In a printed command, replace words in
-capitals, such as CLIENT-ID, with your own values.
+At a terminal, init asks for every value that you do not pass as a flag. It writes the
+configuration file and lists what to set up at the identity provider. Then it requests one
+token, uses it to search the archive for a study that does not exist, and prints the result
+and the next steps.
 
-With --peers, it also sets up the sharing of tokens, by the gossip secret in gossip.key,
-which it creates if there is none. The other instances get a copy of all files.
+To add another archive, run init again with a new --name. To correct an archive, run init
+with its name, all of its values and --update. In both cases, comments, other servers and
+settings that init has no flag for are kept. --force replaces the whole file.
 
-The client secret is not shown as you type it, and goes to a separate file with mode
-0600 in the same folder. Without a terminal, the secret is read from the first line of
-standard input. To use an existing secret, set --client-secret-file or
---client-secret-env. If a private key is needed and you name none, init creates one. Its
-public half, for the provider, goes to a file that ends in .jwks.
+With --peers, init also sets up token sharing between instances, and creates the gossip
+secret in gossip.key if that file does not exist. Copy all files to the other instances.
 
-Init replaces an existing file only with --force, except for the empty example of the
-Debian package. Orthanc accepts the section in one file only: for a second server, copy
-what --dry-run prints under Servers into the first file.
+The client secret is hidden while you type it, and is saved in a separate file with mode
+0600. Without a terminal, init reads it from the first line of standard input. To use a
+secret that you have already stored, pass --client-secret-file or --client-secret-env. If
+the method needs a private key and you do not name one, init generates it, and saves the
+public key for the identity provider in a .jwks file.
 
-Exit code: 0 if the archive answered, or if you must first register a new key with the
-provider; 1 if something failed, and standard error says what.`,
-		Example: `  # Asks for everything
+If Orthanc's user cannot read the file in --ca-file, init copies it to Orthanc's
+configuration folder.
+
+Exit code: 0 if the archive accepted the token, or if you must first register a new key at
+the identity provider; otherwise 1, with the reason on standard error.`,
+		Example: `  # Answer questions at the terminal
   orthanc-oauth init azure
 
   # With flags; the secret comes from a file
@@ -69,17 +69,22 @@ provider; 1 if something failed, and standard error says what.`,
   # For several instances that share tokens
   orthanc-oauth init google --peers orthanc-1.example.com,orthanc-2.example.com
 
+  # Add a second archive to the existing file
+  orthanc-oauth init azure --name research
+
   # Only print the file and the permissions to grant
   orthanc-oauth init aws --dry-run`,
-		Args: cobra.NoArgs, // otherwise a misspelled provider would succeed
+		Args: requireSubcommand("identity provider"),
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	f := cmd.PersistentFlags()
-	f.StringVarP(&opts.output, "output", "o", filepath.Join(orthancFolder, "dicomweb-oauth.json"), "file to write")
-	f.StringVar(&opts.server, "name", "archive", "name of the server in Orthanc")
-	f.BoolVar(&opts.force, "force", false, "replace an existing file")
-	f.BoolVar(&opts.dryRun, "dry-run", false, "print the file and the permissions to grant; write and send nothing")
-	f.BoolVar(&opts.json, "json", false, "print one JSON object")
+	f.StringVarP(&opts.output, "output", "o", filepath.Join(orthancFolder, "dicomweb-oauth.json"), "configuration file to create or add to")
+	f.StringVar(&opts.server, "name", "archive", "name under which Orthanc lists the archive")
+	f.BoolVar(&opts.force, "force", false, "replace the whole configuration file if it exists")
+	f.BoolVar(&opts.update, "update", false, "change an archive that is already in the file, and keep the rest of the file")
+	f.BoolVar(&opts.dryRun, "dry-run", false, "only print the settings and the permissions to grant; write no file and send no request")
+	f.BoolVar(&opts.json, "json", false, "print the result as JSON")
+	markFlagsExcludeEachOther(cmd, "force", "update")
 	cmd.AddCommand(providers...)
 	return cmd
 }
@@ -92,16 +97,16 @@ func newInitProvider(p setup.Provider, opts *initOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   p.Name,
 		Short: p.Title,
-		Long: "Ways to authenticate with " + p.Title + " (--with):\n\n" + strings.Join(methods, "\n") +
-			"\n\nWithout --with, the other flags decide; the default is the first way. See also: orthanc-oauth init --help",
+		Long: "Authentication methods for " + p.Title + " (--with):\n\n" + strings.Join(methods, "\n") +
+			"\n\nWithout --with, init uses the first method that matches your other flags.\nSee also: orthanc-oauth init --help",
 		Example: "  " + p.ExampleCommand(),
-		Args:    cobra.NoArgs,
+		Args:    requireArgsFromUsage,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			isUnset := func(question string) bool { return !cmd.Flags().Changed(question) }
 			return opts.run(cmd, p, slices.DeleteFunc(questions, isUnset))
 		},
 	}
-	cmd.Flags().StringVar(&opts.methodName, "with", "", "way to authenticate: "+strings.Join(names, ", "))
+	cmd.Flags().StringVar(&opts.methodName, "with", "", "authentication method: "+strings.Join(names, ", "))
 	for _, m := range p.Methods {
 		for _, q := range m.Questions {
 			if cmd.Flags().Lookup(q.Name) == nil { // several methods can have the same question
@@ -123,31 +128,43 @@ func (o initOptions) run(cmd *cobra.Command, p setup.Provider, given []string) e
 	if err := d.collectAnswers(given); err != nil {
 		return err
 	}
-	r := d.newReport()
 	if o.dryRun {
 		if err := d.validateDryRun(); err != nil {
 			return err
 		}
-		return r.printDraft(cmd, o.json)
+		return d.newReport().printDraft(cmd, o.json)
+	}
+	if err := d.prepareForOrthancUser(); err != nil {
+		return err
 	}
 	ctx, stop := withStopSignals(cmd.Context()) // a signal must not interrupt the writing
-	conf, err := d.writeFiles()
+	err = d.writeFiles()
 	stopped := ctx.Err() != nil
 	stop()
 	if err != nil {
 		return err
 	}
-	r.addNextSteps(conf)
 	if !o.json {
-		r.printWritten(cmd.OutOrStdout())
+		d.newReport().printWritten(cmd.OutOrStdout())
 	}
-	if !stopped && d.waitForGrant() {
-		ctx, stop := withStopSignals(cmd.Context())
-		defer stop()
-		if err := r.testArchive(ctx, conf); err != nil {
+	ready := false
+	if !stopped {
+		if ready, err = d.waitForGrant(); err != nil {
 			return err
 		}
 	}
+	r := d.newReport() // the user may have entered an expiry date meanwhile
+	if ready {
+		ctx, stop := withStopSignals(cmd.Context())
+		defer stop()
+		if err := r.testArchive(ctx, d.conf); err != nil {
+			return err
+		}
+	}
+	if r.OK {
+		d.removeBackups()
+	}
+	r.Next = d.nextSteps(r)
 	return r.finish(cmd, o.json)
 }
 
@@ -155,23 +172,25 @@ func (o initOptions) run(cmd *cobra.Command, p setup.Provider, given []string) e
 // not be written.
 func (o initOptions) newDraft(cmd *cobra.Command, p setup.Provider) (*configDraft, error) {
 	if o.server == "" || strings.ContainsAny(o.server, `/\`) {
-		return nil, fmt.Errorf("--name %q: it becomes part of addresses and of file names; use letters, digits and -", o.server)
+		return nil, fmt.Errorf("--name %q is not valid: the name is used in URLs and file names, so use only letters, digits and -", o.server)
 	}
 	output, err := filepath.Abs(o.output)
 	if err != nil {
 		return nil, fmt.Errorf("--output: %w", err)
 	}
-	_, statErr := os.Lstat(output)
-	isPlaceholder := statErr == nil && config.SetsNothing(output) // such as the example from the package
-	if statErr == nil && !isPlaceholder && !o.force && !o.dryRun {
-		return nil, fmt.Errorf("--output: %s already exists; name another file, or replace it with --force", output)
-	}
 	folder := filepath.Dir(output)
-	if err := unix.Access(folder, unix.W_OK); err != nil && !o.dryRun {
-		return nil, fmt.Errorf("--output: nothing can be written in %s: %w; run this as a user who may, or name a file elsewhere", folder, err)
+	d := &configDraft{initOptions: o, cmd: cmd, provider: p, output: output, answers: setup.Answers{"folder": folder, "name": o.server}}
+	if o.dryRun {
+		return d, nil
 	}
-	return &configDraft{
-		initOptions: o, cmd: cmd, provider: p, output: output, replace: o.force || isPlaceholder,
-		answers: setup.Answers{"folder": folder, "name": o.server},
-	}, nil
+	if err := d.loadExistingFile(); err != nil {
+		return nil, err
+	}
+	if err := d.rejectSectionInOtherFile(); err != nil {
+		return nil, err
+	}
+	if err := unix.Access(folder, unix.W_OK); err != nil {
+		return nil, fmt.Errorf("--output: cannot write to the folder %s: %w; run init as root, or choose another file with --output", folder, err)
+	}
+	return d, nil
 }

@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -22,8 +21,9 @@ type configDraft struct {
 	initOptions
 	cmd         *cobra.Command
 	provider    setup.Provider
-	output      string // absolute path
-	replace     bool   // an existing output file may be replaced
+	output      string            // absolute path
+	replace     bool              // the output file exists and may be overwritten
+	existing    *setup.ConfigFile // the output file, if its content is kept
 	method      setup.AuthMethod
 	answers     setup.Answers
 	prompter    *terminalPrompter // nil without a terminal
@@ -31,14 +31,13 @@ type configDraft struct {
 	newFiles    []pendingFile
 	newKey      bool             // a key was generated, which the provider does not know yet
 	missing     []setup.Question // questions whose files --dry-run does not create
-}
+	warnings    []string         // warnings that do not come from the configuration parser
 
-// pendingFile is a secret or key file that will be written next to the configuration.
-type pendingFile struct {
-	name    string
-	content config.Secret
-	isNew   bool
-	mode    fs.FileMode
+	// These fields are set once the files are written.
+	written    setup.ConfigFile
+	conf       *config.Config
+	backups    []string // copies of the secrets that were replaced
+	needsChown bool     // init could not make Orthanc's user the owner of its files
 }
 
 // collectAnswers takes the answers from the flags, and prompts for the rest if there is a terminal.
@@ -48,10 +47,17 @@ func (d *configDraft) collectAnswers(given []string) (err error) {
 	}
 	for _, q := range d.method.Questions {
 		if flag := d.cmd.Flag(q.Name); flag.Changed {
+			// Commands that init prints show the flag's name in capitals if they cannot show its value.
+			if placeholder := strings.ToUpper(q.Name); flag.Value.String() == placeholder && !d.dryRun {
+				return fmt.Errorf("--%s: replace the placeholder %s with the %s", q.Name, placeholder, q.Prompt)
+			}
 			if err := d.answers.Add(q, flag.Value.String()); err != nil {
 				return err
 			}
 		}
+	}
+	if name := d.answers["client-secret-env"]; name != "" && os.Getenv(name) == "" {
+		return errors.New("--client-secret-env: the environment variable is not set; give the name of a variable, not the secret itself (the value is not shown, because it could be a secret)")
 	}
 	var missingErrs []error // required answers without a default
 	for _, q := range d.method.Questions {
@@ -94,19 +100,19 @@ func (d *configDraft) chooseMethod(given []string) error {
 	if !d.askOptional || d.methodName != "" || len(matching) < 2 {
 		return nil
 	}
-	d.prompter.printLine("How does Orthanc authenticate with " + d.provider.Title + "?")
+	d.prompter.printLine("How should Orthanc authenticate with " + d.provider.Title + "?")
 	for _, m := range matching {
 		d.prompter.printLine(m.String())
 	}
 	for {
-		name, err := d.prompter.promptLine("One of these", matching[0].Name)
+		name, err := d.prompter.promptLine("Choose a method", matching[0].Name)
 		if err != nil {
 			return err
 		}
 		if d.method, err = d.provider.FindMethod(name, given); err == nil {
 			return nil
 		}
-		d.prompter.printLine("Write one of the names above.")
+		d.prompter.printLine("Type one of the names in the left column.")
 	}
 }
 
@@ -118,12 +124,14 @@ func (d *configDraft) resolveAnswer(q setup.Question) error {
 		return d.resolveSecret(q, defaultAnswer)
 	case q.Kind == setup.Key:
 		return d.resolvePrivateKey(q, defaultAnswer)
+	case q.Name == "peers" && d.existing != nil && d.existing.ServerCount() > 0: // token sharing is already decided
+		return nil
 	case d.prompter == nil || q.FlagOnly && (q.Optional || defaultAnswer != "") || !d.askOptional:
 		return d.answers.Add(q, defaultAnswer)
 	}
 	hint := ", such as " + q.Example
 	if q.Optional {
-		hint += "; Enter for none"
+		hint += " (press Enter to skip)"
 	}
 	d.prompter.printLine("")
 	for {
@@ -160,9 +168,9 @@ func (d *configDraft) resolveSecret(q setup.Question, file string) (err error) {
 	case err != nil:
 		return err
 	case text == "" && statErr != nil:
-		return fmt.Errorf("--%s is missing: name a file that holds the %s, or pipe it in", q.Name, q.Prompt)
-	case text != "" && statErr == nil && d.prompter == nil && !d.force:
-		return fmt.Errorf("--%s: %s already exists; name it to use its content, or replace it with --force", q.Name, file)
+		return fmt.Errorf("--%s is missing: give a file that contains the %s, or pipe the secret to standard input", q.Name, q.Prompt)
+	case text != "" && statErr == nil && d.prompter == nil && !d.force && !d.update:
+		return fmt.Errorf("%s already exists; to keep the secret in it, add --%s %s; to replace the secret, add --update", file, q.Name, shellArg(file, "file"))
 	case text != "":
 		d.newFiles = append(d.newFiles, pendingFile{file, config.NewSecret(text + "\n"), statErr != nil, secretMode})
 	}
@@ -196,7 +204,7 @@ func (d *configDraft) preparePublicKey(q setup.Question) error {
 	case d.newKey:
 		key = []byte(d.newFiles[0].content.Reveal())
 	case errors.Is(err, os.ErrNotExist) && d.dryRun:
-		d.answers["jwks"] = "init creates it and prints it here"
+		d.answers["jwks"] = "(generated when you run init without --dry-run)"
 		return nil
 	case err != nil:
 		return fmt.Errorf("--%s: %w", q.Name, err)
@@ -208,8 +216,8 @@ func (d *configDraft) preparePublicKey(q setup.Question) error {
 	old, readErr := os.ReadFile(public)
 	switch {
 	case d.dryRun || readErr == nil && strings.Contains(string(old), id): // the file may also hold other keys, during a rotation
-	case readErr == nil && !d.force:
-		return fmt.Errorf("%s already exists, with another key; remove it, or replace it with --force", public)
+	case readErr == nil && !d.force && !d.update:
+		return fmt.Errorf("%s already exists and contains a different public key; add --update to replace it", public)
 	default:
 		d.newFiles = append(d.newFiles, pendingFile{public, config.NewSecret(d.answers["jwks"] + "\n"), readErr != nil, publicMode})
 	}
@@ -219,7 +227,7 @@ func (d *configDraft) preparePublicKey(q setup.Question) error {
 // prepareGossipSecret generates a gossip secret if peers are configured. It keeps an existing
 // secret, so that the instance can join an existing fleet.
 func (d *configDraft) prepareGossipSecret() {
-	if d.answers["peers"] == "" {
+	if d.answers["peers"] == "" || d.existing != nil && d.existing.HasGossipSecret() {
 		return
 	}
 	file := filepath.Join(d.answers["folder"], "gossip.key")
@@ -229,56 +237,41 @@ func (d *configDraft) prepareGossipSecret() {
 	}
 }
 
-// writeFiles writes the secrets, validates the configuration and writes it. On failure, it removes
-// the files that it has created.
-func (d *configDraft) writeFiles() (conf *config.Config, err error) {
-	for _, f := range d.newFiles {
-		if err := writeFileDurably(f.name, f.content.Reveal(), f.mode, !f.isNew); err != nil {
-			return nil, fmt.Errorf("write %s: %w", f.name, err)
-		}
-		defer func() {
-			if err != nil && f.isNew {
-				err = errors.Join(err, os.Remove(f.name))
-			}
-		}()
-	}
-	text, conf, err := d.renderAndValidate(d.method.Section(d.server, d.answers))
-	if err != nil {
-		return nil, err
-	}
-	if err := writeFileDurably(d.output, text, settingsMode, d.replace); err != nil {
-		return nil, fmt.Errorf("write the configuration: %w", err)
-	}
-	return conf, nil
-}
-
 // waitForGrant waits at a terminal until the user has completed the printed steps at the provider.
 // It reports whether testing the archive makes sense now.
-func (d *configDraft) waitForGrant() bool {
+//
+// The same prompt asks for the expiry date of the client secret. A separate question would shift
+// the answers of scripts that drive init through a terminal.
+func (d *configDraft) waitForGrant() (ready bool, err error) {
 	if d.json || d.prompter == nil || !d.askOptional && !d.newKey {
-		return !d.newKey
+		return !d.newKey, nil
 	}
-	s, err := newTerminalPrompter(d.cmd)
-	if err == nil {
-		defer s.restore()
-		_, err = s.promptLine("Press Enter when that is done, or Ctrl-C to stop and continue later.", "")
+	p, err := newTerminalPrompter(d.cmd)
+	if err != nil {
+		return false, err
 	}
-	return err == nil
+	defer p.restore()
+	prompt := "Press Enter to test the connection when these steps are done, or Ctrl-C to test later."
+	i := slices.IndexFunc(d.method.Questions, func(q setup.Question) bool { return q.Kind == setup.Date && !d.isAnswered(q) })
+	if i >= 0 {
+		prompt = "If the client secret expires, type the date (such as " + d.method.Questions[i].Example + ") to be warned 30 days before.\n" + prompt
+	}
+	for {
+		text, err := p.promptLine(prompt, "")
+		if err != nil || text == "" || i < 0 {
+			return err == nil, nil
+		}
+		if err = d.answers.Add(d.method.Questions[i], text); err == nil {
+			p.printLine("warning: " + expiryWarning)
+			return true, d.writeConfig()
+		}
+		p.printLine(err.Error())
+	}
 }
 
-// renderAndValidate returns the text of the configuration file and the parsed configuration. It
-// validates the text as the check command does.
-func (d *configDraft) renderAndValidate(section map[string]any) (string, *config.Config, error) {
-	var text strings.Builder
-	if err := writeJSON(&text, section); err != nil {
-		return "", nil, err
-	}
-	conf, problems, err := validateConfig([]config.File{{Text: []byte(text.String())}}, false, "")
-	if err == nil && len(problems) > 0 {
-		err = d.errorsWithFlagNames(problems)
-	}
-	return text.String(), conf, err
-}
+// expiryWarning is shown whenever init writes an expiry date.
+const expiryWarning = "older versions of orthanc-oauth reject the setting " + config.SecretExpiryKey +
+	", and Orthanc then does not start; upgrade every instance before you copy this file to it"
 
 // errorsWithFlagNames rewrites configuration errors to name the flags of init instead of the
 // configuration keys.
@@ -304,6 +297,7 @@ func (d *configDraft) validateDryRun() error {
 	if answers["peers"] != "" && len(d.newFiles) > 0 { // in a dry run, the only pending file is the gossip secret
 		answers["gossip-key"], answers["gossip-key-file"] = newKey(), ""
 	}
-	_, _, err := d.renderAndValidate(d.method.PreviewSection(d.server, answers, d.missing))
+	var err error
+	_, d.conf, err = d.renderAndValidate(d.method.PreviewSection(d.server, answers, d.missing))
 	return err
 }

@@ -14,13 +14,13 @@ func TestInit_AsksAtATerminal(t *testing.T) {
 	n := newInitEnv(t)
 	out, screen, err := runAtTerminal(
 		t, programCommand(t, "init", "generic", "--output", n.outputPath()),
-		dialogTurn{"One of these", "\n"}, dialogTurn{"DICOMweb service, such as", "archive\n"},
-		dialogTurn{"--url is not a valid URL", n.archive + "\n"}, dialogTurn{"token endpoint", n.token + "\n"}, dialogTurn{"Client id", "orthanc\n"},
+		dialogTurn{"Choose a method", "\n"}, dialogTurn{"DICOMweb service, such as", "archive\n"},
+		dialogTurn{"--url is not a valid URL", n.archive + "\n"}, dialogTurn{"token endpoint", n.token + "\n"}, dialogTurn{"Client ID", "orthanc\n"},
 		dialogTurn{"Scopes", "\n"}, dialogTurn{"Audience", "\n"},
 		dialogTurn{"Client secret (not shown): ", initSecret + "\n"},
 		dialogTurn{"all instances that share", "\n"}, dialogTurn{"Press Enter", "\n"},
 	)
-	if err != nil || !strings.Contains(out, "Archive: accepts the token") {
+	if err != nil || !strings.Contains(out, "Archive: accepted the token") {
 		t.Errorf("%v\n%s\n%s", err, out, screen)
 	}
 	for _, secret := range append(n.idp.Tokens(), initSecret) {
@@ -53,10 +53,31 @@ func TestInit_CtrlCLeavesTheGrantForLater(t *testing.T) {
 	n := newInitEnv(t)
 	args := []string{"init", "generic", "--with", "key", "--output", n.outputPath(), "--url", n.archive, "--token-endpoint", n.token, "--client-id", "orthanc"}
 	out, screen, err := runAtTerminal(t, programCommand(t, args...), dialogTurn{"Press Enter", "\x03"})
-	if err != nil || !strings.Contains(out, "Not tried yet") || !strings.Contains(out, `{"keys":[{"use":"sig"`) || len(n.idp.Requests()) != 0 {
+	if err != nil || !strings.Contains(out, "not been tested yet") || !strings.Contains(out, `{"keys":[{"use":"sig"`) || len(n.idp.Requests()) != 0 {
 		t.Errorf("%v\n%s\n%s", err, out, screen)
 	}
 	if got := runCommand(t, "", "check", n.outputPath()); got.code != exitOK {
 		t.Errorf("check says %s", got.errOut)
+	}
+}
+
+// After a wrong secret, the printed command asks for the secret again and keeps the other answers,
+// including the date from the last prompt.
+func TestInit_WrongSecretAtATerminal(t *testing.T) {
+	t.Parallel()
+	n := newInitEnv(t)
+	out, screen, err := runAtTerminal(
+		t, programCommand(t, "init", "keycloak", "--with", "secret", "--output", n.outputPath(), "--url", n.archive, "--token-endpoint", n.token, "--peers", "a,b"),
+		dialogTurn{"Client ID", "orthanc\n"}, dialogTurn{"Client secret (not shown): ", "canary-a-secret-that-is-wrong\n"},
+		dialogTurn{"Press Enter", "3/4/2028\n"}, dialogTurn{"is ambiguous", "2028-04-03\n"},
+	)
+	written := n.readFile("oauth.json")
+	if err == nil || !strings.Contains(screen, "warning: older versions") || !strings.Contains(written, `"2028-04-03"`) {
+		t.Fatalf("%v\n%s\n%s\n%s", err, out, screen, written)
+	}
+	retry := strings.Fields(strings.ReplaceAll(printedCommand(t, out, "orthanc-oauth init"), "'", ""))
+	out, screen, err = runAtTerminal(t, programCommand(t, retry[1:]...), dialogTurn{"press Enter to keep", initSecret + "\n"})
+	if err != nil || n.readFile("oauth.json") != written || len(n.snapshot()) != 3 {
+		t.Errorf("%v\n%s\n%s", err, out, screen)
 	}
 }

@@ -81,7 +81,7 @@ func (e *initEnv) runInit(stdin string, args ...string) commandResult {
 // wantSuccess checks that init reached the archive and wrote a valid configuration.
 func (e *initEnv) wantSuccess(got commandResult) {
 	e.t.Helper()
-	if got.code != exitOK || !strings.Contains(got.out, "Archive: accepts the token, and answered 20") || got.errOut != "" {
+	if got.code != exitOK || !strings.Contains(got.out, "Archive: accepted the token (HTTP status 20") || got.errOut != "" {
 		e.t.Errorf("code %d\n%s\n%s", got.code, got.out, got.errOut)
 	}
 	if check := runCommand(e.t, "", "check", e.outputPath()); check.code != exitOK {
@@ -295,20 +295,20 @@ func TestInit_NamesTheFlagThatIsWrong(t *testing.T) {
 	n := newInitEnv(t)
 	good := []string{"--token-endpoint", n.token, "--client-id", "orthanc", "--url", n.archive}
 	tests := map[string][]string{
-		"--url is missing: ":                                         append([]string{"generic"}, good[:4]...),
-		"--url is not a valid URL; write it like ":                   {"generic", "--url", "archive"},
-		"--tenant is missing: ":                                      {"azure", "--url", n.archive, "--client-id", "x"},
-		"--realm-url is not as expected":                             {"keycloak", "--realm-url", "https://kc.example.com/"},
-		"--client-secret-file is missing: ":                          append([]string{"generic"}, good...),
-		"--client-secret-file: ":                                     append([]string{"generic", "--client-secret-file", "/nowhere"}, good...),
-		"error: --token-endpoint: found ":                            append([]string{"generic"}, "--client-id", "x", "--url", n.archive, "--token-endpoint", "http://idp.example.com/"),
-		"--profile is of no use with --with key":                     {"aws", "--with", "keys", "--profile", "p"},
-		"--with \"x\": allowed are secret, key":                      {"okta", "--with", "x"},
-		"do not belong together":                                     {"aws", "--profile", "p", "--access-key-id", "a"},
-		"--name \"a/b\": ":                                           {"generic", "--name", "a/b"},
-		"--output: nothing can be written in /nowhere: no such file": {"generic", "--output", "/nowhere/x.json"},
-		"--scope: found ":                                            append([]string{"generic", "--scope", "a  b"}, good...),
-		"--peers[1]: found ":                                         append([]string{"generic", "--peers", "a,b:c"}, good...),
+		"--url is missing: ":                                             append([]string{"generic"}, good[:4]...),
+		"--url is not a valid URL; example: ":                            {"generic", "--url", "archive"},
+		"--tenant is missing: ":                                          {"azure", "--url", n.archive, "--client-id", "x"},
+		"--realm-url is not valid; expected: ":                           {"keycloak", "--realm-url", "https://kc.example.com/"},
+		"--client-secret-file is missing: ":                              append([]string{"generic"}, good...),
+		"--client-secret-file: ":                                         append([]string{"generic", "--client-secret-file", "/nowhere"}, good...),
+		"error: --token-endpoint: found ":                                append([]string{"generic"}, "--client-id", "x", "--url", n.archive, "--token-endpoint", "http://idp.example.com/"),
+		"--profile cannot be used together with --with key":              {"aws", "--with", "keys", "--profile", "p"},
+		"--with \"x\" is not a known method; choose one of: secret, key": {"okta", "--with", "x"},
+		"belong to different authentication methods":                     {"aws", "--profile", "p", "--access-key-id", "a"},
+		"--name \"a/b\" is not valid":                                    {"generic", "--name", "a/b"},
+		"--output: cannot write to the folder /nowhere: no such file":    {"generic", "--output", "/nowhere/x.json"},
+		"--scope: found ":                                                append([]string{"generic", "--scope", "a  b"}, good...),
+		"--peers[1]: found ":                                             append([]string{"generic", "--peers", "a,b:c"}, good...),
 	}
 	for want, args := range tests {
 		stdin := "secret-of-a-newcomer"
@@ -390,7 +390,7 @@ func TestInit_SharesWithOtherInstances(t *testing.T) {
 	secret, err := os.ReadFile(filepath.Join(n.dir, "gossip.key"))
 	must(t, err)
 	files := " /etc/orthanc/oauth.json " + n.dir + "/archive.secret " + n.dir + "/gossip.key"
-	if want := "tar -cP" + files + " | ssh orthanc-2.example.com tar -xP\n"; strings.Count(got.out, " | ssh ") != 1 || !strings.Contains(got.out, want) {
+	if want := "tar -chP" + files + " | ssh orthanc-2.example.com tar -xP\n"; strings.Count(got.out, " | ssh ") != 1 || !strings.Contains(got.out, want) {
 		t.Errorf("no %s in\n%s", want, got.out)
 	}
 	must(t, os.Remove(n.outputPath()))
@@ -405,7 +405,7 @@ func TestInit_DryRunWritesAndSendsNothing(t *testing.T) {
 	n := newInitEnv(t)
 	for _, kind := range []string{"secret", "key"} {
 		got := n.runInit("", "generic", "--dry-run", "--with", kind, "--token-endpoint", n.token, "--client-id", "orthanc", "--url", n.archive)
-		if got.code != exitOK || !json.Valid([]byte(got.out)) || !strings.Contains(got.errOut, "Allow orthanc the grant") {
+		if got.code != exitOK || !json.Valid([]byte(got.out)) || !strings.Contains(got.errOut, "Allow the client orthanc to use") {
 			t.Errorf("%s: code %d\n%s\n%s", kind, got.code, got.out, got.errOut)
 		}
 	}
@@ -471,12 +471,7 @@ func TestInit_KeepsAKeySetWithItsKey(t *testing.T) {
 	}
 	must(t, os.Remove(filepath.Join(n.dir, "archive.key")))
 	must(t, os.Remove(n.outputPath()))
-	if got := n.runInit("", args...); got.code != exitFailed || !strings.Contains(got.errOut, "archive.jwks already exists, with another key") || fileExists(n.outputPath()) {
+	if got := n.runInit("", args...); got.code != exitFailed || !strings.Contains(got.errOut, "archive.jwks already exists and contains a different public key") || fileExists(n.outputPath()) {
 		t.Errorf("code %d\n%s%s", got.code, got.out, got.errOut)
 	}
-}
-
-func fileExists(name string) bool {
-	_, err := os.Lstat(name)
-	return err == nil
 }

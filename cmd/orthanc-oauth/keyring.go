@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -20,52 +22,61 @@ import (
 // keyBytes is the length of a SecretKey or EncryptionKey, which is that of an AES-256 key.
 const keyBytes = 32
 
-const keygenNext = `For a fleet, put the same file on every instance, name it in Gossip.SecretKeyFile,
-and let Orthanc read it: chown orthanc: %s
-"orthanc-oauth init --peers" does all of this for a new fleet.
-`
+// keygenAdvice says how to use a new key. The name of the file is the only sign of its purpose.
+func keygenAdvice(file string) string {
+	switch name := strings.ToLower(filepath.Base(file)); {
+	case strings.Contains(name, "gossip"):
+		return "Copy this file to every instance, set Gossip.SecretKeyFile to its path,\nand let Orthanc read it: chown orthanc: " + shellArg(file, "file")
+	case strings.Contains(name, "admin"), strings.Contains(name, "token"):
+		return "Set the sidecar's AdminTokenFile to this file, and pass it to commands with --token-file " + shellArg(file, "file")
+	}
+	return "To learn where this key can be used, see: orthanc-oauth keygen --help"
+}
 
 func newKeygenCommand() *cobra.Command {
 	var output string
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "keygen",
-		Short: "Create a key for Gossip.SecretKey or EncryptionKey",
-		Long: `Keygen prints 32 random bytes in base64: a value for Gossip.SecretKey or
-EncryptionKey, or the content of the file that SecretKeyFile or
-EncryptionKeyFile names. Every instance of a fleet needs the same key. Only the
-user that Orthanc runs as may be able to read the file.
+		Short: "Generate a gossip secret, an encryption key or an admin token",
+		Long: `Keygen generates a random key (32 bytes, in base64). Use a separate key for each purpose:
 
-To replace a gossip secret without a failed request, see "orthanc-oauth keyring".`,
+  Gossip.SecretKeyFile  the gossip secret; all instances need the same one
+  EncryptionKeyFile     encrypts tokens in Redis; all instances need the same one
+  AdminTokenFile        the admin token of a sidecar
+
+The file must be readable only by the user that runs Orthanc or the sidecar. To replace the
+gossip secret of a running fleet, see "orthanc-oauth keyring --help".`,
 		Example: `  orthanc-oauth keygen
 
-  # Into a new file that only its owner can read
+  # Write the key to a new file that only its owner can read
   orthanc-oauth keygen --output /etc/orthanc-oauth/gossip.key`,
-		Args: cobra.NoArgs,
+		Args: requireArgsFromUsage,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			key, file := newKey(), "FILE"
+			key := newKey()
 			var err error
 			switch {
 			case asJSON:
 				return writeJSON(cmd.OutOrStdout(), map[string]string{"key": key})
 			case output != "":
-				file = sanitize.ShellArgOrPlaceholder(output, file)
 				// Never replace a file: it may hold a running fleet's key, and this instance would
 				// drop out of the fleet.
 				err = writeFileDurably(output, key+"\n", secretMode, false)
 			default:
 				_, err = fmt.Fprintln(cmd.OutOrStdout(), key)
 			}
-			if err != nil {
-				return fmt.Errorf("write key: %w", err)
+			if errors.Is(err, fs.ErrExist) {
+				return fmt.Errorf("%s already exists and was not changed; choose another name", output)
+			} else if err != nil {
+				return fmt.Errorf("cannot write the key: %w", err)
 			}
-			cmd.PrintErrf(keygenNext, file) // not on standard output, which scripts capture
+			cmd.PrintErrln(keygenAdvice(output)) // not on standard output, which scripts capture
 			return nil
 		},
 	}
 	cmd.Flags().StringVarP(&output, "output", "o", "", "write to this new file, with mode 0600")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print as a JSON object")
-	cmd.MarkFlagsMutuallyExclusive("output", "json")
+	markFlagsExcludeEachOther(cmd, "output", "json")
 	return cmd
 }
 
@@ -81,26 +92,27 @@ const maxRingKeys = 3
 func newKeyringCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "keyring",
-		Short: "Replace the gossip secret without a failed request",
-		Long: `Keyring edits a SecretKeyFile. The file holds up to three gossip secrets, one per line: the
-first is used for sending, all are accepted. Running instances read it again within seconds.
+		Short: "Replace the gossip secret without interrupting transfers",
+		Long: `Keyring edits the file in Gossip.SecretKeyFile. The file contains up to three gossip secrets,
+one per line. An instance sends with the first secret and accepts all of them. Running
+instances apply a change within seconds.
 
-Replace a secret in three steps, each on all instances before the next: add the new one,
-use it, remove the old one. After each step, "orthanc-oauth members" must show the same
-SECRETS for every member.`,
+Replace a secret in three steps: add the new secret, use it, and remove the old one. Finish
+each step on all instances before you start the next. After each step, check that
+"orthanc-oauth members" shows the same SECRETS for every member.`,
 		Example: `  orthanc-oauth keygen --output new.key
-  orthanc-oauth keyring add gossip.key new.key      # everywhere
-  orthanc-oauth keyring use gossip.key 5f0c3a1e     # everywhere
-  orthanc-oauth keyring remove gossip.key 90b1d2c4  # everywhere`,
-		Args: cobra.NoArgs, // otherwise a misspelled subcommand would succeed
+  orthanc-oauth keyring add gossip.key new.key      # on every instance
+  orthanc-oauth keyring use gossip.key 5f0c3a1e     # on every instance
+  orthanc-oauth keyring remove gossip.key 90b1d2c4  # on every instance`,
+		Args: requireSubcommand("keyring command"),
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.PersistentFlags().String("cluster-name", "default", "Gossip.ClusterName, which the fingerprints depend on")
+	cmd.PersistentFlags().String("cluster-name", "default", "value of Gossip.ClusterName; the fingerprints depend on it")
 	cmd.AddCommand(
-		newKeyringSubcommand("show FILE", "Print the fingerprints of the ring, the one in use first", func(r *keyRing, _ []string) error { return nil }),
-		newKeyringSubcommand("add FILE NEWKEYFILE", "Accept another secret", (*keyRing).add),
-		newKeyringSubcommand("use FILE FINGERPRINT", "Use this secret for sending", (*keyRing).use),
-		newKeyringSubcommand("remove FILE FINGERPRINT", "Accept a secret no longer", (*keyRing).remove),
+		newKeyringSubcommand("show FILE", "List the fingerprints of the secrets, starting with the one in use", func(r *keyRing, _ []string) error { return nil }),
+		newKeyringSubcommand("add FILE NEWKEYFILE", "Add a secret, so that instances accept it", (*keyRing).add),
+		newKeyringSubcommand("use FILE FINGERPRINT", "Make instances send with this secret", (*keyRing).use),
+		newKeyringSubcommand("remove FILE FINGERPRINT", "Remove a secret, so that instances stop accepting it", (*keyRing).remove),
 	)
 	return cmd
 }
@@ -141,9 +153,9 @@ type keyRing struct {
 }
 
 func readRing(file, clusterName string) (*keyRing, error) {
-	content, err := os.ReadFile(file)
+	content, err := readSecretFile(file)
 	if err != nil {
-		return nil, fmt.Errorf("read key ring: %w", err)
+		return nil, fmt.Errorf("cannot read the gossip secret: %w", err)
 	}
 	r := &keyRing{cluster: clusterName, fingerprints: map[string]string{}}
 	for line := range strings.Lines(string(content)) {
@@ -152,16 +164,16 @@ func readRing(file, clusterName string) (*keyRing, error) {
 		}
 	}
 	if len(r.lines) == 0 || len(r.lines) > maxRingKeys {
-		return nil, fmt.Errorf("%s holds %d keys; allowed: 1 to %d", file, len(r.lines), maxRingKeys)
+		return nil, fmt.Errorf("%s contains %d secrets, but must contain 1 to %d", file, len(r.lines), maxRingKeys)
 	}
 	for i, line := range r.lines {
 		key, err := secret.Key(line)
 		if err != nil {
-			return nil, fmt.Errorf("%s, key %d: not a key; make one with: orthanc-oauth keygen", file, i+1)
+			return nil, fmt.Errorf("%s: secret %d is not a valid gossip secret; generate one with: orthanc-oauth keygen", file, i+1)
 		}
 		f, err := cluster.FingerprintOf(key, clusterName)
 		if err != nil {
-			return nil, fmt.Errorf("%s, key %d: %w", file, i+1, err)
+			return nil, fmt.Errorf("%s: secret %d: %w", file, i+1, err)
 		}
 		r.fingerprints[line] = f.String()
 	}
@@ -172,7 +184,7 @@ func readRing(file, clusterName string) (*keyRing, error) {
 func (r *keyRing) indexOf(fingerprint string) (int, error) {
 	i := slices.IndexFunc(r.lines, func(line string) bool { return r.fingerprints[line] == fingerprint })
 	if i < 0 {
-		return i, fmt.Errorf("no key with the fingerprint %q in the ring; see: orthanc-oauth keyring show", fingerprint)
+		return i, fmt.Errorf("the file has no secret with the fingerprint %q; \"orthanc-oauth keyring show\" lists the fingerprints", fingerprint)
 	}
 	return i, nil
 }
@@ -188,7 +200,7 @@ func (r *keyRing) add(args []string) error {
 		}
 	}
 	if len(r.lines) > maxRingKeys {
-		return fmt.Errorf("the ring would hold %d keys; allowed: at most %d: remove one first", len(r.lines), maxRingKeys)
+		return fmt.Errorf("the file would contain %d secrets, but the limit is %d; remove a secret first", len(r.lines), maxRingKeys)
 	}
 	return nil
 }
@@ -207,7 +219,7 @@ func (r *keyRing) remove(args []string) error {
 	case err != nil:
 		return err
 	case i == 0:
-		return errors.New("this key is in use: make another the first one before, with: orthanc-oauth keyring use")
+		return errors.New("this secret is in use; first switch to another one with \"orthanc-oauth keyring use\"")
 	}
 	r.lines = slices.Delete(r.lines, i, i+1)
 	return nil
@@ -221,10 +233,10 @@ func (r *keyRing) write(cmd *cobra.Command, file string) error {
 		err = writeFileDurably(file, strings.Join(r.lines, "\n")+"\n", secretMode, true)
 	}
 	if err != nil {
-		return fmt.Errorf("write key ring: %w", err)
+		return fmt.Errorf("cannot write the gossip secrets: %w", err)
 	}
 	if old.Mode()&0o004 != 0 {
-		cmd.PrintErrf("%s could be read by every user, and is now for its owner and group alone; if the service is neither: chown orthanc: %s\n", sanitize.Line(file), sanitize.ShellArgOrPlaceholder(file, "file"))
+		cmd.PrintErrf("%s was readable by all users. Now only its owner and group can read it. If that excludes Orthanc's user, run: chown orthanc: %s\n", sanitize.Line(file), shellArg(file, "file"))
 	}
 	return nil
 }

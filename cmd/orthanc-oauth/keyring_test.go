@@ -81,14 +81,24 @@ func TestKeyring_SaysWhatIsWrong(t *testing.T) {
 		args []string
 		want string
 	}{
-		{[]string{"show", bad}, "not a key"},
-		{[]string{"add", ring, bad}, "not a key"},
-		{[]string{"use", ring, "00000000"}, "no key with the fingerprint"},
+		{[]string{"show", bad}, "not a valid gossip secret"},
+		{[]string{"add", ring, bad}, "not a valid gossip secret"},
+		{[]string{"use", ring, "00000000"}, "no secret with the fingerprint"},
 		{[]string{"show", ring + ".missing"}, "no such file"},
 	} {
 		got := runCommand(t, "", append([]string{"keyring"}, c.args...)...)
 		if got.code != exitFailed || !strings.Contains(got.errOut, c.want) || strings.Contains(got.errOut, "canary") {
 			t.Errorf("%v: code %d, %s", c.args, got.code, got.errOut)
+		}
+	}
+}
+
+func TestKeygen_AdviceFitsTheFile(t *testing.T) {
+	t.Parallel()
+	for name, want := range map[string]string{"gossip.key": "Gossip.SecretKeyFile", "admin.token": "AdminTokenFile", "redis.key": "keygen --help"} {
+		got := runCommand(t, "", "keygen", "-o", filepath.Join(t.TempDir(), name))
+		if !strings.Contains(got.errOut, want) || strings.Contains(got.errOut, "Gossip") != (name == "gossip.key") {
+			t.Errorf("%s: %s", name, got.errOut)
 		}
 	}
 }

@@ -15,14 +15,15 @@ import (
 func newKeysCommand() *cobra.Command {
 	return newReportCommand(&cobra.Command{
 		Use:   "keys [URL...]",
-		Short: "List the cached tokens, and who shares them",
-		Long: `Keys lists the keys in the token cache of instances (plugins and sidecars). Each key names
-the token of one client. Ask several instances: if they show the same KEY, they share a
-token; if GENERATION is the same too, they hold the same one. No token is shown.
+		Short: "List the cached tokens, to see which instances share them",
+		Long: `Keys lists the tokens that instances (plugins and sidecars) have cached. It never shows a
+token itself. Query several instances to compare them: instances with the same KEY share
+tokens, and if GENERATION is also the same, they currently have the same token.
 
-KEY shows the first 8 digits. A newer token has a higher GENERATION. AGE is the time since
-the token request. SOURCE is where the instance got the token: idp (it requested the token
-itself), peer, redis or local. LEADER is the member that requests the next one, with gossip.`,
+KEY is the first 8 digits of the cache key, which identifies one OAuth2 client. GENERATION
+increases with each new token. AGE is the time since the token was requested. SOURCE is where
+the instance got the token: idp (from the identity provider), peer, redis or local (its own
+cache). With gossip, LEADER is the instance that will request the next token.`,
 		Example: `  orthanc-oauth keys
   orthanc-oauth keys --user admin --password-file pw http://orthanc-1:8042 http://orthanc-2:8042
   orthanc-oauth keys --token-file admin.token http://127.0.0.1:8044 --json`,

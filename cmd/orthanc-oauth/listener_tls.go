@@ -41,7 +41,7 @@ func (c *listenerCertificate) load() error {
 	pair, err := tls.X509KeyPair(cert, key)
 	if err != nil {
 		// The library's error is not shown, because it describes the content of a key file.
-		return errors.New("ListenTLS: the files are not a PEM certificate and its key")
+		return errors.New("ListenTLS: CertFile and KeyFile must contain a certificate and its matching private key, in PEM format")
 	}
 	c.pair.Store(&pair)
 	return nil

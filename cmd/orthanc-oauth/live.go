@@ -13,16 +13,16 @@ func newLiveCommand() *cobra.Command {
 	var opts clientOptions
 	cmd := &cobra.Command{
 		Use:   "live [URL...]",
-		Short: "Check that instances are running, for the liveness probe of a container",
-		Long: `Live succeeds while the process works, even if the identity provider, Redis or the other
-instances are down. Use it for probes that restart a container, and never "status": a
-restart does not repair a provider, and it loses the tokens that the instance holds.
+		Short: "Check that instances are running, for container liveness probes",
+		Long: `Live succeeds if the instance is running, even if the identity provider, Redis or other
+instances are down. Use it, not "status", for probes that restart a container: a restart
+cannot fix those outages, and it discards the instance's cached tokens.
 
-An Orthanc with users needs --user and --password-file; a sidecar needs no credentials.
-If Orthanc refuses them, it counts as running: after a change of the password, the probe
-has the new one before Orthanc restarts.
+If Orthanc requires a login, pass --user and --password-file. A sidecar needs no credentials.
+An Orthanc that rejects the login counts as running, so that a password change does not
+cause a restart.
 
-Exit code: 0 if every instance answers, else 1.`,
+Exit code: 0 if every instance responds, otherwise 1.`,
 		Example: `  orthanc-oauth live
   orthanc-oauth live --user probe --password-file /run/oauth/probe.password
   orthanc-oauth live http://127.0.0.1:8044`,
@@ -45,7 +45,7 @@ func (c *instanceClient) checkLive(ctx context.Context, url string) error {
 		return nil
 	}
 	if err == nil && response.Status == "" {
-		err = errors.New("the answer is not that of an orthanc-oauth")
+		err = withAddressHints(url, errors.New("the response is not from orthanc-oauth; check the address"))
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", url, err)

@@ -72,21 +72,22 @@ func newRootCommand() (root *cobra.Command, started *bool) {
 	started = new(bool)
 	root = &cobra.Command{
 		Use:   "orthanc-oauth",
-		Short: "OAuth2 tokens for a fleet of Orthancs, with one request to the provider",
+		Short: "Share OAuth2 tokens for DICOMweb archives between Orthanc servers",
 		Long: `orthanc-oauth gives every Orthanc in a fleet a valid OAuth2 token for its remote
 DICOMweb servers, with one request to the identity provider for the whole fleet.
 
-It usually runs as a plugin inside Orthanc. This program has the commands to set up
-and check the plugin, and can run the same service as a sidecar.
+It usually runs as a plugin inside Orthanc. Use this program to configure and check
+the plugin. It can also run the same service as a sidecar, a separate proxy process.
+A running plugin or sidecar is called an instance.
 
 Exit codes: 0 success, 1 failure, 2 invalid command line.`,
 		Example: `  # Create and test a first configuration
   orthanc-oauth init azure
 
-  # Is this configuration valid, and what is in effect?
-  orthanc-oauth check /etc/orthanc/orthanc.json
+  # Validate the configuration and print the effective settings
+  orthanc-oauth check /etc/orthanc
 
-  # A secret for the gossip cluster
+  # Create the gossip secret, which lets instances share tokens
   orthanc-oauth keygen --output gossip.key
 
   # Are the running instances healthy?
@@ -104,12 +105,13 @@ Exit codes: 0 success, 1 failure, 2 invalid command line.`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
-			err := cmd.ValidateFlagGroups()
+			err := validateFlagCombinations(cmd)
 			*started = err == nil
 			return err
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
+	root.SetFlagErrorFunc(explainFlagError)
 	root.SetVersionTemplate("{{.Version}}\n")
 	root.AddCommand(subcommands()...)
 	return root, started

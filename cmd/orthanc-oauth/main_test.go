@@ -193,7 +193,7 @@ func TestCheck_NamesVariablesThatAreNotSet(t *testing.T) {
 func TestCheck_FileThatIsNotThere(t *testing.T) {
 	t.Parallel()
 	wantResult(t, runCommand(t, "", "check", "/nowhere/orthanc.json"),
-		commandResult{exitFailed, "", "error: read configuration: \"/nowhere/orthanc.json\": no such file or directory\n"})
+		commandResult{exitFailed, "", "error: cannot read the configuration: \"/nowhere/orthanc.json\": no such file or directory\n"})
 }
 
 func TestKeygen_MakesKeysThatCheckAccepts(t *testing.T) {
@@ -214,7 +214,7 @@ func TestKeygen_MakesKeysThatCheckAccepts(t *testing.T) {
 
 func TestKeygen_NeverOverwritesAFile(t *testing.T) {
 	t.Parallel()
-	path := filepath.Join(t.TempDir(), "key")
+	path := filepath.Join(t.TempDir(), "gossip.key")
 	if got := runCommand(t, "", "keygen", "--output", path); got.code != exitOK || got.out != "" || !strings.Contains(got.errOut, "chown orthanc: "+path) {
 		t.Errorf("%+v", got)
 	}
@@ -225,7 +225,7 @@ func TestKeygen_NeverOverwritesAFile(t *testing.T) {
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("mode %v, %v", info.Mode(), err)
 	}
-	wantResult(t, runCommand(t, "", "keygen", "-o", path), commandResult{exitFailed, "", "error: write key: open " + path + ": file exists\n"})
+	wantResult(t, runCommand(t, "", "keygen", "-o", path), commandResult{exitFailed, "", "error: " + path + " already exists and was not changed; choose another name\n"})
 	if after, err := os.ReadFile(path); err != nil || !bytes.Equal(before, after) {
 		t.Errorf("the key changed: %v", err)
 	}
@@ -270,12 +270,12 @@ func TestRun_UsageErrorsNameTheHelp(t *testing.T) {
 	}{
 		{[]string{"chekc"}, "error: unknown command \"chekc\" for \"orthanc-oauth\"\n\nDid you mean this?\n\tcheck\n\nSee: orthanc-oauth --help\n"},
 		{[]string{"help", "chekc"}, "error: unknown command \"chekc\" for \"orthanc-oauth\"\n\nDid you mean this?\n\tcheck\n\nSee: orthanc-oauth help --help\n"},
-		{[]string{"init", "azur"}, "error: unknown command \"azur\" for \"orthanc-oauth init\"\nSee: orthanc-oauth init --help\n"},
-		{[]string{"keyring", "ad", "ring", "key"}, "error: unknown command \"ad\" for \"orthanc-oauth keyring\"\nSee: orthanc-oauth keyring --help\n"},
-		{[]string{"check"}, "error: FILE is missing\nSee: orthanc-oauth check --help\n"},
-		{[]string{"keyring", "add", "a", "b", "c"}, "error: \"c\" is one argument too many\nSee: orthanc-oauth keyring add --help\n"},
-		{[]string{"keyring", "add", "ring"}, "error: NEWKEYFILE is missing\nSee: orthanc-oauth keyring add --help\n"},
-		{[]string{"status", "--user", "a"}, "error: if any flags in the group [user password-file] are set they must all be set; missing [password-file]\nSee: orthanc-oauth status --help\n"},
+		{[]string{"init", "azur"}, "error: unknown identity provider \"azur\"; choose one of: azure, google, aws, keycloak, auth0, okta, smart, generic\nSee: orthanc-oauth init --help\n"},
+		{[]string{"keyring", "ad", "ring", "key"}, "error: unknown keyring command \"ad\"; choose one of: show, add, use, remove\nSee: orthanc-oauth keyring --help\n"},
+		{[]string{"check"}, "error: the argument FILE is missing\nSee: orthanc-oauth check --help\n"},
+		{[]string{"keyring", "add", "a", "b", "c"}, "error: unexpected argument \"c\"\nSee: orthanc-oauth keyring add --help\n"},
+		{[]string{"keyring", "add", "ring"}, "error: the argument NEWKEYFILE is missing\nSee: orthanc-oauth keyring add --help\n"},
+		{[]string{"status", "--user", "a"}, "error: --user requires --password-file\nSee: orthanc-oauth status --help\n"},
 		{[]string{"keygen", "--jsn"}, "error: unknown flag: --jsn\nSee: orthanc-oauth keygen --help\n"},
 	}
 	for _, tt := range tests {

@@ -15,14 +15,15 @@ func newMembersCommand() *cobra.Command {
 	return newReportCommand(&cobra.Command{
 		Use:   "members [URL...]",
 		Short: "List the instances of the fleet, as each one sees it",
-		Long: `Members lists the instances (plugins and sidecars) that share tokens by gossip, as each one
-sees them. Ask several: if their lists differ, the fleet is split, or an address is wrong.
-With redis or memory, instances do not know each other.
+		Long: `Members lists the instances (plugins and sidecars) that share tokens by gossip. Query several
+instances to compare their lists: if the lists differ, some instances cannot reach each
+other, or an address is wrong. Instances that have left the fleet are not listed. If
+CacheBackend is redis or memory, there is no member list.
 
-Instances that have left are not listed. IMAGES says whether a member sends images, in the
-words of "orthanc-oauth watch"; members of older versions do not say. SECRETS are the
-fingerprints of a member's gossip secrets, the one in use first. LEADS are the servers for
-which it requests the tokens.`,
+IMAGES shows whether a member can send images, with the same values as "orthanc-oauth watch";
+it is empty for older versions. SECRETS lists the fingerprints of the member's gossip
+secrets, starting with the one that it sends with. LEADS lists the servers for which the
+member requests tokens on behalf of the fleet.`,
 		Example: `  orthanc-oauth members
   orthanc-oauth members --user admin --password-file pw http://orthanc-1:8042 http://orthanc-2:8042
   orthanc-oauth members --token-file admin.token http://127.0.0.1:8044 --json`,
@@ -51,9 +52,9 @@ func printMembers(w io.Writer, instances []membersResult) error {
 			continue
 		case !f.Enabled:
 			t.addRow(f.URL, "none")
-			t.addNote(f.URL + ": knows no other instance: CacheBackend is not gossip")
+			t.addNote(f.URL + ": there is no member list, because CacheBackend is not gossip")
 		case !f.Joined:
-			t.addNote(f.URL + ": " + strings.TrimSuffix("no other instance has answered yet; "+f.LastJoinError, "; "))
+			t.addNote(f.URL + ": " + strings.TrimSuffix("no other instance has responded yet; "+f.LastJoinError, "; "))
 		}
 		for _, m := range f.Members {
 			t.addRow(f.URL, m.Name, m.Address, m.Version, string(m.Sending), formatRoundTrip(m), strings.Join(m.KeyFingerprints, " "), serversLedBy(f.Leaders, m))

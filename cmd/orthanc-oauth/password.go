@@ -15,18 +15,17 @@ func newHashPasswordCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "hash-password NAME",
 		Short: "Create a line for a sidecar's UsersFile",
-		Long: `Hash-password reads a password from the first line of standard input and prints a
-line for UsersFile: the name and a hash (bcrypt, as "htpasswd -B" makes it), from
-which the password cannot be read. At a terminal it asks for the password, twice
-and without showing it. The password stays out of the process list and of the
-shell's history.`,
+		Long: `Hash-password prints a line for a sidecar's UsersFile: the user name and a bcrypt hash of the
+password, in the same format as "htpasswd -B". At a terminal, it asks for the password twice
+and hides it. Otherwise it reads the first line of standard input. The password never appears
+in the process list or in the shell's history.`,
 		Example: `  umask 077
   openssl rand -hex 16 > orthanc.password
   orthanc-oauth hash-password orthanc < orthanc.password >> users`,
 		Args: requireArgsFromUsage,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if args[0] == "" || strings.Contains(args[0], ":") || sanitize.Line(args[0]) != args[0] {
-				return fmt.Errorf("name %q: it may hold no colon, and only characters that can be seen", args[0])
+				return fmt.Errorf("the user name %q is not valid: it must not be empty, or contain a colon or invisible characters", args[0])
 			}
 			password, err := readPassword(cmd)
 			if err != nil {
@@ -48,7 +47,7 @@ func readPassword(cmd *cobra.Command) (string, error) {
 	if inputTerminal(cmd) == nil {
 		text, err := readFirstLine(cmd.InOrStdin())
 		if strings.TrimSpace(text) == "" {
-			return "", errors.Join(errors.New("standard input holds no password"), err)
+			return "", errors.Join(errors.New("no password was given on standard input"), err)
 		}
 		return text, nil
 	}
@@ -67,7 +66,7 @@ func readPassword(cmd *cobra.Command) (string, error) {
 	case strings.TrimSpace(typed[0]) == "":
 		return "", errors.New("the password is empty")
 	case typed[0] != typed[1]:
-		return "", errors.New("the two passwords differ")
+		return "", errors.New("the two passwords do not match")
 	}
 	return typed[0], nil
 }

@@ -63,7 +63,7 @@ func TestHashPassword_DoesNotEchoAtATerminal(t *testing.T) {
 		t.Errorf("%q is no users file: %v", out, err)
 	}
 	out, screen, err = runAtTerminal(t, programCommand(t, "hash-password", "ann"), dialogTurn{"Password: ", "canary word\n"}, dialogTurn{"again: ", "canary wodr\n"})
-	if err == nil || out != "" || !strings.Contains(screen, "differ") {
+	if err == nil || out != "" || !strings.Contains(screen, "do not match") {
 		t.Errorf("two passwords: %v, printed %q, shown %q", err, out, screen)
 	}
 }

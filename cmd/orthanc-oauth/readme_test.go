@@ -2,9 +2,10 @@ package main
 
 import (
 	"encoding/json"
+	"io"
+	"net/http"
 	"os"
 	"path/filepath"
-	"reflect"
 	"regexp"
 	"strings"
 	"testing"
@@ -57,20 +58,63 @@ func TestReadme_SidecarCommandsWork(t *testing.T) {
 	}
 }
 
-// The README's example configuration is exactly the output of its init command with the README's
-// addresses.
-func TestReadme_ShowsWhatInitWrites(t *testing.T) {
-	t.Parallel()
+// readmeBlock returns the shell block of the README that contains text.
+func readmeBlock(t *testing.T, text string) string {
+	t.Helper()
 	page, err := os.ReadFile("../../README.md")
 	must(t, err)
-	line := regexp.MustCompile(`orthanc-oauth (init .*)`).FindStringSubmatch(string(page))
-	got := runCommand(t, "", append(strings.Fields(line[1]), "--dry-run", "--client-id", "radiology",
-		"--url", "https://dicom.example.com/dicom-web/", "--realm-url", "https://login.example.com/realms/hospital")...)
-	var written, documented any
-	must(t, json.Unmarshal([]byte(got.out), &written))
-	must(t, json.Unmarshal([]byte(firstCodeBlock(t, string(page), "json")), &documented))
-	if !reflect.DeepEqual(written, documented) {
-		t.Errorf("init writes\n%s\nthe README shows\n%v", got.out, documented)
+	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
+		if strings.Contains(block[1], text) {
+			return strings.TrimSpace(block[1])
+		}
+	}
+	t.Fatalf("the README has no block with %q", text)
+	return ""
+}
+
+// The README's steps 3 and 4 are the commands that init prints after step 2.
+func TestReadme_HasTheCommandsThatInitPrints(t *testing.T) {
+	t.Parallel()
+	n := newInitEnv(t)
+	n.writeFile("orthanc.json", "{}")
+	args := append(strings.Fields(readmeBlock(t, "orthanc-oauth init"))[2:], n.genericArgs("--output", n.dir+"/dicomweb-oauth.json")[1:]...)
+	got := n.runInit(initSecret, args...)
+	copyCommand := strings.ReplaceAll(readmeBlock(t, "tar -"), "/etc/orthanc", n.dir)
+	expanded, err := runShell(t, n.dir, "", "echo "+strings.Replace(copyCommand, "|", "'|'", 1))
+	if err != nil || !strings.Contains(got.out, expanded) || !strings.Contains(got.out, readmeBlock(t, "runuser")+"\n") {
+		t.Errorf("%v: the README has %s\ninit prints\n%s%s", err, expanded, got.out, got.errOut)
+	}
+}
+
+func TestReadme_RestartsOrthancOnlyIfTheCheckPasses(t *testing.T) {
+	t.Parallel()
+	for config, wantRestart := range map[string]bool{goodFile: true, `{"DicomWebOAuth": 1}`: false} {
+		dir := t.TempDir()
+		must(t, os.WriteFile(filepath.Join(dir, "orthanc.json"), []byte(config), 0o600))
+		const asAtATerminal = `set +e; runuser() { shift 3; "$@"; }; service() { echo restarted; }; `
+		out, _ := runShell(t, dir, "", asAtATerminal+strings.ReplaceAll(readmeBlock(t, "runuser"), "/etc/orthanc", dir))
+		if strings.Contains(out, "restarted") != wantRestart {
+			t.Errorf("%s:\n%s", config, out)
+		}
+	}
+}
+
+// Orthanc answers 500 to a request that sends no resources, so the example must not make one.
+func TestReadme_SendExampleNeedsAStudy(t *testing.T) {
+	t.Parallel()
+	testenv.RequireCommand(t, "curl")
+	const id = "8a8cf898-ca27c490-d0c7058c-929d0581-2bbf104d"
+	for studies, want := range map[string]string{"[]\n": "No study found", "[\n   \"" + id + "\"\n]\n": `{"Resources": ["` + id + `"]}`} {
+		orthanc := startFakeServer(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodGet {
+				r.Body = io.NopCloser(strings.NewReader(studies))
+			}
+			_, _ = io.Copy(w, r.Body)
+		})
+		out, err := runShell(t, t.TempDir(), "", strings.ReplaceAll(readmeBlock(t, "/stow"), defaultInstance, orthanc))
+		if err != nil || !strings.HasPrefix(out, want) {
+			t.Errorf("studies %q: %v\n%s", studies, err, out)
+		}
 	}
 }
 

@@ -43,7 +43,7 @@ func TestResend_WithAServerNeverResendsEverything(t *testing.T) {
 	for _, name := range []string{"archive", "my pacs", "100%", "a?b#c", "Röntgen"} {
 		instance, paths := instanceWithoutSelection(t)
 		got := runCommand(t, "", "resend", name, instance)
-		if got.code != exitFailed || !strings.Contains(got.out, "older than this command") ||
+		if got.code != exitFailed || !strings.Contains(got.out, "runs an older version") ||
 			!slices.Equal(paths(), []string{"/dicomweb-oauth/servers/" + name + "/resend"}) {
 			t.Errorf("resend %q requested %q: %+v", name, paths(), got)
 		}

@@ -33,29 +33,25 @@ func newServeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "serve FILE",
 		Short: "Run as a sidecar, for an Orthanc that cannot load the plugin",
-		Long: `Serve runs an instance of the fleet outside Orthanc. It is a DICOMweb proxy at
-http://LISTEN/{server}/ that adds the token to each request, and answers the admin
-routes on a second address, AdminListen. Both require credentials, and there is no
-default: UsersFile for the proxy (see "orthanc-oauth hash-password"), AdminTokenFile
-for the admin routes.
+		Long: `Serve runs a sidecar: an instance of the fleet outside Orthanc. The sidecar is a DICOMweb
+proxy at http://LISTEN/{server}/ that adds the token to each request. Its admin API has a
+second address, AdminListen. You must set credentials for both: UsersFile for the proxy (see
+"orthanc-oauth hash-password") and AdminTokenFile for the admin API.
 
-Requests must name the sidecar by IP address, as localhost, or by a host name in
-Listen, AdminListen, the certificate of ListenTLS, or Hosts. Any other name gets
-status 421.
+Clients must address the sidecar by IP address, as localhost, or by a host name from Listen,
+AdminListen, Hosts or the certificate in ListenTLS. Other host names get HTTP status 421.
 
-FILE is read again within 5 seconds of a change, and at once on SIGHUP or
-"orthanc-oauth reload": servers are added, changed and removed while it runs. If
-something is wrong, or needs a restart, the old configuration stays in use, and the log
-and status say why. Client secrets, SecretKey, CA files, ListenTLS, UsersFile and
-AdminTokenFile are read again when they change. Relative file names are looked up in the
-working directory, then in the folder of FILE.
+Changes to FILE apply within 5 seconds, or immediately after SIGHUP or "orthanc-oauth reload".
+If the new configuration has an error or needs a restart, the old one stays in use, and the
+log and "orthanc-oauth status" say why. Changes to secret files, CA files, certificates,
+UsersFile and AdminTokenFile also apply without a restart. Relative file names are looked up
+in the working directory first, then in the folder of FILE.
 
-On SIGINT or SIGTERM it accepts no new transfers, and finishes those under way for up to
-StopTimeoutSeconds. A second signal cancels them. Without transfers it ends within 3
-seconds. If systemd holds the port of Listen (orthanc-oauth.socket), new transfers wait
-while the service restarts.
+On SIGINT or SIGTERM, the sidecar stops accepting transfers and waits up to StopTimeoutSeconds
+for running ones. A second signal cancels them. An idle sidecar stops within 3 seconds. If
+you enable orthanc-oauth.socket in systemd, new transfers wait while the service restarts.
 
-Logs go to standard error. It writes no core dump, and only root can read its memory.`,
+The sidecar logs to standard error. It writes no core dump, and only root can read its memory.`,
 		Example: `  orthanc-oauth check --sidecar sidecar.json
   orthanc-oauth serve sidecar.json
   curl -u orthanc:PASSWORD 'http://127.0.0.1:8043/azure/studies?limit=1'`,
@@ -78,7 +74,7 @@ Logs go to standard error. It writes no core dump, and only root can read its me
 			return serve(ctx, file, log)
 		},
 	}
-	cmd.Flags().StringVar(&logFormat, "log-format", "text", "text or json")
+	cmd.Flags().StringVar(&logFormat, "log-format", "text", "format of the log: text or json")
 	return cmd
 }
 
@@ -131,7 +127,7 @@ func newLogger(w io.Writer, format string, level slog.Leveler) (*slog.Logger, er
 		opts.ReplaceAttr = audit.NormalizeAttr // format events as the security log does
 		return slog.New(slog.NewJSONHandler(sanitize.Writer{To: w}, opts)), nil
 	}
-	return nil, fmt.Errorf("--log-format %q: allowed are text and json", format)
+	return nil, fmt.Errorf("--log-format %q is not valid; use text or json", format)
 }
 
 // sidecar is a node with its two listeners.
@@ -190,7 +186,7 @@ func newSidecar(conf *config.Config, log *slog.Logger, file *configFile) (_ *sid
 		return nil, err
 	}
 	if len(s.inheritedSockets) > 0 { // clients of an unserved socket would wait forever
-		return nil, fmt.Errorf("systemd holds %s for this service, and neither Listen nor AdminListen is that address; change ListenStream in orthanc-oauth.socket", s.inheritedSockets[0].Addr())
+		return nil, fmt.Errorf("systemd listens on %s for this service, but that is not the address in Listen or AdminListen; change ListenStream in orthanc-oauth.socket", s.inheritedSockets[0].Addr())
 	}
 	return s, nil
 }
@@ -225,7 +221,7 @@ func (s *sidecar) listen(conf config.Sidecar, key, addr string, serverConfig htt
 	host, port, _ := net.SplitHostPort(addr)
 	socket, err := s.bind(addr)
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return fmt.Errorf("%s: %s is in use; ss -lntp 'sport = %s' names the program", key, addr, port)
+		return fmt.Errorf("%s: %s is in use by another program; to find it, run: ss -lntp 'sport = %s'", key, addr, port)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", key, err)
@@ -270,12 +266,12 @@ func (s *sidecar) run(ctx context.Context) error {
 func (s *sidecar) drain() {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
-	ctx, cancel = context.WithTimeoutCause(ctx, s.stopTimeout-shutdownTimeout, errors.New("StopTimeoutSeconds is nearly over"))
+	ctx, cancel = context.WithTimeoutCause(ctx, s.stopTimeout-shutdownTimeout, errors.New("the time in StopTimeoutSeconds has run out"))
 	defer cancel()
 	s.notifySystemd(fmt.Sprintf("%s\nEXTEND_TIMEOUT_USEC=%d", daemon.SdNotifyStopping, s.stopTimeout.Microseconds()))
 	s.sockets[0].Close()
 	if !s.servers[0].Drain(ctx) {
-		s.log.Warn("transfers under way are cancelled", "error", context.Cause(ctx))
+		s.log.Warn("cancelling running transfers to stop", "error", context.Cause(ctx))
 	}
 }
 

@@ -17,23 +17,23 @@ func newServersCommand() *cobra.Command {
 	var fail bool
 	cmd := newReportCommand(&cobra.Command{
 		Use:   "servers [URL...]",
-		Short: "Show to which servers images are being sent, and if not, why",
-		Long: `Servers lists the DICOMweb servers of instances (plugins and sidecars). If images are not
-being sent to one, it says why and what to do.
+		Short: "List the archives, and whether uploads to them work",
+		Long: `Servers lists the DICOMweb servers that instances (plugins and sidecars) are configured for.
+If uploads to a server fail, it shows why and what to do.
 
-IMAGES is sending, not sending, sending for now (until a token ends that cannot be
-renewed), or nothing sent yet; queries do not count. LAST SUCCESS is the last
-transfer that succeeded, also a query.`,
+IMAGES is "sending", "not sending", "sending for now" (the token cannot be renewed, so uploads
+will fail when it expires) or "nothing sent yet". Queries do not affect it. LAST SUCCESS is
+the time of the last successful transfer, including queries.`,
 		Example: `  orthanc-oauth servers
   orthanc-oauth servers --user admin --password-file pw http://orthanc-1:8042 http://orthanc-2:8042
   orthanc-oauth servers --fail --token-file admin.token http://127.0.0.1:8044`,
-	}, defaultTimeout, `0 if every instance answers, else 1. With --fail also 1 if IMAGES is "not sending".`,
+	}, defaultTimeout, `0 if every instance responds, otherwise 1. With --fail, also 1 if IMAGES is "not sending".`,
 		func(c *instanceClient, ctx context.Context, url string) serversResult {
 			s := c.fetchServers(ctx, url)
 			s.failed = fail && slices.ContainsFunc(s.Servers, func(s admin.ServerStatus) bool { return s.Problem != nil && !s.Problem.StillWorks })
 			return s
 		}, printServers)
-	cmd.Flags().BoolVar(&fail, "fail", false, "exit with 1 if images are not being sent to a server")
+	cmd.Flags().BoolVar(&fail, "fail", false, "exit with code 1 if uploads to any server fail")
 	return cmd
 }
 

@@ -22,18 +22,18 @@ func newStatusCommand() *cobra.Command {
 		Short: "Show the health of running instances",
 		Long: `Status shows the health, members and tokens of instances (plugins and sidecars).
 
-An Orthanc with users needs --user and --password-file, a sidecar --token-file.
+If Orthanc requires a login, pass --user and --password-file. For a sidecar, pass --token-file.
 
-TOKEN is "not asked for yet" until the first request to that server. SOURCE is
-where this instance got the token: idp (it requested the token itself), peer, redis or
-local. ARCHIVE sums up the server's last answers: ok, refuses, unreachable or unknown.
-THIS MONTH is how many tokens the fleet has requested, the limit in TokenBudget if it is
-set, and the least it would have requested without sharing. A date is added if counting
-began after the first of the month.`,
+TOKEN is "not asked for yet" until the first transfer to that server. SOURCE is where the
+instance got the token: idp (from the identity provider), peer, redis or local (its own
+cache). ARCHIVE summarizes the archive's recent responses: ok, refuses, unreachable or unknown.
+THIS MONTH is the number of token requests by the fleet, followed by the limit in TokenBudget,
+if set, and by the minimum number that the fleet would have needed without sharing. A date
+means that counting started after the first of the month.`,
 		Example: `  orthanc-oauth status
   orthanc-oauth status --user admin --password-file pw http://orthanc-1:8042 http://orthanc-2:8042
   orthanc-oauth status --token-file admin.token http://127.0.0.1:8044 --json`,
-	}, defaultTimeout, "0 if every instance is healthy, degraded or idle, else 1.", (*instanceClient).fetchStatus, printStatus)
+	}, defaultTimeout, "0 if every instance is healthy, degraded or idle, otherwise 1. To detect failing\nuploads in a script, use \"orthanc-oauth servers --fail\".", (*instanceClient).fetchStatus, printStatus)
 }
 
 // statusResult holds the status of one instance and of its servers.

@@ -24,9 +24,9 @@ func requireArgsFromUsage(cmd *cobra.Command, args []string) error {
 	wanted := strings.Fields(uses)[1:]
 	switch {
 	case len(args) < len(wanted):
-		return fmt.Errorf("%s is missing", wanted[len(args)])
+		return fmt.Errorf("the argument %s is missing", wanted[len(args)])
 	case len(args) > len(wanted) && !several:
-		return fmt.Errorf("%q is one argument too many", args[len(wanted)])
+		return fmt.Errorf("unexpected argument %q", args[len(wanted)])
 	}
 	return nil
 }
@@ -62,7 +62,7 @@ type terminalPrompter struct {
 }
 
 // errPromptAborted is returned if the user presses Ctrl-C or Ctrl-D at a prompt.
-var errPromptAborted = errors.New("stopped; nothing was written")
+var errPromptAborted = errors.New("cancelled; nothing was written")
 
 // newTerminalPrompter puts the command's terminal into raw mode until restore is called. Echo is
 // therefore off before the first prompt appears, which matters if a secret is typed immediately.
@@ -70,7 +70,7 @@ func newTerminalPrompter(cmd *cobra.Command) (*terminalPrompter, error) {
 	terminal := inputTerminal(cmd)
 	before, err := term.MakeRaw(int(terminal.Fd()))
 	if err != nil {
-		return nil, fmt.Errorf("ask at the terminal: %w", err)
+		return nil, fmt.Errorf("cannot prompt at this terminal: %w", err)
 	}
 	t := term.NewTerminal(struct {
 		io.Reader
@@ -100,7 +100,7 @@ func (p *terminalPrompter) promptLine(prompt, defaultAnswer string) (string, err
 func (p *terminalPrompter) promptSecret(q setup.Question, file string, fileExists bool) (string, error) {
 	prompt := admin.Capitalize(q.Prompt) + " (not shown): "
 	if fileExists {
-		prompt = admin.Capitalize(q.Prompt) + " (not shown; Enter keeps the one in " + sanitize.Line(file) + ", another one replaces it): "
+		prompt = admin.Capitalize(q.Prompt) + " (not shown; press Enter to keep the secret in " + sanitize.Line(file) + "): "
 	}
 	p.printLine("")
 	for {
@@ -119,7 +119,7 @@ func (p *terminalPrompter) checkInput(text string, err error) (string, error) {
 		p.printLine("")
 		return "", errPromptAborted
 	case err != nil && !errors.Is(err, term.ErrPasteIndicator):
-		return "", fmt.Errorf("read the answer: %w", err)
+		return "", fmt.Errorf("cannot read the answer: %w", err)
 	}
 	return text, nil
 }

@@ -26,17 +26,17 @@ func newTokenCommand() *cobra.Command {
 	var reveal string
 	cmd := &cobra.Command{
 		Use:   "token SERVER [URL...]",
-		Short: "Show what the token of one server allows, and for how long",
-		Long: `Token shows what is in the token that instances hold for a server: its client, its
-audience, and what it allows. If the archive answers 401 or 403, compare that with what it
-requires. This command requests no token; "orthanc-oauth test SERVER" does.
+		Short: "Show the permissions and expiry of a server's token",
+		Long: `Token shows the issuer, audience, scopes and roles of the token that instances have cached for
+a server. If the archive responds with 401 or 403, compare them with what the archive
+requires. This command does not request a token; "orthanc-oauth test SERVER" does.
 
-Instances never show the token itself, because it opens the archive. To try one with curl,
-name a configuration with --reveal: this program then requests another token from the
-identity provider, and shows it only at a terminal. It stays valid until it expires. Do not
-use --reveal if the provider allows only one valid token per client.
+Instances never reveal the token itself, because it gives access to the archive. To get a token
+for a test with curl, pass a configuration to --reveal. The command then requests a separate
+token from the identity provider, and shows it only at a terminal. Do not use --reveal if the
+identity provider allows only one valid token per client.
 
-SERVER is a name in Servers.`,
+SERVER is the name of a configured server, as listed by "orthanc-oauth servers".`,
 		Example: `  orthanc-oauth token archive
   orthanc-oauth token archive --token-file admin.token http://127.0.0.1:8044 --json
   orthanc-oauth token archive --reveal /etc/orthanc`,
@@ -50,9 +50,9 @@ SERVER is a name in Servers.`,
 			}, printTokens)
 		},
 	}
-	opts.configureCommand(cmd, defaultTimeout, "0 if every instance holds a valid token, else 1.")
-	cmd.Flags().StringVar(&reveal, "reveal", "", "show another token, obtained with this configuration, a file or a folder")
-	cmd.MarkFlagsMutuallyExclusive("reveal", "json")
+	opts.configureCommand(cmd, defaultTimeout, "0 if every instance has a valid token, otherwise 1.")
+	cmd.Flags().StringVar(&reveal, "reveal", "", "request a separate token with this configuration (file or folder), and show it")
+	markFlagsExcludeEachOther(cmd, "reveal", "json")
 	return cmd
 }
 
@@ -77,7 +77,7 @@ func (c *instanceClient) fetchTokenInfo(ctx context.Context, url, server string)
 	all := c.fetchServers(ctx, url)
 	i := slices.IndexFunc(all.Servers, func(s admin.ServerStatus) bool { return s.Name == server })
 	if i < 0 {
-		return tokenResult{resultHeader: resultHeader{url, cmp.Or(all.Error, "no server of this name is configured; orthanc-oauth servers lists them")}}
+		return tokenResult{resultHeader: resultHeader{url, cmp.Or(all.Error, "no server of this name is configured; to list the servers, run: orthanc-oauth servers")}}
 	}
 	s := all.Servers[i]
 	h := tokenResult{
@@ -110,7 +110,7 @@ func (r tokenResult) emitFields(line func(name, text string)) {
 	line("token", r.state)
 	if r.Trouble != nil {
 		line("why", r.Trouble.Cause)
-		line("do", r.Trouble.Advice)
+		line("fix", r.Trouble.Advice)
 	}
 	if r.Lifetime == 0 {
 		return
@@ -118,7 +118,7 @@ func (r tokenResult) emitFields(line func(name, text string)) {
 	line("source", r.Source)
 	line("key", fmt.Sprintf("%s, generation %d", r.Key, r.Generation))
 	if r.Claims == nil {
-		line("claims", "only the provider can read them: the token is not a JWT")
+		line("claims", "not available, because the token is not a JWT")
 		return
 	}
 	line("issuer", r.Claims.Issuer)
@@ -134,9 +134,9 @@ func revealToken(cmd *cobra.Command, name string, args []string) error {
 	out, ok := unwrapSanitizer(cmd.OutOrStdout()).(*os.File)
 	switch {
 	case len(args) > 1:
-		return errors.New("--reveal asks the provider and no instance: leave the URL out")
+		return errors.New("--reveal contacts the identity provider, not an instance; remove the URL")
 	case !ok || !term.IsTerminal(int(out.Fd())):
-		return errors.New("a token is shown at a terminal only: in a file or a log it would outlast its use")
+		return errors.New("--reveal shows a token only at a terminal, to keep it out of files and logs; do not redirect the output")
 	}
 	conf, problems, err := loadAndValidate(cmd, false, name)
 	switch {
@@ -145,7 +145,7 @@ func revealToken(cmd *cobra.Command, name string, args []string) error {
 	case len(problems) > 0:
 		return problems
 	case conf.IdleReason != "":
-		return errors.New("there is no server to ask for: " + conf.IdleReason)
+		return errors.New("the configuration has no server: " + conf.IdleReason)
 	}
 	ctx, stop := withStopSignals(cmd.Context())
 	defer stop()
@@ -154,12 +154,12 @@ func revealToken(cmd *cobra.Command, name string, args []string) error {
 	t, err := node.AcquireToken(ctx, conf, args[0])
 	switch {
 	case errors.Is(err, admin.ErrUnknownServer):
-		return errors.New("no server of this name is configured there")
+		return errors.New("that configuration has no server of this name")
 	case err != nil:
 		failure := tokenFailure(args[0], err)
 		return errors.New(strings.Join(append([]string{failure.Reason}, failure.Advice...), "; "))
 	}
-	fmt.Fprintf(cmd.ErrOrStderr(), "Valid for %v, for whoever has it:\n", time.Until(t.Expiry()).Round(time.Second))
+	fmt.Fprintf(cmd.ErrOrStderr(), "Keep this token secret. It gives access to the archive for %v:\n", time.Until(t.Expiry()).Round(time.Second))
 	_, err = fmt.Fprintln(out, sanitize.Line(t.Reveal()))
 	return err
 }

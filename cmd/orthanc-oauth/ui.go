@@ -13,18 +13,25 @@ func newUICommand() *cobra.Command {
 	var opts clientOptions
 	cmd := &cobra.Command{
 		Use:   "ui [URL]",
-		Short: "Print the address of an instance's page",
-		Long: `UI prints the address of an instance's web page. The page shows whether images are being
-sent, and if not, why and what to do. An Orthanc with users asks for its usual login.
+		Short: "Print the address of an instance's web page",
+		Long: `UI prints the address of an instance's web page. The page shows whether uploads work, and if
+not, why and what to do. If Orthanc requires a login, the browser asks for it.
 
-For a sidecar use --token-file. The address is then a link that works once, within a
-minute, and logs the browser in for eight hours.
+For a sidecar, pass --token-file. The command then prints a single-use link, which expires
+after one minute and logs the browser in for eight hours.
 
-A URL is an Orthanc's own address, or a sidecar's AdminListen; without one,
-` + defaultInstance + `.`,
+If the server has no browser, forward the port from your own computer, and open the address
+there: ssh -L 8042:127.0.0.1:8042 SERVER
+
+` + instanceURLHelp,
 		Example: `  orthanc-oauth ui
   orthanc-oauth ui --token-file admin.token http://127.0.0.1:8044`,
-		Args: cobra.MaximumNArgs(1),
+		Args: func(_ *cobra.Command, urls []string) error {
+			if len(urls) > 1 {
+				return fmt.Errorf("unexpected argument %q; give only one URL", urls[1])
+			}
+			return nil
+		},
 		RunE: func(cmd *cobra.Command, urls []string) error {
 			instance, err := parseInstanceURL(append(urls, defaultInstance)[0])
 			if err != nil {
@@ -44,8 +51,8 @@ A URL is an Orthanc's own address, or a sidecar's AdminListen; without one,
 			return err
 		},
 	}
-	cmd.Flags().StringVar(&opts.tokenFile, "token-file", "", "file with a sidecar's admin token")
+	cmd.Flags().StringVar(&opts.tokenFile, "token-file", "", "file that contains the admin token of a sidecar")
 	cmd.Flags().StringVar(&opts.caFile, "ca-file", "", "PEM file of the CA that signed the instance's certificate")
-	cmd.Flags().DurationVar(&opts.timeout, "timeout", defaultTimeout, "how long the instance may take")
+	cmd.Flags().DurationVar(&opts.timeout, "timeout", defaultTimeout, "how long to wait for the instance")
 	return cmd
 }

@@ -32,7 +32,7 @@ func newVersionCommand() *cobra.Command {
 		Short: "Print the version of this program",
 		Example: `  orthanc-oauth version
   orthanc-oauth version --json`,
-		Args: cobra.NoArgs,
+		Args: requireArgsFromUsage,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			info := readBuildInfo()
 			if asJSON {
@@ -67,7 +67,7 @@ func (b buildInfo) String() string {
 	if b.Revision != "" {
 		text += " " + b.Revision[:min(12, len(b.Revision))]
 		if b.Modified {
-			text += " with changes"
+			text += " with uncommitted changes"
 		}
 	}
 	return fmt.Sprintf("%s (%s, %s)", text, b.Go, b.Platform)

@@ -27,16 +27,16 @@ func newWatchCommand() *cobra.Command {
 	interval := 2 * time.Second
 	cmd := &cobra.Command{
 		Use:   "watch [URL...]",
-		Short: "Watch whether images are being sent, until Ctrl-C",
-		Long: `Watch shows the state of instances (plugins and sidecars) in a table that it keeps up to
-date: a line for each instance, and below it what is wrong and what to do.
+		Short: "Show a live table of whether uploads work",
+		Long: `Watch shows a live table of instances (plugins and sidecars), with one row for each instance.
+Below the table, it lists current problems and what to do.
 
-IMAGES says whether images are being sent: yes, at_risk (until a token ends that cannot be renewed),
-partly (not to all servers), no, or unknown (nothing has been sent yet). NEXT END is when
-the first of the instance's tokens ends; it is renewed before.
+IMAGES shows whether uploads work: yes, at_risk (the token cannot be renewed, so uploads will
+fail when it expires), partly (only to some servers), no, or unknown (nothing was sent yet).
+NEXT EXPIRY is when the instance's next token expires. Tokens are renewed before that.
 
-If standard output is not a terminal, each new table is printed below the last one; with
---json, each is an array.`,
+If standard output is not a terminal, each table is printed below the previous one. With
+--json, each update is a JSON array.`,
 		Example: `  orthanc-oauth watch
   orthanc-oauth watch --user admin --password-file pw http://orthanc-1:8042 http://orthanc-2:8042
   orthanc-oauth watch --token-file admin.token --every 10s http://127.0.0.1:8044`,
@@ -46,7 +46,7 @@ If standard output is not a terminal, each new table is printed below the last o
 			return opts.watchInstances(ctx, cmd.OutOrStdout(), max(interval, 100*time.Millisecond), urls)
 		},
 	}
-	cmd.Flags().DurationVar(&interval, "every", interval, "the pause between two looks")
+	cmd.Flags().DurationVar(&interval, "every", interval, "time between updates")
 	return opts.configureCommand(cmd, watchTimeout, "0 after Ctrl-C.")
 }
 
@@ -81,8 +81,8 @@ type watchView struct {
 
 func (v watchView) render(instances []statusResult) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s, every %v; Ctrl-C ends\n\n", v.now.Format(time.DateTime), v.interval)
-	t := newTable(&b, "INSTANCE", "STATUS", "MEMBERS", "IMAGES", "TOKENS", "NEXT END", "LAST SUCCESS", "LAST FAILURE")
+	fmt.Fprintf(&b, "%s, every %v; press Ctrl-C to stop\n\n", v.now.Format(time.DateTime), v.interval)
+	t := newTable(&b, "INSTANCE", "STATUS", "MEMBERS", "IMAGES", "TOKENS", "NEXT EXPIRY", "LAST SUCCESS", "LAST FAILURE")
 	for _, i := range instances {
 		at, hasResponded := v.lastResponseAt[i.URL]
 		switch {
@@ -149,7 +149,7 @@ func groupProblems(instances []statusResult) (all []admin.NameGroup) {
 		case i.Status.Status == admin.Idle:
 			text = strings.Join(i.Status.Reasons, "; ")
 		case i.Status.Sending != nil && !slices.Contains([]admin.SendingState{admin.SendingOK, admin.SendingUnknown}, i.Status.Sending.State):
-			text = strings.TrimSuffix(i.Status.Sending.Text+" To do: "+i.Status.Sending.Advice, " To do: ")
+			text = strings.TrimSuffix(i.Status.Sending.Text+" Fix: "+i.Status.Sending.Advice, " Fix: ")
 		}
 		if text != "" {
 			all = admin.AddToGroup(all, i.URL, text)
@@ -203,7 +203,7 @@ func fitToTerminal(text string, width, height int) string {
 		lines = append(lines, wrapLine(strings.TrimRight(line, "\n"), width)...)
 	}
 	if len(lines) > height {
-		lines = append(lines[:height-1], truncateLine("... and more; make this window higher", width))
+		lines = append(lines[:height-1], truncateLine("... enlarge the window to see more", width))
 	}
 	return cursorHome + strings.Join(lines, clearToLineEnd+"\r\n") + clearToLineEnd + clearToScreenEnd
 }

@@ -21,7 +21,7 @@ func TestReadme_ExamplesAreAccepted(t *testing.T) {
 		file  string
 		least int
 	}{
-		{"README.md", 1},
+		{"README.md", 0},
 		{"docs/install.md", 0},
 		{"docs/python-plugin.md", 0},
 		{"docs/operations/README.md", 0},

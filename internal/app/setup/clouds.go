@@ -19,21 +19,21 @@ const azureRoleCommand = `if id=$(az resource list --resource-type Microsoft.Hea
 var (
 	azureArchiveQuestions = questionList{
 		{
-			Name: "url", Kind: URL, Prompt: "service URL of the DICOM service, with its version", Example: "https://hospital-pacs.dicom.azurehealthcareapis.com/v2/",
+			Name: "url", Kind: URL, Prompt: "service URL of the DICOM service, including the API version", Example: "https://hospital-pacs.dicom.azurehealthcareapis.com/v2/",
 			Pattern: regexp.MustCompile(`(?i)^https://(?P<workspace>[a-z0-9]+)-(?P<service>[a-z0-9-]+)\.dicom\.azurehealthcareapis\.(?:com|us)(?:[:/]|$)`),
 			Derive:  azureCloudAnswers,
 		},
 		caFileQuestion,
-		{Name: "scope", FlagOnly: true, Prompt: "audience of the DICOM service, with /.default", Example: azurePublicScope, Default: "{public-scope}"},
+		{Name: "scope", FlagOnly: true, Prompt: "audience of the DICOM service, followed by /.default", Example: azurePublicScope, Default: "{public-scope}"},
 	}
 	entraQuestions = joinQuestions(azureArchiveQuestions, questionList{
-		{Name: "tenant", Prompt: "directory (tenant) id", Example: "11111111-2222-3333-4444-555555555555", Alternative: "token-endpoint"},
-		{Name: "client-id", Prompt: "application (client) id of the app registration", Example: "66666666-7777-8888-9999-000000000000", Derive: aliasAnswer("assignee")},
+		{Name: "tenant", Prompt: "directory (tenant) ID", Example: "11111111-2222-3333-4444-555555555555", Alternative: "token-endpoint"},
+		{Name: "client-id", Prompt: "application (client) ID of the app registration", Example: "66666666-7777-8888-9999-000000000000", Derive: aliasAnswer("assignee")},
 		tokenEndpointQuestion("{login}/{tenant}/oauth2/v2.0/token"),
 	})
 	managedIdentitySettings = mergeSettings(serverSettings, settingsMap{"ProviderType": "azuremanagedidentity", "Scope": "{scope}"})
 	azureRoleStep           = Step{
-		Instruction: "at the DICOM service, under Access control (IAM), give this identity the role DICOM Data Owner, or DICOM Data Reader if Orthanc only reads",
+		Instruction: "in the DICOM service, under Access control (IAM), give Orthanc's identity the role DICOM Data Owner, or DICOM Data Reader if Orthanc only reads",
 		Command:     azureRoleCommand, CommandNeeds: "service",
 	}
 
@@ -41,13 +41,13 @@ var (
 		{
 			Name: "secret", Title: "a client secret of an app registration (its Value, not its ID)",
 			Questions: joinQuestions(entraQuestions, secretQuestions), Settings: mergeSettings(clientSettings, secretSettings),
-			GrantSteps: []Step{{Instruction: "create the secret under App registrations, {client-id}, Certificates & secrets"}, azureRoleStep},
+			GrantSteps: []Step{{Instruction: "create the secret under App registrations > {client-id} > Certificates & secrets"}, azureRoleStep},
 		},
 		{
 			Name: "certificate", Title: "a certificate of an app registration",
 			Questions: joinQuestions(entraQuestions, questionList{
-				{Name: "private-key-file", Kind: File, Prompt: "private key with its certificate (PEM or PFX)", Example: "/etc/orthanc/entra.pem", Derive: aliasAnswer("certificate")},
-				{Name: "assertion-certificate-file", Kind: File, Optional: true, FlagOnly: true, Prompt: "its certificate, if it is in a separate file", Example: "/etc/orthanc/entra.crt", Derive: aliasAnswer("certificate")},
+				{Name: "private-key-file", Kind: File, Prompt: "file that contains the private key and its certificate (PEM or PFX)", Example: "/etc/orthanc/entra.pem", Derive: aliasAnswer("certificate")},
+				{Name: "assertion-certificate-file", Kind: File, Optional: true, FlagOnly: true, Prompt: "certificate of the private key, if it is in a separate file", Example: "/etc/orthanc/entra.crt", Derive: aliasAnswer("certificate")},
 				keyPasswordQuestion,
 			}),
 			Settings: mergeSettings(clientSettings, settingsMap{
@@ -59,29 +59,29 @@ var (
 			},
 		},
 		{
-			Name: "federation", Title: "a token that another provider writes to a file, such as Kubernetes",
-			Questions: joinQuestions(entraQuestions, questionList{{Name: "assertion-file", Kind: File, Prompt: "file with the workload's token", Example: "/var/run/secrets/azure/tokens/azure-identity-token"}}),
+			Name: "federation", Title: "a token file from another identity provider, such as Kubernetes",
+			Questions: joinQuestions(entraQuestions, questionList{{Name: "assertion-file", Kind: File, Prompt: "file that contains the workload identity token", Example: "/var/run/secrets/azure/tokens/azure-identity-token"}}),
 			Settings:  mergeSettings(clientSettings, settingsMap{"AssertionFile": "{assertion-file}"}),
 			GrantSteps: []Step{
-				{Instruction: "let the app registration trust that token; ISSUER and SUBJECT are its claims iss and sub", Command: `az ad app federated-credential create --id {client-id} --parameters '{"name": "orthanc", "issuer": "ISSUER", "subject": "SUBJECT", "audiences": ["api://AzureADTokenExchange"]}'`},
+				{Instruction: "add a federated credential to the app registration. ISSUER and SUBJECT are the token's claims iss and sub", Command: `az ad app federated-credential create --id {client-id} --parameters '{"name": "orthanc", "issuer": "ISSUER", "subject": "SUBJECT", "audiences": ["api://AzureADTokenExchange"]}'`},
 				azureRoleStep,
 			},
 		},
 		{
-			Name: "managed-identity", Title: "the identity that Azure gives to this machine",
+			Name: "managed-identity", Title: "the system-assigned managed identity of this machine",
 			Questions: azureArchiveQuestions, Settings: managedIdentitySettings,
 			GrantSteps: []Step{
 				{
-					Instruction: "switch the machine's identity on (for an app: az webapp identity assign, az containerapp identity assign); the command prints the identity's id, which is the ASSIGNEE of the role",
+					Instruction: "turn on the machine's managed identity (for an app, use az webapp identity assign or az containerapp identity assign). The command prints the ID to use as ASSIGNEE in the next step",
 					Command:     "az vm identity assign --resource-group GROUP --name VM",
 				},
 				azureRoleStep,
 			},
 		},
 		{
-			Name: "user-assigned-identity", Title: "a user-assigned identity of this machine",
+			Name: "user-assigned-identity", Title: "a user-assigned managed identity of this machine",
 			Questions: joinQuestions(azureArchiveQuestions, questionList{
-				{Name: "identity-client-id", Prompt: "client id of the identity", Example: "66666666-7777-8888-9999-000000000000", Derive: aliasAnswer("assignee")},
+				{Name: "identity-client-id", Prompt: "client ID of the managed identity", Example: "66666666-7777-8888-9999-000000000000", Derive: aliasAnswer("assignee")},
 			}),
 			Settings: mergeSettings(managedIdentitySettings, settingsMap{"ManagedIdentity": settingsMap{"ClientId": "{identity-client-id}"}}),
 			GrantSteps: []Step{
@@ -105,47 +105,47 @@ func azureCloudAnswers(archive string) Answers {
 
 var (
 	googleArchiveQuestions = questionList{{
-		Name: "url", Kind: URL, Prompt: "URL of the DICOM store, with dicomWeb at its end",
+		Name: "url", Kind: URL, Prompt: "URL of the DICOM store, ending in /dicomWeb/",
 		Example: "https://healthcare.googleapis.com/v1/projects/hospital/locations/europe-west3/datasets/images/dicomStores/pacs/dicomWeb/",
 		Pattern: regexp.MustCompile(`/projects/(?P<project>[^/]+)/locations/(?P<location>[^/]+)/datasets/(?P<dataset>[^/]+)/dicomStores/(?P<store>[^/]+)/dicomWeb`),
 	}, caFileQuestion}
 	googleSettings        = mergeSettings(serverSettings, settingsMap{"ProviderType": "google"})
 	googleRoleCommand     = "gcloud healthcare dicom-stores add-iam-policy-binding {store} --project={project} --location={location} --dataset={dataset} --role=roles/healthcare.dicomEditor --member="
-	googleAccountRoleStep = Step{Instruction: "let the service account use the DICOM store; roles/healthcare.dicomViewer is enough if Orthanc only reads", Command: googleRoleCommand + "serviceAccount:{email}"}
+	googleAccountRoleStep = Step{Instruction: "give the service account access to the DICOM store. The role roles/healthcare.dicomViewer is enough if Orthanc only reads", Command: googleRoleCommand + "serviceAccount:{email}"}
 
 	google = Provider{Name: "google", Title: "Google Cloud Healthcare", Methods: []AuthMethod{
 		{
 			Name: "service-account", Title: "the key of a service account",
 			Questions: joinQuestions(googleArchiveQuestions, questionList{{
-				Name: "service-account-file", Kind: File, Prompt: "key of the service account, as the console writes it", Example: "/etc/orthanc/google.key",
+				Name: "service-account-file", Kind: File, Prompt: "JSON key file of the service account, as downloaded from the Google Cloud console", Example: "/etc/orthanc/google.key",
 				Pattern: regexp.MustCompile(`"client_email":\s*"(?P<email>[^"\s]+)"`), Strict: true,
 			}}),
 			Settings: mergeSettings(googleSettings, settingsMap{"ServiceAccountFile": "{service-account-file}"}), GrantSteps: []Step{googleAccountRoleStep},
 		},
 		{
-			Name: "machine", Title: "the account that Google gives to this machine",
+			Name: "machine", Title: "the service account that is attached to this machine",
 			Questions: googleArchiveQuestions, Settings: googleSettings,
 			GrantSteps: []Step{
-				{Instruction: "a virtual machine needs the access scope cloud-platform or cloud-healthcare"},
+				{Instruction: "on a virtual machine, set the access scope cloud-platform or cloud-healthcare"},
 				{Instruction: "find the e-mail address of the machine's service account", Command: "gcloud compute instances describe VM --project={project} --zone=ZONE --format='value(serviceAccounts[].email)'"},
-				{Instruction: "let that account use the DICOM store", Command: googleRoleCommand + "serviceAccount:EMAIL"},
+				{Instruction: "give that account access to the DICOM store", Command: googleRoleCommand + "serviceAccount:EMAIL"},
 			},
 		},
 		{
-			Name: "machine-account", Title: "one of several accounts of this machine",
-			Questions: joinQuestions(googleArchiveQuestions, questionList{{Name: "service-account", Prompt: "e-mail address of the account", Example: "orthanc@hospital.iam.gserviceaccount.com", Pattern: regexp.MustCompile(`^(?P<email>\S+@\S+)$`), Strict: true}}),
+			Name: "machine-account", Title: "one of several service accounts that are attached to this machine",
+			Questions: joinQuestions(googleArchiveQuestions, questionList{{Name: "service-account", Prompt: "e-mail address of the service account", Example: "orthanc@hospital.iam.gserviceaccount.com", Pattern: regexp.MustCompile(`^(?P<email>\S+@\S+)$`), Strict: true}}),
 			Settings:  mergeSettings(googleSettings, settingsMap{"ServiceAccount": "{service-account}"}), GrantSteps: []Step{googleAccountRoleStep},
 		},
 		{
-			Name: "external-account", Title: "a workload identity pool, for a machine elsewhere",
+			Name: "external-account", Title: "a workload identity pool, for a machine outside Google Cloud",
 			Questions: joinQuestions(googleArchiveQuestions, questionList{{
-				Name: "external-account-file", Kind: File, Prompt: "configuration of the pool, as gcloud writes it", Example: "/etc/orthanc/google.pool",
+				Name: "external-account-file", Kind: File, Prompt: "credential configuration file that gcloud created for the pool", Example: "/etc/orthanc/google.pool",
 				Pattern: regexp.MustCompile(`/serviceAccounts/(?P<email>[^:"\s]+):generateAccessToken`),
 			}}),
 			Settings: mergeSettings(googleSettings, settingsMap{"ExternalAccountFile": "{external-account-file}"}),
 			GrantSteps: []Step{
 				{
-					Instruction: "let this workload use the service account; SUBJECT is what the pool maps to google.subject",
+					Instruction: "allow this workload to impersonate the service account. SUBJECT is the value that the pool maps to google.subject",
 					Command:     "gcloud iam service-accounts add-iam-policy-binding {email} --role=roles/iam.workloadIdentityUser --member=principal://iam.googleapis.com/projects/NUMBER/locations/global/workloadIdentityPools/POOL/subject/SUBJECT",
 				},
 				googleAccountRoleStep,
@@ -154,10 +154,10 @@ var (
 		{
 			Name: "authorized-user", Title: "a signed-in user, for tests only",
 			Questions: joinQuestions(googleArchiveQuestions, questionList{{
-				Name: "authorized-user-file", Kind: File, Prompt: "credentials that gcloud auth application-default login has written", Example: "/etc/orthanc/google.user",
+				Name: "authorized-user-file", Kind: File, Prompt: "credentials file from \"gcloud auth application-default login\"", Example: "/etc/orthanc/google.user",
 			}}),
 			Settings:   mergeSettings(googleSettings, settingsMap{"AuthorizedUserFile": "{authorized-user-file}"}),
-			GrantSteps: []Step{{Instruction: "let that user use the DICOM store", Command: googleRoleCommand + "user:EMAIL"}},
+			GrantSteps: []Step{{Instruction: "give that user access to the DICOM store", Command: googleRoleCommand + "user:EMAIL"}},
 		},
 	}}
 )
@@ -179,53 +179,53 @@ var (
 	})
 	awsSettings     = mergeSettings(serverSettings, settingsMap{"ProviderType": "aws", "Region": "{region}"})
 	roleARNQuestion = Question{
-		Name: "role-arn", Prompt: "ARN of the role", Example: "arn:aws:iam::123456789012:role/orthanc",
+		Name: "role-arn", Prompt: "ARN of the IAM role", Example: "arn:aws:iam::123456789012:role/orthanc",
 		Pattern: regexp.MustCompile(`^arn:[a-z-]+:iam::[0-9]{12}:role/(?:.*/)?(?P<role>[^/]+)$`), Strict: true,
 	}
 	optionalRoleQuestion = func(q Question) Question {
-		q.Optional, q.Prompt = true, "ARN of that role, so that instances with the same one share its sessions"
+		q.Optional, q.Prompt = true, "ARN of the machine's IAM role (instances with the same role then share credentials)"
 		return q
 	}(roleARNQuestion)
-	awsRolePolicyStep = Step{Instruction: "let the role use the data store", Command: "aws iam put-role-policy --role-name {role} " + awsPolicyArgs}
-	awsUserPolicyStep = Step{Instruction: "let the user to whom the keys belong use the data store", Command: "aws iam put-user-policy --user-name USER " + awsPolicyArgs}
+	awsRolePolicyStep = Step{Instruction: "give the role access to the data store", Command: "aws iam put-role-policy --role-name {role} " + awsPolicyArgs}
+	awsUserPolicyStep = Step{Instruction: "give the IAM user who owns the access key access to the data store", Command: "aws iam put-user-policy --user-name USER " + awsPolicyArgs}
 
 	aws = Provider{Name: "aws", Title: "AWS HealthImaging", Methods: []AuthMethod{
 		{
-			Name: "instance-profile", Title: "the role that EC2, ECS or EKS gives to what runs there",
+			Name: "instance-profile", Title: "the IAM role of the EC2 instance, ECS task or EKS pod",
 			Questions: joinQuestions(awsArchiveQuestions, questionList{optionalRoleQuestion}), Settings: mergeSettings(awsSettings, settingsMap{"UseInstanceProfile": true, "RoleArn": "{role-arn}"}),
-			GrantSteps: []Step{{Instruction: "give the machine a role: an instance profile (EC2), a task role (ECS), a pod identity (EKS)"}, awsRolePolicyStep},
+			GrantSteps: []Step{{Instruction: "give the machine a role: an instance profile (EC2), a task role (ECS) or a pod identity (EKS)"}, awsRolePolicyStep},
 		},
 		{
 			Name: "keys", Title: "a long-term access key",
 			Questions: joinQuestions(awsArchiveQuestions, questionList{
-				{Name: "access-key-id", Prompt: "access key id", Example: "AKIAIOSFODNN7EXAMPLE"},
+				{Name: "access-key-id", Prompt: "access key ID", Example: "AKIAIOSFODNN7EXAMPLE"},
 				{Name: "secret-access-key-file", Kind: Secret, Prompt: "secret access key", Example: "/etc/orthanc/archive.secret", Default: "{folder}/{name}.secret"},
 			}),
 			Settings: mergeSettings(awsSettings, settingsMap{"AccessKeyId": "{access-key-id}", "SecretAccessKeyFile": "{secret-access-key-file}"}), GrantSteps: []Step{awsUserPolicyStep},
 		},
 		{
-			Name: "profile", Title: "a profile of the file that AWS's tools use",
-			Questions: joinQuestions(awsArchiveQuestions, questionList{{Name: "profile", Prompt: "name of the profile, as the user that runs Orthanc has it", Example: "orthanc"}}),
+			Name: "profile", Title: "a profile in the AWS credentials file",
+			Questions: joinQuestions(awsArchiveQuestions, questionList{{Name: "profile", Prompt: "name of the profile in the AWS credentials file of Orthanc's user", Example: "orthanc"}}),
 			Settings:  mergeSettings(awsSettings, settingsMap{"Profile": "{profile}"}), GrantSteps: []Step{awsUserPolicyStep},
 		},
 		{
-			Name: "web-identity", Title: "a role, for a token that another provider writes to a file",
+			Name: "web-identity", Title: "an IAM role, assumed with a token file from another identity provider",
 			Questions: joinQuestions(awsArchiveQuestions, questionList{
-				{Name: "web-identity-token-file", Kind: File, Prompt: "file with that token", Example: "/var/run/secrets/tokens/aws"}, roleARNQuestion,
+				{Name: "web-identity-token-file", Kind: File, Prompt: "file that contains the web identity token", Example: "/var/run/secrets/tokens/aws"}, roleARNQuestion,
 			}),
 			Settings:   mergeSettings(awsSettings, settingsMap{"WebIdentityTokenFile": "{web-identity-token-file}", "RoleArn": "{role-arn}"}),
-			GrantSteps: []Step{{Instruction: "the role's trust policy must allow sts:AssumeRoleWithWebIdentity to the token's issuer, audience and subject (iss, aud, sub)"}, awsRolePolicyStep},
+			GrantSteps: []Step{{Instruction: "the role's trust policy must allow sts:AssumeRoleWithWebIdentity for the token's issuer, audience and subject (iss, aud, sub)"}, awsRolePolicyStep},
 		},
 		{
 			Name: "oidc", Title: "a client of your own identity provider (OIDC), without AWS keys",
 			Questions: joinQuestions(dataStoreQuestions, tokenQuestions, secretQuestions), Settings: mergeSettings(clientSettings, secretSettings),
 			GrantSteps: []Step{
 				{
-					Instruction: "check that the data store has a Lambda authorizer for the provider's tokens. It is set when the data store is created (--lambda-authorizer-arn), later only by AWS Support",
+					Instruction: "check that the data store has a Lambda authorizer for the provider's tokens. It is set when the data store is created (--lambda-authorizer-arn). Only AWS Support can add it later",
 					Command:     "aws medical-imaging get-datastore --region {region} --datastore-id {datastore} --query datastoreProperties.lambdaAuthorizerArn",
 				},
-				{Instruction: "let the role that the authorizer returns use the data store", Command: "aws iam put-role-policy --role-name ROLE " + awsPolicyArgs},
-				{Instruction: "let the provider issue JWTs with the claims exp and iat. HealthImaging accepts them for at most 12 hours"},
+				{Instruction: "give the role that the authorizer returns access to the data store", Command: "aws iam put-role-policy --role-name ROLE " + awsPolicyArgs},
+				{Instruction: "configure the identity provider to issue JWTs with the claims exp and iat. HealthImaging accepts them for at most 12 hours"},
 			},
 		},
 	}}

@@ -3,6 +3,8 @@ package setup
 import (
 	"maps"
 	"slices"
+
+	"orthanc-oauth/internal/app/config"
 )
 
 type (
@@ -23,39 +25,40 @@ func mergeSettings(parts ...settingsMap) settingsMap {
 // These questions and settings apply to every kind of server.
 var (
 	archiveQuestion = Question{
-		Name: "url", Kind: URL, Prompt: "root of the archive's DICOMweb service", Example: "https://archive.example.com/dicom-web/",
+		Name: "url", Kind: URL, Prompt: "base URL of the archive's DICOMweb service", Example: "https://archive.example.com/dicom-web/",
 	}
 	caFileQuestion = Question{
 		Name: "ca-file", Kind: File, Optional: true, FlagOnly: true, Example: "/etc/ssl/hospital-ca.pem",
-		Prompt: "PEM file of the CA that signed the archive's certificate, if it is a private CA",
+		Prompt: "PEM file of the private CA that signed the certificates of the archive and the identity provider",
 	}
 	serverSettings = settingsMap{"Url": "{url}", "VerifySSL": "{ca-file}"}
 
 	peersQuestion = Question{
 		Name: "peers", Optional: true, Example: "orthanc-1.example.com,orthanc-2.example.com",
-		Prompt: "host names of all instances that share tokens, this one included",
+		Prompt: "host names of all instances that share tokens, including this one, separated by commas",
 	}
 	gossipSettings = settingsMap{"SecretKey": "{gossip-key}", "SecretKeyFile": "{gossip-key-file}"}
 )
 
 // These questions and settings identify and authenticate an OAuth client.
 var (
-	clientIDQuestion = Question{Name: "client-id", Prompt: "client id at the provider", Example: "orthanc"}
+	clientIDQuestion = Question{Name: "client-id", Prompt: "client ID that the identity provider knows Orthanc by", Example: "orthanc"}
 	clientSettings   = mergeSettings(serverSettings, settingsMap{"TokenEndpoint": "{token-endpoint}", "ClientId": "{client-id}", "Scope": "{scope}", "Audience": "{audience}"})
 
 	secretQuestions = questionList{
 		{Name: "client-secret-file", Kind: Secret, Prompt: "client secret", Example: "/etc/orthanc/archive.secret", Default: "{folder}/{name}.secret", Alternative: "client-secret-env"},
-		{Name: "client-secret-env", Optional: true, FlagOnly: true, Prompt: "Orthanc's environment variable with the client secret", Example: "ARCHIVE_SECRET"},
+		{Name: "client-secret-env", Optional: true, FlagOnly: true, Prompt: "name of the environment variable in which Orthanc finds the client secret", Example: "ARCHIVE_SECRET"},
+		{Name: "client-secret-expires", Kind: Date, Optional: true, FlagOnly: true, Prompt: "date on which the client secret expires", Example: "2028-03-31"},
 	}
-	secretSettings = settingsMap{"ClientSecretFile": "{client-secret-file}", "ClientSecretEnv": "{client-secret-env}"}
+	secretSettings = settingsMap{"ClientSecretFile": "{client-secret-file}", "ClientSecretEnv": "{client-secret-env}", config.SecretExpiryKey: "{client-secret-expires}"}
 
 	keyPasswordQuestion = Question{
 		Name: "private-key-password-file", Kind: File, Optional: true, FlagOnly: true,
-		Prompt: "file with the password of an encrypted private key", Example: "/etc/orthanc/archive.password",
+		Prompt: "file that contains the password of an encrypted private key", Example: "/etc/orthanc/archive.password",
 	}
 	keyQuestions = questionList{
 		{Name: "private-key-file", Kind: Key, Prompt: "private key (PEM, JWK or PFX)", Example: "/etc/orthanc/archive.key", Default: "{folder}/{name}.key"},
-		{Name: "key-id", Optional: true, FlagOnly: true, Prompt: "name of the key at the provider (kid)", Example: "orthanc-1", Default: "{own-key-id}"},
+		{Name: "key-id", Optional: true, FlagOnly: true, Prompt: "key ID (kid) under which the identity provider knows the key", Example: "orthanc-1", Default: "{own-key-id}"},
 		keyPasswordQuestion,
 	}
 	keySettings = settingsMap{"PrivateKeyFile": "{private-key-file}", "KeyId": "{key-id}", "PrivateKeyPasswordFile": "{private-key-password-file}"}
@@ -66,7 +69,7 @@ var (
 func tokenEndpointQuestion(urlTemplate string) Question {
 	return Question{
 		Name: "token-endpoint", Kind: URL, FlagOnly: urlTemplate != "", Default: urlTemplate,
-		Prompt: "the provider's token endpoint", Example: "https://login.example.com/oauth2/token",
+		Prompt: "URL of the identity provider's token endpoint", Example: "https://login.example.com/oauth2/token",
 	}
 }
 

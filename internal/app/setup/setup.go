@@ -3,20 +3,25 @@
 // permissions that an administrator must grant at the provider.
 //
 // The definitions are tables in clouds.go and oauth_providers.go. Their strings are templates in
-// which a placeholder such as {client-id} is replaced by the answer of that name. The package does
-// not prompt, write files or send requests.
+// which a placeholder such as {client-id} is replaced by the answer of that name. [ConfigFile] adds
+// the settings to the text of an existing file. The package does not prompt, write files or send
+// requests.
 package setup
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"net/url"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
+	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/util/safefile"
 	"orthanc-oauth/internal/util/sanitize"
 )
@@ -61,6 +66,7 @@ type Kind int
 // The kinds of answers.
 const (
 	Text   Kind = iota
+	Date        // a day, in any format that config.ParseDate accepts
 	URL         // http or https
 	File        // an existing file
 	Secret      // a file with a secret; created from the input unless a flag names one
@@ -72,6 +78,8 @@ type Step struct {
 	Instruction  string `json:"do"`
 	Command      string `json:"run,omitempty"`
 	CommandNeeds string `json:"-"` // omit Command unless this answer is known
+	// Placeholders are the words in Command that the user must replace. ExpandSteps sets them.
+	Placeholders []string `json:"-"`
 }
 
 // Answers maps names to answers. A name is that of a question, of a group in Question.Pattern, or
@@ -95,18 +103,18 @@ func (p Provider) FindMethod(name string, given []string) (AuthMethod, error) {
 	for i, m := range p.Methods {
 		names[i] = m.Name
 		if unknown := m.firstUnknownQuestion(given); name == m.Name && unknown != "" {
-			return AuthMethod{}, fmt.Errorf("--%s is of no use with --with %s; remove one of the two", unknown, name)
+			return AuthMethod{}, fmt.Errorf("--%s cannot be used together with --with %s; remove one of them", unknown, name)
 		} else if name == m.Name {
 			return m, nil
 		}
 	}
 	if name != "" {
-		return AuthMethod{}, fmt.Errorf("--with %q: allowed are %s", name, strings.Join(names, ", "))
+		return AuthMethod{}, fmt.Errorf("--with %q is not a known method; choose one of: %s", name, strings.Join(names, ", "))
 	}
 	if matching := p.MatchingMethods(given); len(matching) > 0 {
 		return matching[0], nil
 	}
-	return AuthMethod{}, fmt.Errorf("--%s do not belong together; choose one way by --with: %s", strings.Join(given, " and --"), strings.Join(names, ", "))
+	return AuthMethod{}, fmt.Errorf("--%s belong to different authentication methods; use only the flags of one method (--with %s)", strings.Join(given, " and --"), strings.Join(names, " or "))
 }
 
 // firstUnknownQuestion returns the first of the given questions that the method does not have, or
@@ -143,7 +151,7 @@ func (p Provider) ExampleCommand() string {
 func (q Question) Usage() string {
 	description := q.Prompt
 	if q.Kind == Secret || q.Kind == Key {
-		description = "file with the " + description
+		description = "file that contains the " + description
 	}
 	return description + ", such as " + q.Example
 }
@@ -163,28 +171,47 @@ func (a Answers) Add(q Question, answer string) error {
 	}
 	searchText := answer
 	switch q.Kind {
+	case Date:
+		date, err := config.ParseDate(answer)
+		if err != nil {
+			return fmt.Errorf("--%s: %w", q.Name, err)
+		}
+		answer = date.Format(time.DateOnly)
 	case URL:
 		u, err := url.Parse(answer)
 		if err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http" {
-			return fmt.Errorf("--%s is not a valid URL; write it like %s", q.Name, q.Example)
+			return fmt.Errorf("--%s is not a valid URL; example: %s", q.Name, q.Example)
 		}
 	case File, Secret, Key:
-		var err error
+		err := RejectPastedSecret(answer)
+		if err != nil {
+			return fmt.Errorf("--%s: %w", q.Name, err)
+		}
 		if answer, err = filepath.Abs(answer); err != nil {
 			return fmt.Errorf("--%s: %w", q.Name, err)
 		}
 		content, err := new(safefile.Reader).Read(answer, maxFileBytes)
 		if err != nil {
-			return fmt.Errorf("--%s: %w; name a file that is there and that you may read", q.Name, err)
+			return fmt.Errorf("--%s: %w", q.Name, err)
 		}
 		searchText = string(content)
 	}
 	if !a.addSubmatches(q.Pattern, searchText) && q.Strict {
-		return fmt.Errorf("--%s is not as expected; write it like %s", q.Name, q.Example)
+		return fmt.Errorf("--%s is not valid; expected: %s", q.Name, q.Usage())
 	}
 	a[q.Name] = answer
 	if q.Derive != nil {
 		maps.Copy(a, q.Derive(answer))
+	}
+	return nil
+}
+
+// RejectPastedSecret returns an error if name neither exists nor looks like a path. People paste a
+// secret where the name of its file belongs, so the error leaves out the name. Call it before
+// opening the file, because the errors of that include the name.
+func RejectPastedSecret(name string) error {
+	if _, err := os.Lstat(name); err != nil && !safefile.LooksLikePath(name) {
+		return errors.New("no such file; give the name of a file, not its content (the value is not shown, because it could be a secret)")
 	}
 	return nil
 }
@@ -236,17 +263,37 @@ func (a Answers) ExpandSteps(steps []Step) []Step {
 	for i, s := range steps {
 		filled[i].Instruction = fill(s.Instruction, asText)
 		if s.CommandNeeds == "" || a[s.CommandNeeds] != "" {
-			filled[i].Command = fill(s.Command, sanitize.ShellArgOrPlaceholder)
+			filled[i].Command, filled[i].Placeholders = fill(s.Command, sanitize.ShellArgOrPlaceholder), a.placeholdersIn(s.Command)
 		}
 	}
 	return filled
 }
 
+// userPlaceholder matches a reference to an answer, or a word in capitals that the user replaces.
+var userPlaceholder = regexp.MustCompile(placeholder.String() + `|\b[A-Z]{2,}\b`)
+
+// placeholdersIn returns the words that the user must replace in the expansion of a command
+// template.
+func (a Answers) placeholdersIn(command string) (words []string) {
+	for _, match := range userPlaceholder.FindAllString(command, -1) {
+		name := strings.Trim(match, "{}")
+		word := sanitize.ShellArgOrPlaceholder(a[name], name)
+		if word != a[name] && word != "DICOM" && !slices.Contains(words, word) { // DICOM is part of a role's name
+			words = append(words, word)
+		}
+	}
+	return words
+}
+
+// peers returns the hosts in the answer to the question about peers.
+func (a Answers) peers() []string {
+	return strings.FieldsFunc(a[peersQuestion.Name], func(r rune) bool { return r == ',' || r == ' ' })
+}
+
 // Section returns the content of an Orthanc configuration file with one server.
 func (m AuthMethod) Section(server string, a Answers) map[string]any {
 	section := settingsMap{"Servers": settingsMap{server: a.expandObject(m.Settings)}}
-	isSeparator := func(r rune) bool { return r == ',' || r == ' ' }
-	if hosts := strings.FieldsFunc(a[peersQuestion.Name], isSeparator); len(hosts) > 0 {
+	if hosts := a.peers(); len(hosts) > 0 {
 		section["CacheBackend"], section["Gossip"] = "gossip", mergeSettings(a.expandObject(gossipSettings), settingsMap{"Peers": hosts})
 	}
 	return settingsMap{"DicomWebOAuth": section}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -56,7 +57,7 @@ func TestProviders_TemplatesUseOnlyKnownAnswers(t *testing.T) {
 func TestExpandSteps_UsesPlaceholdersForUnknownOrUnsafeAnswers(t *testing.T) {
 	a := Answers{"role": "orthanc", "client-id": "x; reboot"}
 	got := a.ExpandSteps([]Step{{Instruction: "use {role} in {region} for {client-id}", Command: `put {"a": {"b": 1}} {role} {client-id}`}})
-	if want := (Step{Instruction: "use orthanc in REGION for x; reboot", Command: `put {"a": {"b": 1}} orthanc CLIENT-ID`}); got[0] != want {
+	if want := (Step{Instruction: "use orthanc in REGION for x; reboot", Command: `put {"a": {"b": 1}} orthanc CLIENT-ID`, Placeholders: []string{"CLIENT-ID"}}); !reflect.DeepEqual(got[0], want) {
 		t.Errorf("%+v, want %+v", got[0], want)
 	}
 }

@@ -1,0 +1,159 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	accounts "os/user"
+	"path/filepath"
+	"strconv"
+	"syscall"
+	"time"
+
+	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/setup"
+)
+
+// Init usually runs as root, which can read every file. Orthanc runs as its own user, and does not
+// start if it cannot read a file that the configuration names. This file closes that gap.
+
+// orthancUser returns the IDs of the user "orthanc", or nil if the machine has no such user.
+func orthancUser() *syscall.Credential {
+	account, err := accounts.Lookup("orthanc")
+	if err != nil {
+		return nil
+	}
+	groups, _ := account.GroupIds() // on error, only the primary group counts
+	var ids []uint32
+	for _, text := range append([]string{account.Uid, account.Gid}, groups...) {
+		id, err := strconv.ParseUint(text, 10, 32)
+		if err != nil {
+			return nil
+		}
+		ids = append(ids, uint32(id))
+	}
+	return &syscall.Credential{Uid: ids[0], Gid: ids[1], Groups: ids[2:]}
+}
+
+// accessTimeout limits a permission test, which can hang on a network file system.
+const accessTimeout = 10 * time.Second
+
+// isDeniedToOrthanc reports whether test(1) with the given option is known to fail for Orthanc's
+// user. Asking the kernel as that user covers parent folders, links and access control lists. The
+// result is false if there is no such user, or if this process may not switch to it.
+func isDeniedToOrthanc(option, path string) bool {
+	user := orthancUser()
+	if user == nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), accessTimeout)
+	defer cancel()
+	test := exec.CommandContext(ctx, "/bin/sh", "-c", `test "$1" "$2"`, "sh", option, path)
+	test.Dir, test.Env, test.SysProcAttr = "/", []string{}, &syscall.SysProcAttr{Credential: user}
+	exit, ok := errors.AsType[*exec.ExitError](test.Run())
+	return ok && exit.ExitCode() == 1
+}
+
+func orthancCannotRead(file string) bool { return isDeniedToOrthanc("-r", file) }
+
+// orthancCannotReach reports whether a folder on the path to file is closed to Orthanc's user, so
+// that no change to the file itself would help.
+func orthancCannotReach(file string) bool { return isDeniedToOrthanc("-e", file) }
+
+// prepareForOrthancUser deals with the files that the user has named and that Orthanc cannot read,
+// before anything is written to Orthanc's folder. A CA file is copied. Credentials are not, because
+// a copy would go stale when the original is rotated.
+func (d *configDraft) prepareForOrthancUser() error {
+	if !d.isReadByOrthanc() {
+		return nil
+	}
+	for _, q := range d.method.Questions {
+		file := d.answers[q.Name]
+		if q.Kind < setup.File || file == "" || filepath.Dir(file) == d.answers["folder"] {
+			continue
+		}
+		switch {
+		case q.Name == "ca-file" && orthancCannotRead(file):
+			if err := d.prepareCACopy(file); err != nil {
+				return err
+			}
+		case !d.force && orthancCannotReach(file): // --force is for an Orthanc that runs as another user
+			target := shellArg(filepath.Join(d.answers["folder"], d.server+"."+q.Name), "target")
+			return fmt.Errorf("--%s: the user orthanc may not open the folder of %s, so Orthanc would not start; nothing was written. Copy the file with: install -o orthanc -m 600 %s %s and then run init with --%s %s",
+				q.Name, file, shellArg(file, "file"), target, q.Name, target)
+		}
+	}
+	return nil
+}
+
+// prepareCACopy makes the configuration use a copy of the CA file in its own folder.
+func (d *configDraft) prepareCACopy(original string) error {
+	content, err := os.ReadFile(original)
+	if err != nil {
+		return fmt.Errorf("--ca-file: %w", err)
+	}
+	target := filepath.Join(d.answers["folder"], d.server+".ca.pem")
+	if old, err := os.ReadFile(target); err != nil || string(old) != string(content) {
+		// The copy is private, because a PEM file can also contain a key.
+		d.newFiles = append(d.newFiles, pendingFile{target, config.NewSecret(string(content)), !fileExists(target), secretMode})
+	}
+	d.answers["ca-file"] = target
+	d.warn(fmt.Sprintf("the user orthanc cannot read %s, so the configuration uses a copy, %s; update the copy if the CA changes", original, target))
+	return nil
+}
+
+// giveFilesToOrthanc makes Orthanc's user the owner of the files that init has written, and warns
+// about any file that this user still cannot read. A configuration to which init has only added a
+// server keeps its owner.
+func (d *configDraft) giveFilesToOrthanc() {
+	files := d.ownSecretFiles()
+	for _, f := range d.newFiles {
+		if f.mode == secretMode {
+			files = append(files, f.name)
+		}
+	}
+	if d.existing == nil {
+		files = append(files, d.output)
+	}
+	user := orthancUser()
+	for _, file := range files {
+		if user == nil || os.Lchown(file, int(user.Uid), int(user.Gid)) != nil {
+			d.needsChown = true
+		}
+	}
+	for _, file := range d.sharedFiles() {
+		if orthancCannotRead(file) {
+			d.warn("the user orthanc cannot read " + file + "; Orthanc will not start with this configuration until you have followed the next steps below")
+		}
+	}
+}
+
+// accessSteps returns the steps that let Orthanc's user read the configuration, which will be in
+// configFile, and everything that it refers to.
+func (d *configDraft) accessSteps(configFile string) (steps []setup.Step) {
+	var toChown []string
+	if d.needsChown {
+		toChown = append([]string{configFile}, d.ownSecretFiles()...)
+	}
+	for _, file := range d.sharedFiles() {
+		switch {
+		case !orthancCannotRead(file):
+		case orthancCannotReach(file):
+			steps = append(steps, setup.Step{
+				Instruction: "copy " + file + " to a folder that Orthanc can open, and enter the new path in " + configFile,
+				Command:     "install -o orthanc -m 600 " + shellArgs(file, orthancFolder+"/"),
+			})
+		default:
+			toChown = append(toChown, file)
+		}
+	}
+	if len(toChown) > 0 {
+		steps = append(steps, setup.Step{Instruction: "let Orthanc's user read these files", Command: "chown orthanc: " + shellArgs(toChown...)})
+	}
+	if name := d.answers["client-secret-env"]; name != "" {
+		steps = append(steps, setup.Step{Instruction: "set " + name + " in the environment of the Orthanc service, which does not inherit it from this shell. Orthanc will not start without it"})
+	}
+	return steps
+}

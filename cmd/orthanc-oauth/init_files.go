@@ -1,0 +1,255 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/setup"
+)
+
+// pendingFile is a secret, key or CA file that will be written next to the configuration.
+type pendingFile struct {
+	name    string
+	content config.Secret
+	isNew   bool
+	mode    fs.FileMode
+}
+
+// loadExistingFile decides what happens to an output file that exists: it is replaced, the server
+// is added to it, or init fails.
+func (d *configDraft) loadExistingFile() error {
+	if !fileExists(d.output) {
+		return nil
+	}
+	d.replace = true
+	if d.force || config.SetsNothing(d.output) { // such as the example from the package
+		return nil
+	}
+	file, err := readConfigFile(d.output)
+	switch {
+	case err != nil:
+		return fmt.Errorf("cannot add a server to %s: %w; correct the file, or replace it with --force", d.output, err)
+	case file.HasServer(d.server) && !d.update:
+		return fmt.Errorf("server %q already exists in %s; to add another archive, choose a new name with --name; to change this one, add --update; to replace the whole file, add --force", d.server, d.output)
+	}
+	d.existing = &file
+	return nil
+}
+
+func readConfigFile(name string) (setup.ConfigFile, error) {
+	if info, err := os.Stat(name); err == nil && info.IsDir() {
+		return setup.ConfigFile{}, errors.New("it is a folder")
+	}
+	files, err := config.ReadAgain(name)
+	if err != nil {
+		return setup.ConfigFile{}, err
+	}
+	return setup.ParseConfigFile(string(files[0].Text))
+}
+
+func fileExists(name string) bool {
+	_, err := os.Lstat(name)
+	return err == nil
+}
+
+// isReadByOrthanc reports whether the output file is part of an Orthanc's configuration folder, so
+// that a mistake in it would keep Orthanc from starting.
+func (d *configDraft) isReadByOrthanc() bool {
+	folder := filepath.Dir(d.output)
+	return strings.EqualFold(filepath.Ext(d.output), ".json") && (folder == orthancFolder || fileExists(filepath.Join(folder, "orthanc.json")))
+}
+
+// rejectSectionInOtherFile fails if another file in Orthanc's folder already has the section.
+// Orthanc does not start with two of them.
+func (d *configDraft) rejectSectionInOtherFile() error {
+	if !d.isReadByOrthanc() {
+		return nil
+	}
+	folder := filepath.Dir(d.output)
+	entries, _ := os.ReadDir(folder) // the caller reports an unusable folder
+	for _, entry := range entries {
+		name := filepath.Join(folder, entry.Name())
+		if name == d.output || !strings.EqualFold(filepath.Ext(name), ".json") {
+			continue
+		}
+		if file, err := readConfigFile(name); err == nil && file.HasOrthancSection() {
+			return fmt.Errorf("%s already has settings for orthanc-oauth, and Orthanc does not start if two files have them; to add the server to that file, run init with --output %s and without --force", name, shellArg(name, "file"))
+		}
+	}
+	return nil
+}
+
+// writeFiles writes the secrets, validates the configuration and writes it. On failure, it removes
+// the files that it has created and restores those that it has replaced.
+func (d *configDraft) writeFiles() (err error) {
+	for _, f := range d.newFiles {
+		undo, writeErr := d.writePendingFile(f)
+		if writeErr != nil {
+			return fmt.Errorf("cannot write %s: %w", f.name, writeErr)
+		}
+		defer func() {
+			if err != nil {
+				err = errors.Join(err, undo())
+			}
+		}()
+	}
+	if err := d.writeConfig(); err != nil {
+		return err
+	}
+	d.giveFilesToOrthanc()
+	return nil
+}
+
+// writePendingFile writes f, and returns a function that undoes this.
+func (d *configDraft) writePendingFile(f pendingFile) (undo func() error, err error) {
+	remove := func() error { return os.Remove(f.name) }
+	if f.isNew {
+		return remove, writeFileDurably(f.name, f.content.Reveal(), f.mode, false)
+	}
+	backup, err := backUpFile(f.name)
+	if err != nil {
+		return nil, err
+	}
+	undo = func() error {
+		// The rename does nothing if both names are still links to the same file.
+		return errors.Join(os.Rename(backup, f.name), os.RemoveAll(backup))
+	}
+	if err := writeFileDurably(f.name, f.content.Reveal(), f.mode, true); err != nil {
+		return nil, errors.Join(err, undo())
+	}
+	d.backups = append(d.backups, backup)
+	return undo, nil
+}
+
+// backUpFile keeps a file under a second name in the same folder, and returns that name. It never
+// overwrites an earlier backup, which may be the only copy of a working secret.
+func backUpFile(name string) (backup string, err error) {
+	for n := 1; backup == "" || fileExists(backup); n++ {
+		backup = filepath.Join(filepath.Dir(name), fmt.Sprintf("previous-%d.%s", n, filepath.Base(name)))
+	}
+	if os.Link(name, backup) == nil { // a hard link also keeps the owner and the mode
+		return backup, nil
+	}
+	content, err := os.ReadFile(name)
+	if err != nil {
+		return "", err
+	}
+	return backup, writeFileDurably(backup, string(content), secretMode, false)
+}
+
+// removeBackups removes the replaced secrets once the new ones are known to work.
+func (d *configDraft) removeBackups() {
+	d.backups = slices.DeleteFunc(d.backups, func(name string) bool { return os.Remove(name) == nil })
+}
+
+// writeConfig validates the configuration and writes it to the output file.
+func (d *configDraft) writeConfig() error {
+	answers := maps.Clone(d.answers)
+	if answers["peers"] != "" && answers["gossip-key-file"] == "" {
+		// The existing file has the gossip secret. This one only lets the new settings be validated
+		// on their own, and is never written.
+		answers["gossip-key"] = newKey()
+	}
+	text, conf, err := d.renderAndValidate(d.method.Section(d.server, answers))
+	if err != nil {
+		return err
+	}
+	d.conf = conf
+	if d.existing == nil {
+		err = writeFileDurably(d.output, text, settingsMode, d.replace)
+	} else {
+		if text, err = d.addToExistingFile(); err != nil {
+			return fmt.Errorf("%s was not changed: %w", d.output, err)
+		}
+		err = rewriteFileDurably(d.output, text)
+	}
+	if err != nil {
+		return fmt.Errorf("cannot write the configuration: %w", err)
+	}
+	d.replace = true
+	d.written, err = setup.ParseConfigFile(text)
+	return err
+}
+
+// addToExistingFile returns the text of the existing file with the server in it. It fails if the
+// change would add an error to the file. Errors that the file already has are only reported as
+// warnings, because they may be due to this shell, which lacks Orthanc's environment variables.
+func (d *configDraft) addToExistingFile() (string, error) {
+	edited, err := d.existing.WithServer(d.server, d.method, d.answers, d.update)
+	if err != nil {
+		return "", err
+	}
+	_, oldProblems, oldErr := validateConfig([]config.File{{Text: []byte(d.existing.Text())}}, false, d.output)
+	conf, problems, err := validateConfig([]config.File{{Text: []byte(edited.Text())}}, false, d.output)
+	if err := errors.Join(oldErr, err); err != nil {
+		return "", err
+	}
+	for _, p := range problems {
+		if !slices.ContainsFunc(oldProblems, func(old *config.Error) bool { return old.Message == p.Message && old.Server == p.Server }) {
+			return "", errors.New(p.String())
+		}
+		d.warn("the file already had this error: " + p.String())
+	}
+	switch {
+	case len(problems) > 0:
+	case slices.ContainsFunc(conf.Servers, func(s config.Server) bool { return s.Name == d.server }):
+		d.conf = conf // the test then uses the file's other settings too, such as a proxy
+	default:
+		d.warn(fmt.Sprintf(`Orthanc will not use server %q, because "Enabled" is false in %s`, d.server, d.output))
+	}
+	return edited.Text(), nil
+}
+
+func (d *configDraft) warn(text string) {
+	if !slices.Contains(d.warnings, text) {
+		d.warnings = append(d.warnings, text)
+	}
+}
+
+// renderAndValidate returns the text of a new configuration file and the parsed configuration. It
+// validates the text as the check command does.
+func (d *configDraft) renderAndValidate(section map[string]any) (string, *config.Config, error) {
+	var text strings.Builder
+	if err := writeJSON(&text, section); err != nil {
+		return "", nil, err
+	}
+	conf, problems, err := validateConfig([]config.File{{Text: []byte(text.String())}}, false, "")
+	if err == nil && len(problems) > 0 {
+		err = d.errorsWithFlagNames(problems)
+	}
+	return text.String(), conf, err
+}
+
+// ownSecretFiles returns the secret files that init has created in this run or an earlier one.
+func (d *configDraft) ownSecretFiles() (files []string) {
+	for _, q := range d.method.Questions {
+		if file := d.answers[q.Name]; q.Kind >= setup.Secret && file != "" && file == d.answers.Expand(q.Default) {
+			files = append(files, file)
+		}
+	}
+	if file := d.answers["gossip-key-file"]; file != "" {
+		files = append(files, file)
+	}
+	return files
+}
+
+// sharedFiles returns the absolute names of the files that the written configuration needs on every
+// instance.
+func (d *configDraft) sharedFiles() (files []string) {
+	for _, name := range d.written.SharedFiles() {
+		if !filepath.IsAbs(name) {
+			name = filepath.Join(filepath.Dir(d.output), name)
+		}
+		if fileExists(name) && !slices.Contains(files, name) {
+			files = append(files, name)
+		}
+	}
+	return files
+}

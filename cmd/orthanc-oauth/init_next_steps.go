@@ -1,0 +1,104 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/setup"
+	"orthanc-oauth/internal/netx/netutil"
+	"orthanc-oauth/internal/util/sanitize"
+)
+
+// checkAndRestartCommand restarts Orthanc only if it will start again.
+const checkAndRestartCommand = "runuser -u orthanc -- orthanc-oauth check " + orthancFolder + " > /dev/null && service orthanc restart"
+
+// nextSteps returns what the user has to do after the test that r describes.
+func (d *configDraft) nextSteps(r *initReport) (steps []setup.Step) {
+	switch {
+	case r.Failure != nil:
+		steps = append(steps, d.retryAfterFailure())
+	case !r.OK:
+		steps = append(steps, setup.Step{Instruction: "when the identity provider is set up, test the connection", Command: d.retryCommand(false)})
+	}
+	for _, backup := range d.backups {
+		steps = append(steps, setup.Step{Instruction: "init replaced a file and saved its previous content in " + backup + ". Delete that copy when you no longer need it"})
+	}
+	if r.Failure != nil {
+		return steps
+	}
+	return append(steps, d.deploymentSteps()...)
+}
+
+// retryAfterFailure returns the step that repeats a failed test.
+func (d *configDraft) retryAfterFailure() setup.Step {
+	step := setup.Step{Instruction: "fix the error above, then run the command below.", Command: d.retryCommand(d.prompter != nil)}
+	for _, q := range d.method.Questions {
+		switch file := d.answers[q.Name]; {
+		case q.Kind != setup.Secret || file == "":
+		case d.prompter != nil && file == d.answers.Expand(q.Default):
+			step.Instruction += " It lets you enter the " + q.Prompt + " again."
+		default:
+			step.Instruction += " If the " + q.Prompt + " is wrong, first correct it in " + file + "."
+		}
+	}
+	if d.answers["ca-file"] == "" {
+		step.Instruction += " If a certificate is from a private CA, add --ca-file with the CA's PEM file."
+	}
+	return step
+}
+
+// retryCommand returns a command line that repeats this run and keeps the rest of the file. It asks
+// no questions, except for a typed secret if askForSecret is true.
+func (d *configDraft) retryCommand(askForSecret bool) string {
+	words := []string{"orthanc-oauth", "init", d.provider.Name, "--with", d.method.Name}
+	for _, q := range d.method.Questions {
+		answer := d.answers[q.Name]
+		if answer != "" && (answer != d.answers.Expand(q.Default) || q.Kind == setup.Secret && !askForSecret) {
+			words = append(words, "--"+q.Name, shellArg(answer, q.Name))
+		}
+	}
+	if d.cmd.Flag("name").Changed {
+		words = append(words, "--name", shellArg(d.server, "name"))
+	}
+	if d.cmd.Flag("output").Changed {
+		words = append(words, "--output", shellArg(d.output, "output"))
+	}
+	return strings.Join(append(words, "--update"), " ")
+}
+
+// deploymentSteps returns the steps that put the written configuration to use on all instances.
+func (d *configDraft) deploymentSteps() (steps []setup.Step) {
+	add := func(text, command string) { steps = append(steps, setup.Step{Instruction: text, Command: command}) }
+	file := d.output
+	if !d.isReadByOrthanc() {
+		file = filepath.Join(orthancFolder, strings.TrimSuffix(filepath.Base(file), ".json")+".json")
+		add("copy the configuration to Orthanc's folder. Leave the files that it refers to where they are",
+			"cp -pi "+shellArg(d.output, "configuration-file")+" "+shellArg(file, "file"))
+	}
+	steps = append(steps, d.accessSteps(file)...)
+	where := ""
+	if d.conf.Backend == config.BackendGossip {
+		where = "on each instance, "
+		add(fmt.Sprintf("open port %d, TCP and UDP, between the instances", d.conf.Gossip.BindPort), "")
+	}
+	for _, host := range slices.DeleteFunc(otherHosts(d.conf.Gossip), isSelfOrService) {
+		add("install the packages on "+host+", then copy the files there",
+			"tar -chP "+shellArgs(append([]string{file}, d.sharedFiles()...)...)+" | ssh "+sanitize.ShellArgOrPlaceholder(host, "host")+" tar -xP")
+	}
+	add(where+"check the configuration as Orthanc's user, and restart Orthanc if it is valid", checkAndRestartCommand)
+	add("after a few seconds, check that the status is healthy", "orthanc-oauth status")
+	return steps
+}
+
+// isSelfOrService reports whether host is this machine's name or a service name for many hosts.
+// Files cannot be copied to either.
+func isSelfOrService(host string) bool {
+	self, _ := os.Hostname() // on error, this host is listed too
+	self, _, _ = strings.Cut(self, ".")
+	name, _, _ := strings.Cut(host, ".")
+	return strings.EqualFold(name, self) || netutil.IsSRVName(host)
+}

@@ -1,0 +1,17 @@
+package main
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestCheck_DoesNotWarnAboutThePortOfARunningInstance(t *testing.T) {
+	t.Parallel()
+	instance := startSidecarFleet(t, 1)[0]
+	eventually(t, instance.hasLogged("listening"))
+	got := runCommand(t, "", "check", "--sidecar", filepath.Join(instance.dir, "sidecar.json"))
+	if got.code != exitOK || strings.Contains(got.errOut, "is in use") {
+		t.Errorf("code %d\n%s", got.code, got.errOut)
+	}
+}

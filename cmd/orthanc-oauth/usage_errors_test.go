@@ -1,0 +1,23 @@
+package main
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestUsageErrors_SayWhatToChange(t *testing.T) {
+	t.Parallel()
+	for line, want := range map[string]string{
+		"status --user a":                                  "--user requires --password-file",
+		"status --password-file a":                         "--password-file requires --user",
+		"status --user a --password-file b --token-file c": "--user and --token-file cannot be used together",
+		"init okta --force --update":                       "--force and --update cannot be used together",
+		"status --timeout 5":                               "expected: a number with a unit, such as 30s",
+		"init entra":                                       `unknown identity provider "entra"; choose one of: azure, google`,
+		"keygen file":                                      `unexpected argument "file"`,
+	} {
+		if got := runCommand(t, "", strings.Fields(line)...); got.code != exitUsage || !strings.Contains(got.errOut, want) {
+			t.Errorf("%s: code %d\n%s", line, got.code, got.errOut)
+		}
+	}
+}

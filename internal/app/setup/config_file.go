@@ -1,0 +1,167 @@
+package setup
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// ConfigFile is the text of an existing configuration file, to which a server can be added. Edits
+// keep all comments, the order of the keys, and every setting that init does not write.
+type ConfigFile struct {
+	text string
+	root *jsonValue
+}
+
+// ParseConfigFile parses an Orthanc configuration file, or a file that holds only this product's
+// section.
+func ParseConfigFile(text string) (ConfigFile, error) {
+	root, err := parseJSONObject(text)
+	return ConfigFile{text, root}, err
+}
+
+// Text returns the content of the file.
+func (f ConfigFile) Text() string { return f.text }
+
+// HasOrthancSection reports whether the file has this product's section at one of the two paths
+// where Orthanc's plugin looks for it.
+func (f ConfigFile) HasOrthancSection() bool {
+	section := f.section()
+	return section != nil && section != f.root
+}
+
+// section returns this product's section, or nil.
+func (f ConfigFile) section() *jsonValue {
+	if section := f.root.member("DicomWebOAuth"); section != nil {
+		return section
+	}
+	if section := f.root.member("DicomWeb").member("OAuth"); section != nil {
+		return section
+	}
+	isSectionKey := func(key string) bool { return f.root.member(key) != nil }
+	if f.root.member("Plugins") == nil && slices.ContainsFunc([]string{"Servers", "CacheBackend", "UsersFile"}, isSectionKey) {
+		return f.root
+	}
+	return nil
+}
+
+// servers returns the entries of Servers, which may be an object or an array.
+func (f ConfigFile) servers() []*jsonValue {
+	if servers := f.section().member("Servers"); servers != nil {
+		return servers.children
+	}
+	return nil
+}
+
+// server returns the entry of the server with the given name, or nil.
+func (f ConfigFile) server(name string) *jsonValue {
+	for _, entry := range slices.Backward(f.servers()) {
+		if entry.key == name || entry.key == "" && stringAt(f.text, entry.member("Name")) == name {
+			return entry
+		}
+	}
+	return nil
+}
+
+// HasServer reports whether the file configures a server with the given name.
+func (f ConfigFile) HasServer(name string) bool { return f.server(name) != nil }
+
+// ServerCount returns how many servers the file configures.
+func (f ConfigFile) ServerCount() int { return len(f.servers()) }
+
+// HasGossipSecret reports whether the file sets the gossip secret in any way.
+func (f ConfigFile) HasGossipSecret() bool {
+	gossip := f.section().member("Gossip")
+	return gossip.member("SecretKey") != nil || gossip.member("SecretKeyFile") != nil || gossip.member("SecretKeyEnv") != nil
+}
+
+// SharedFiles returns the files that every instance of a fleet needs: those of the servers, and the
+// gossip secret. The names are as written in the file.
+func (f ConfigFile) SharedFiles() (names []string) {
+	for _, server := range f.servers() {
+		for _, setting := range server.children {
+			if strings.HasSuffix(setting.key, "File") || strings.HasSuffix(setting.key, "VerifySSL") {
+				names = append(names, stringAt(f.text, setting))
+			}
+		}
+	}
+	names = append(names, stringAt(f.text, f.section().member("Gossip").member("SecretKeyFile")))
+	return slices.DeleteFunc(names, func(name string) bool { return name == "" })
+}
+
+// WithServer returns the file with the server that the answers describe. If the server exists, the
+// method's settings are replaced and its other settings stay. Existing peers are replaced only if
+// replacePeers is true.
+func (f ConfigFile) WithServer(name string, m AuthMethod, a Answers, replacePeers bool) (ConfigFile, error) {
+	if f.section() == nil {
+		return ParseConfigFile(appendChild(f.text, f.root, "DicomWebOAuth", m.Section(name, a)["DicomWebOAuth"]))
+	}
+	for _, object := range []*jsonValue{f.section(), f.server(name), f.section().member("Gossip")} {
+		if object != nil && !object.isObject {
+			return f, errors.New(object.key + " is not a JSON object; correct it first")
+		}
+	}
+	settings := a.expandObject(m.Settings)
+	switch servers := f.section().member("Servers"); {
+	case f.HasServer(name):
+		f.updateServer(name, m, settings)
+	case servers != nil && servers.isArray:
+		f.replaceText(appendChild(f.text, servers, "", mergeSettings(settings, settingsMap{"Name": name})))
+	case servers != nil && servers.isObject:
+		f.replaceText(appendChild(f.text, servers, name, settings))
+	case servers == nil:
+		f.replaceText(appendChild(f.text, f.section(), "Servers", settingsMap{name: settings}))
+	default:
+		return f, errors.New(servers.key + " is not a JSON object; correct it first")
+	}
+	err := f.setPeers(a, replacePeers)
+	return f, err
+}
+
+// replaceText stores the result of an edit. Edits keep the text well-formed.
+func (f *ConfigFile) replaceText(text string) { *f, _ = ParseConfigFile(text) }
+
+func (f *ConfigFile) updateServer(name string, m AuthMethod, settings settingsMap) {
+	for _, key := range slices.Sorted(maps.Keys(m.Settings)) {
+		if value, ok := settings[key]; ok {
+			f.replaceText(setMember(f.text, f.server(name), key, value))
+		} else {
+			f.replaceText(deleteMember(f.text, f.server(name), key))
+		}
+	}
+}
+
+// setPeers turns on gossip with the peers in the answers, if there are any.
+func (f *ConfigFile) setPeers(a Answers, replace bool) error {
+	peers := a.peers()
+	if len(peers) == 0 {
+		return nil
+	}
+	if backend := f.section().member("CacheBackend"); backend != nil {
+		if name := strings.ToLower(stringAt(f.text, backend)); name != "gossip" && name != "memory" {
+			return errors.New("it already sets CacheBackend to " + f.text[backend.start:backend.end] + "; leave out --peers")
+		}
+	}
+	f.replaceText(setMember(f.text, f.section(), "CacheBackend", "gossip"))
+	if f.section().member("Gossip") == nil {
+		f.replaceText(appendChild(f.text, f.section(), "Gossip", settingsMap{}))
+	}
+	var oldPeers []string
+	old := f.section().member("Gossip").member("Peers")
+	if old != nil {
+		for _, peer := range old.children {
+			oldPeers = append(oldPeers, stringAt(f.text, peer))
+		}
+	}
+	if !slices.Equal(slices.Sorted(slices.Values(oldPeers)), slices.Sorted(slices.Values(peers))) {
+		if old != nil && !replace {
+			return errors.New("it already lists other peers; leave out --peers to keep them, or add --update to replace them")
+		}
+		f.replaceText(setMember(f.text, f.section().member("Gossip"), "Peers", peers))
+	}
+	for key, value := range a.expandObject(gossipSettings) {
+		f.replaceText(setMember(f.text, f.section().member("Gossip"), key, value))
+	}
+	return nil
+}
