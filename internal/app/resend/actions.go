@@ -62,8 +62,9 @@ type openRequest struct {
 const (
 	// actionTimeout bounds how long an action waits for its first effects in Orthanc.
 	actionTimeout = 2 * time.Second
-	// maxOpenRequests bounds the requests that are remembered while the backlog is being read.
-	maxOpenRequests = 100
+	// These bound the requests that are remembered while the backlog is being read.
+	maxOpenRequests    = 100
+	openRequestTimeout = 10 * time.Minute
 )
 
 // Resend starts to send the selected instances, and returns once the first jobs are submitted.
@@ -83,7 +84,7 @@ func (e *Engine) Resend(ctx context.Context, selection Selection) (Selected, err
 		e.progress = Progress{StartedAt: time.Now()}
 	}
 	e.progress.Error = ""
-	request := openRequest{selection, time.Now().Add(time.Nanosecond)}
+	request := openRequest{selection, time.Now()}
 	selected := e.requestSelectionLocked(request)
 	if e.isCatchingUpLocked() && len(e.openRequests) < maxOpenRequests {
 		e.openRequests = append(e.openRequests, request)
@@ -113,7 +114,7 @@ func (e *Engine) requestSelectionLocked(request openRequest) Selected {
 	for _, g := range e.selectGroupsLocked(request.selection) {
 		state, hold := e.stateOfLocked(g)
 		items := slices.DeleteFunc(request.selection.itemsOf(g), func(it *item) bool {
-			return it.request != notRequested || !it.sentAt.Before(request.at) || e.isBeingSentLocked(it)
+			return it.request != notRequested || it.sentAt.After(request.at) || e.isBeingSentLocked(it)
 		})
 		if state == StateLost || len(items) == 0 {
 			continue
@@ -133,6 +134,7 @@ func (e *Engine) requestSelectionLocked(request openRequest) Selected {
 }
 
 func (e *Engine) repeatOpenRequestsLocked() {
+	e.openRequests = slices.DeleteFunc(e.openRequests, func(request openRequest) bool { return time.Since(request.at) > openRequestTimeout })
 	for _, request := range e.openRequests {
 		e.requestSelectionLocked(request)
 	}

@@ -135,6 +135,7 @@ func (e *Engine) acquireLease(b *batch) bool {
 	if err != nil {
 		return !errors.Is(err, ErrConflict) // Duplicates are better than a backlog that is never sent.
 	}
+	b.leased = acquired
 	return acquired
 }
 

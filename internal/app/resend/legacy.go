@@ -1,6 +1,7 @@
 package resend
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -59,7 +60,7 @@ func (e *Engine) importLegacyList() error {
 	}
 	for _, legacy := range jobs {
 		for _, resource := range legacy.Resources {
-			if err := e.importLegacyResource(legacy, resource); err != nil {
+			if err := cmp.Or(e.tasks.Context().Err(), e.importLegacyResource(legacy, resource)); err != nil {
 				return err
 			}
 		}

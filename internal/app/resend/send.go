@@ -38,6 +38,7 @@ type batch struct {
 	createdAt time.Time
 
 	mayBeStored bool
+	leased      bool
 	job         *job        // It is nil until Orthanc has accepted the job.
 	uploads     *jobUploads // It is nil until the job has begun its upload.
 	retry       []*item     // These items are to be sent again as soon as the batch is finished.
@@ -264,4 +265,7 @@ func (e *Engine) abandonBatchLocked(b *batch) {
 	b.items, b.retry = nil, nil
 	b.group.batches--
 	delete(e.batches, b.id)
+	if b.leased && b.group.batches == 0 {
+		e.backlog.queueDetails(b.group) // This releases the lease, after the labels are up to date.
+	}
 }

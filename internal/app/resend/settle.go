@@ -1,23 +1,11 @@
 package resend
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"time"
 )
-
-// JobFailure describes a job that failed, or that succeeded although one of its uploads failed.
-type JobFailure struct {
-	Job    string
-	Server string
-	Study  string // It is Orthanc's id, if the job has sent only one study.
-	// Requests are the ids of the job's failed uploads. If there are none, the proxy saw nothing
-	// wrong, and Cause and Advice explain the failure.
-	Requests      []string
-	Cause, Advice string
-}
 
 // These are the causes that do not come from the proxy.
 const (
@@ -29,7 +17,7 @@ const (
 	causeCancelled  = "a job that was resending this study was cancelled"
 	causeOwnHeaders = "the job may have had its own HttpHeaders, which a resend would omit"
 	causeDeleted    = "the instances were deleted, modified or recycled in Orthanc before the archive confirmed them"
-	causeUnknownJob = "Orthanc forgot a job before it reported what the job sends; that needs version 1.23 of the DICOMweb plugin"
+	causeUnknownJob = "Orthanc forgot a job before it had reported the job's server and instances; version 1.23 of the DICOMweb plugin reports them at once"
 )
 
 // settleJobs enters the results of the jobs that have ended into the backlog.
@@ -282,36 +270,6 @@ func (s *settlement) deservesImmediateRetry() bool {
 	return j.uploads.failure != nil && j.uploads.failure.TokenRejected
 }
 
-// recordDeleted reports instances as lost that were deleted before their job was settled. Their
-// study is known only if they are in the backlog, or if the job names it.
-func (s *settlement) recordDeleted(ids []string) {
-	var known []*item
-	ids = slices.DeleteFunc(ids, func(id string) bool {
-		existing := s.backlog.itemsOf(s.job.To.Hash, id)
-		known = append(known, existing...)
-		return len(existing) > 0
-	})
-	s.markLostLocked(known)
-	if len(ids) == 0 {
-		return
-	}
-	studies := s.deletedStudies
-	if len(studies) == 0 && len(s.job.Studies) == 1 {
-		studies = s.job.Studies
-	}
-	if len(studies) == 0 {
-		studies = []string{""}
-	}
-	g := s.lostGroupLocked(s.job.To, studies[0], causeDeleted)
-	for _, id := range ids {
-		s.backlog.add(g, id, itemDetails{Job: s.job.id})
-	}
-	s.logLost(g, len(ids))
-	for _, study := range studies[1:] { // The job does not say which instances belong to which study.
-		s.recordUnknownJobLocked(s.job.To, study, causeDeleted)
-	}
-}
-
 // updateResentItems records that a resend job has not delivered items of the backlog. Items that
 // were dropped in the meantime do not come back.
 func (s *settlement) updateResentItems(unconfirmed map[string]Outcome) {
@@ -395,6 +353,11 @@ func (s *settlement) applyUnidentified() *JobFailure {
 	// Jobs end in the order of their uploads, give or take half a second.
 	uploads := slices.MinFunc(candidates, func(a, b *jobUploads) int { return a.endedAt.Compare(b.endedAt) })
 	j.uploads, uploads.claimed = uploads, true
+	if len(candidates) > 1 {
+		for _, candidate := range candidates {
+			candidate.failedRequests = nil // No job id is better than a wrong one.
+		}
+	}
 	if uploads.failure != nil && s.caps.TracksFailedJobs {
 		s.recordUnknownJobLocked(uploads.to, "", causeUnknownJob)
 	} else if uploads.failure != nil {
@@ -407,71 +370,9 @@ func (s *settlement) applyUnidentified() *JobFailure {
 	return failure
 }
 
-// failureReport returns nil if nothing has failed, or if several failed uploads fit the job.
-func (s *settlement) failureReport() *JobFailure {
-	j, candidates := s.job, s.evidence.candidates
-	report := &JobFailure{Job: j.id, Server: j.To.Server, Study: s.onlyStudy()}
-	switch failed := s.evidence.failure() != nil; {
-	case !j.ranToEnd():
-		return nil
-	case failed && len(candidates) == 1 && (s.evidence.matched || j.end == endFailed):
-		report.Requests = slices.Clone(candidates[0].failedRequests)
-	case failed, j.end == endSucceeded, s.stopping:
-		return nil
-	case len(candidates) > 0 && (s.evidence.matched || !j.isIdentified() || s.confirmedSome()):
-		report.Cause = causeUnreadable
-		report.Advice = "have the archive respond with one uncompressed application/dicom+json object"
-	default:
-		report.Cause, report.Advice = causeNoUpload, "see the job's error in Orthanc's log"
-	}
-	return report
-}
-
-func (s *settlement) confirmedSome() bool {
-	return slices.ContainsFunc(s.job.Instances, func(id string) bool { return s.outcomeOf(id).isConfirmed() })
-}
-
 func (e *Engine) logHeld(g *group) {
 	if g.hold != notHeld {
 		e.log.Warn("a study is held until you resend or drop it",
 			"server", g.To.Server, "study", g.study, "cause", g.Cause, "hint", "see orthanc-oauth unsent")
-	}
-}
-
-func (e *Engine) logLost(g *group, instances int) {
-	e.log.Warn("unsent instances are lost", "server", g.To.Server, "study", cmp.Or(g.study, "unknown"),
-		"instances", instances, "cause", g.Cause, "hint", "see orthanc-oauth unsent")
-}
-
-func (e *Engine) lostGroupLocked(to destination, study, cause string) *group {
-	g := e.backlog.ensureGroup(to, holdLost, study)
-	g.Cause = cause
-	e.backlog.saveGroup(g)
-	return g
-}
-
-// recordUnknownJobLocked reports the loss of a job whose instances are not known.
-func (e *Engine) recordUnknownJobLocked(to destination, study, cause string) {
-	g := e.lostGroupLocked(to, study, cause)
-	g.UnknownJobs++
-	e.backlog.saveGroup(g)
-	if g.UnknownJobs == 1 {
-		e.log.Warn("an unsent job is lost", "server", cmp.Or(to.Server, "unknown"), "study", cmp.Or(study, "unknown"),
-			"cause", cause, "hint", "see orthanc-oauth unsent")
-	}
-}
-
-// markLostLocked reports items whose instances have been deleted.
-func (e *Engine) markLostLocked(items []*item) {
-	byGroup := map[*group][]*item{}
-	for _, it := range items {
-		if it.group.hold == HoldCancelled {
-			e.backlog.remove(it) // The user has cancelled the job and deleted the study.
-		} else if it.group.hold != holdLost {
-			byGroup[it.group] = append(byGroup[it.group], it)
-		}
-	}
-	for g, items := range byGroup {
-		e.logLost(e.backlog.move(items, g.To, holdLost, causeDeleted)[0].group, len(items))
 	}
 }

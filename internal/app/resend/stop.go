@@ -37,22 +37,14 @@ func (e *Engine) Drain(ctx context.Context) {
 		_ = e.detectCapabilities() // They are normally known, and only affect what is recorded.
 		e.handleEvents(ctx)
 		e.beginStop()
-		for e.discoverJobs(ctx); e.pollOpenJobs(ctx, false); e.discoverJobs(ctx) {
-			if !taskgroup.Sleep(ctx, stopPollInterval) {
-				return
-			}
-		}
+		e.awaitJobs(ctx, false)
 	})
 }
 
 // Stop ends the jobs and stores the backlog. It follows Drain, after the proxy has cut its
 // connections. Orthanc crashes if a STOW job outlives its stop, so queued jobs are cancelled.
 func (e *Engine) Stop() {
-	e.runFor(endJobsTimeout, "end jobs", func(ctx context.Context) {
-		e.discoverJobs(ctx)
-		for e.pollOpenJobs(ctx, true) && taskgroup.Sleep(ctx, stopPollInterval) {
-		}
-	})
+	e.runFor(endJobsTimeout, "end jobs", func(ctx context.Context) { e.awaitJobs(ctx, true) })
 	e.settleAtStop()
 	caps := e.Capabilities()
 	if caps.Known && !caps.ReadOnly {
@@ -109,25 +101,41 @@ func (e *Engine) openJobIDs() []string {
 	return ids
 }
 
-// discoverJobs follows the jobs whose events Orthanc has not delivered.
-func (e *Engine) discoverJobs(ctx context.Context) {
+// awaitJobs returns when pollOpenJobs finds no more work, or ctx ends.
+func (e *Engine) awaitJobs(ctx context.Context, cancelQueued bool) {
+	examined := map[string]bool{}
+	for ctx.Err() == nil {
+		busy := e.pollOpenJobs(ctx, cancelQueued)
+		if e.discoverJobs(ctx, examined) {
+			continue
+		}
+		if !busy {
+			return
+		}
+		taskgroup.Sleep(ctx, stopPollInterval)
+	}
+}
+
+// discoverJobs starts to follow the jobs whose events Orthanc has not delivered, and reports
+// whether there were any. It adds the jobs that it has read to examined.
+func (e *Engine) discoverJobs(ctx context.Context, examined map[string]bool) (found bool) {
 	var ids []string
 	_ = e.client.get("/jobs", &ids) // Without the list, only the known jobs can be handled.
 	for _, id := range ids {
 		e.mu.Lock()
-		known, since := e.jobs[id] != nil || e.recentJobs[id] != nil, e.startedAt
-		if e.lastEventAt.After(since) {
-			since = e.lastEventAt
-		}
+		known, reportedUntil := e.jobs[id] != nil || e.recentJobs[id] != nil, e.lastEventAt
 		e.mu.Unlock()
-		if known || ctx.Err() != nil {
+		if known || examined[id] || ctx.Err() != nil {
 			continue
 		}
+		examined[id] = true
 		status, err := e.client.job(id)
-		if err == nil && status != nil && (!status.hasEnded() || parseTime(status.CompletionTime).After(since)) {
+		if err == nil && status != nil && (!status.hasEnded() || parseTime(status.CompletionTime).After(reportedUntil)) {
 			e.checkJob(id, "")
+			found = true
 		}
 	}
+	return found
 }
 
 // pollOpenJobs reads all open jobs, and reports whether any is queued or running. With

@@ -1,0 +1,457 @@
+package resend
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+)
+
+// The fakes imitate what the tests of package plugin observe with real Orthancs. They run in
+// virtual time, so that these tests can cover hours, crashes and large backlogs.
+//
+// An instance's id has the form "STUDY.N", and its UID is "uid-" followed by the id.
+
+var errDatabaseDown = errors.New("the database is down")
+
+type fakeInstance struct {
+	file       string
+	labels     map[string]bool
+	receivedAt time.Time
+}
+
+// fakeDatabase is the database of one or more Orthancs. Its mutex also guards those Orthancs.
+type fakeDatabase struct {
+	mu         sync.Mutex
+	down       bool
+	instances  map[string]*fakeInstance
+	metadata   map[string]string         // by study; the text also serves as its ETag
+	properties map[string]map[int]string // by DatabaseServerIdentifier
+	serial     int
+
+	writes, writtenBytes int
+}
+
+func studyOf(instance string) string {
+	study, _, _ := strings.Cut(instance, ".")
+	return study
+}
+
+// expandLocked returns the instances of a study, or the instance itself.
+func (d *fakeDatabase) expandLocked(resource string) (ids []string) {
+	if d.instances[resource] != nil {
+		return []string{resource}
+	}
+	for id := range d.instances {
+		if studyOf(id) == resource {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+func (d *fakeDatabase) nextID(prefix string) string {
+	d.serial++
+	return prefix + strconv.Itoa(d.serial)
+}
+
+func (d *fakeDatabase) countWrite(size int) {
+	d.writes++
+	d.writtenBytes += size
+}
+
+func (d *fakeDatabase) serveInstance(method, id, label string) (any, error) {
+	instance := d.instances[id]
+	switch {
+	case instance == nil:
+		return nil, ErrNotFound
+	case method == http.MethodGet:
+		return map[string]any{
+			"FileUuid": instance.file, "ParentSeries": studyOf(id), "Labels": slices.Collect(maps.Keys(instance.labels)),
+			"MainDicomTags": map[string]string{"SOPInstanceUID": "uid-" + id},
+		}, nil
+	case method == http.MethodPut:
+		instance.labels[label] = true
+	default:
+		delete(instance.labels, label)
+	}
+	d.countWrite(len(label))
+	return nil, nil
+}
+
+func (d *fakeDatabase) serveMetadata(request Request, study string) (Response, error) {
+	text, exists := d.metadata[study]
+	switch {
+	case request.Method == http.MethodGet && exists:
+		return Response{ETag: text, Body: []byte(text)}, nil
+	case request.Method == http.MethodGet:
+		return Response{}, ErrNotFound
+	case request.IfMatch != text:
+		return Response{}, ErrConflict
+	case request.Method == http.MethodPut:
+		d.metadata[study] = string(request.Body)
+	default:
+		delete(d.metadata, study)
+	}
+	d.countWrite(len(request.Body))
+	return Response{}, nil
+}
+
+// fakeFindLimit is LimitFindInstances.
+const fakeFindLimit = 1000
+
+func (d *fakeDatabase) serveTools(tool string, body []byte) any {
+	var query struct {
+		Labels, Resources []string
+		Level             string
+		Since             int
+	}
+	_ = json.Unmarshal(body, &query)
+	if tool == "bulk-content" {
+		return d.bulkContent(query.Resources[0], query.Level)
+	}
+	labels, labelled := map[string]bool{}, []string{}
+	for id, instance := range d.instances {
+		maps.Copy(labels, instance.labels)
+		if tool == "find" && instance.labels[query.Labels[0]] {
+			labelled = append(labelled, id)
+		}
+	}
+	if tool == "labels" {
+		return slices.Collect(maps.Keys(labels))
+	}
+	slices.Sort(labelled)
+	return labelled[min(query.Since, len(labelled)):min(query.Since+fakeFindLimit, len(labelled))]
+}
+
+func (d *fakeDatabase) bulkContent(resource, level string) (found []map[string]any) {
+	for _, id := range d.expandLocked(resource) {
+		if level == "" && id != resource {
+			return []map[string]any{{"ID": resource, "Type": "Study"}}
+		}
+		received := map[string]string{"ReceptionDate": d.instances[id].receivedAt.UTC().Format(timeLayout)}
+		found = append(found, map[string]any{"ID": id, "Type": "Instance", "Metadata": received})
+	}
+	return found
+}
+
+// orthancOptions describes a fake Orthanc. The zero value is the newest version on SQLite.
+type orthancOptions struct {
+	dicomWeb    string // the version of the DICOMweb plugin
+	manual      bool   // "Resend" is false
+	shared      bool
+	noLabels    bool
+	readOnly    bool
+	identifier  string
+	host        string
+	historySize int // 0 means 10, and -1 means none
+	workers     int // 0 means 2
+}
+
+type fakeJob struct {
+	id, server         string
+	instances, studies []string
+	headers            map[string]string
+	state              JobState
+	cancelled, paused  bool
+	reported           bool // The content is visible.
+	position           int  // Instances before it have been read, and are skipped by the next run.
+	readLimit          int  // If it is not 0, the next run is paused after so many instances.
+
+	createdAt, completedAt time.Time
+}
+
+// fakeOrthanc is one process of Orthanc with its job queue.
+type fakeOrthanc struct {
+	orthancOptions
+	db      *fakeDatabase
+	archive *fakeArchive
+	engine  *Engine
+	urls    map[string]string // by server name
+
+	jobs           map[string]*fakeJob
+	queue, history []*fakeJob
+	running        int
+	killed         bool
+	killAtWrite    int           // If it is not 0, this write of a property and all later ones fail.
+	cut            chan struct{} // It is closed when the proxy cuts its connections.
+	heldEvents     []jobEvent
+	holdsEvents    bool
+	unsendable     string // No job can be submitted for this instance.
+	onSubmit       func() // It runs before the response to a submitted job.
+	submitted      int
+}
+
+func (o *fakeOrthanc) GlobalProperty(id int) (string, error) {
+	o.db.mu.Lock()
+	defer o.db.mu.Unlock()
+	if o.db.down || o.killed {
+		return "", errDatabaseDown
+	}
+	return o.db.properties[o.identifier][id], nil
+}
+
+func (o *fakeOrthanc) SetGlobalProperty(id int, text string) error {
+	o.db.mu.Lock()
+	defer o.db.mu.Unlock()
+	if o.db.down || o.killed || o.readOnly || o.db.writes+1 == o.killAtWrite {
+		return errDatabaseDown
+	}
+	if o.db.properties[o.identifier] == nil {
+		o.db.properties[o.identifier] = map[int]string{}
+	}
+	o.db.properties[o.identifier][id] = text
+	o.db.countWrite(len(text))
+	return nil
+}
+
+func (o *fakeOrthanc) Do(request Request) (Response, error) {
+	path := append(strings.Split(request.URI, "/")[1:], "", "", "")
+	o.db.mu.Lock()
+	onSubmit := o.onSubmit
+	if onSubmit != nil && path[0] == "dicom-web" {
+		defer onSubmit()
+	}
+	defer o.db.mu.Unlock()
+	if o.killed || o.db.down && !slices.Contains([]string{"jobs", "system", "plugins"}, path[0]) {
+		return Response{}, errDatabaseDown
+	}
+	if path[2] == "metadata" {
+		return o.db.serveMetadata(request, path[1])
+	}
+	result, err := o.serveLocked(request, path)
+	return Response{Body: encodeJSON(result)}, err
+}
+
+func (o *fakeOrthanc) serveLocked(request Request, path []string) (any, error) {
+	switch path[0] {
+	case "system":
+		plugin := map[bool]any{true: "postgresql"}[o.shared]
+		return map[string]any{"HasLabels": !o.noLabels, "ReadOnly": o.readOnly, "DatabaseBackendPlugin": plugin}, nil
+	case "plugins":
+		return map[string]string{"Version": cmp.Or(o.dicomWeb, "1.24")}, nil
+	case "instances":
+		return o.db.serveInstance(request.Method, path[1], path[3])
+	case "series":
+		return map[string]string{"ParentStudy": path[1]}, nil
+	case "studies":
+		if len(o.db.expandLocked(path[1])) == 0 {
+			return nil, ErrNotFound
+		}
+		return nil, nil
+	case "tools":
+		return o.db.serveTools(path[1], request.Body), nil
+	case "jobs":
+		return o.serveJobsLocked(path[1], path[2])
+	}
+	var body struct {
+		Resources   []string
+		HTTPHeaders map[string]string
+	}
+	_ = json.Unmarshal(request.Body, &body)
+	if slices.Contains(body.Resources, o.unsendable) {
+		return nil, errors.New("the instance cannot be read")
+	}
+	o.submitted++
+	return map[string]string{"ID": o.submitLocked(path[2], body.HTTPHeaders, body.Resources).id}, nil
+}
+
+func (o *fakeOrthanc) serveJobsLocked(id, action string) (any, error) {
+	j := o.jobs[id]
+	switch {
+	case id == "":
+		return slices.Collect(maps.Keys(o.jobs)), nil
+	case j == nil:
+		return nil, ErrNotFound
+	case action == "cancel":
+		o.cancelLocked(j)
+		return nil, nil
+	}
+	const layout = timeLayout + ".000000"
+	status := jobStatus{Type: StowJobType, State: j.state, CreationTime: j.createdAt.UTC().Format(layout)}
+	if status.hasEnded() {
+		status.CompletionTime = j.completedAt.UTC().Format(layout)
+	}
+	if j.cancelled && j.state == JobFailed {
+		status.ErrorCode = ErrorCodeCancelled
+	}
+	if j.reported {
+		status.Content.Server = j.server
+		status.Content.Resources.Instances, status.Content.Resources.Studies = j.instances, j.studies
+	}
+	return status, nil
+}
+
+func (o *fakeOrthanc) submitLocked(server string, headers map[string]string, resources []string) *fakeJob {
+	j := &fakeJob{id: o.db.nextID("job-"), server: server, headers: headers, createdAt: time.Now(), reported: o.dicomWeb == ""}
+	for _, resource := range resources {
+		j.instances = append(j.instances, o.db.expandLocked(resource)...)
+		if !strings.Contains(resource, ".") {
+			j.studies = append(j.studies, resource)
+		}
+	}
+	o.jobs[j.id] = j
+	o.signalLocked(j.id, JobPending)
+	o.enqueueLocked(j)
+	return j
+}
+
+func (o *fakeOrthanc) signalLocked(id string, state JobState) {
+	if o.holdsEvents {
+		o.heldEvents = append(o.heldEvents, jobEvent{id: id, state: state})
+	} else {
+		o.engine.JobChanged(id, state)
+	}
+}
+
+// enqueueLocked also resumes or resubmits a job.
+func (o *fakeOrthanc) enqueueLocked(j *fakeJob) {
+	o.history = slices.DeleteFunc(o.history, func(other *fakeJob) bool { return other == j })
+	j.state, j.cancelled, j.paused = JobPending, false, false
+	o.queue = append(o.queue, j)
+	o.startJobsLocked()
+}
+
+func (o *fakeOrthanc) startJobsLocked() {
+	for !o.killed && o.running < cmp.Or(o.workers, 2) && len(o.queue) > 0 {
+		j := o.queue[0]
+		if o.queue = o.queue[1:]; j.state == JobPending {
+			j.state, j.reported = JobRunning, o.dicomWeb != "1.7"
+			o.running++
+			go o.run(j)
+		}
+	}
+}
+
+// cancelLocked sends no event for a job that is not running.
+func (o *fakeOrthanc) cancelLocked(j *fakeJob) {
+	if j.state == JobPending || j.state == JobPaused {
+		j.cancelled = true
+		o.completeLocked(j, JobFailed)
+	}
+	j.cancelled = j.cancelled || j.state == JobRunning
+}
+
+func (o *fakeOrthanc) completeLocked(j *fakeJob, state JobState) {
+	j.state, j.completedAt = state, time.Now()
+	o.history = append(o.history, j)
+	for len(o.history) > max(0, cmp.Or(o.historySize, 10)) {
+		delete(o.jobs, o.history[0].id)
+		o.history = o.history[1:]
+	}
+}
+
+// run makes the job's upload through the engine's hook, as the proxy does.
+func (o *fakeOrthanc) run(j *fakeJob) {
+	time.Sleep(time.Millisecond)
+	o.db.mu.Lock()
+	read := j.instances[j.position:]
+	if j.readLimit > 0 {
+		read, j.paused, j.readLimit = read[:j.readLimit], true, 0
+	}
+	j.position += len(read)
+	existing := slices.DeleteFunc(slices.Clone(read), func(id string) bool { return o.db.instances[id] == nil })
+	upload := Upload{
+		Server: j.server, URL: o.urls[j.server], RequestID: o.db.nextID("request-"), Boundary: j.id,
+		Batch: j.headers[BatchHeader], OwnHeaders: j.headers["X-Tenant"] != "",
+	}
+	o.db.mu.Unlock()
+	if len(existing) > 0 {
+		upload.FirstUID = "uid-" + existing[0]
+	}
+	failed := true
+	if upload.URL != "" { // Otherwise the server has no OAuth.
+		policy, finish := o.engine.BeginUpload(upload)
+		result := UploadResult{Failed: true, Cause: "the upload was not sent"}
+		if !policy.WrongArchive && len(existing) > 0 {
+			result = o.archive.receive(upload.URL, existing, policy, o.cut)
+		}
+		finish(result)
+		failed = result.Failed || len(existing) < len(read) || o.archive.isUnreadable()
+	}
+	select {
+	case <-time.After(500 * time.Millisecond):
+	case <-o.archive.closed:
+	}
+	o.finishRun(j, failed)
+}
+
+func (o *fakeOrthanc) finishRun(j *fakeJob, failed bool) {
+	o.db.mu.Lock()
+	defer o.db.mu.Unlock()
+	o.running--
+	switch {
+	case j.paused && !j.cancelled:
+		j.state = JobPaused
+	case failed || j.cancelled:
+		o.completeLocked(j, JobFailed)
+		o.signalLocked(j.id, JobFailed)
+	default:
+		o.completeLocked(j, JobSucceeded)
+		o.signalLocked(j.id, JobSucceeded)
+	}
+	o.startJobsLocked()
+}
+
+// fakeArchive stands for all archives, and for the proxy's reading of their responses.
+type fakeArchive struct {
+	closed chan struct{}
+
+	mu         sync.Mutex
+	down       bool
+	unreadable bool                                   // Orthanc cannot read the responses.
+	hang       map[string]chan struct{}               // by study; "" stands for all
+	respond    func(instances []string) *UploadResult // If it returns nil, all instances are stored.
+	stored     []string                               // Each has the form "URL INSTANCE".
+	policies   []UploadPolicy                         // There is one for each upload.
+}
+
+func (a *fakeArchive) isUnreadable() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.unreadable
+}
+
+func (a *fakeArchive) receive(url string, instances []string, policy UploadPolicy, cut chan struct{}) UploadResult {
+	a.mu.Lock()
+	a.policies = append(a.policies, policy)
+	gate := cmp.Or(a.hang[""], a.hang[studyOf(instances[0])])
+	a.mu.Unlock()
+	if gate != nil {
+		select {
+		case <-gate:
+		case <-cut:
+		}
+	}
+	select {
+	case <-cut:
+		return UploadResult{Failed: true, Others: OutcomeUnknown, Cause: "the proxy is shutting down"}
+	default:
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.down {
+		return UploadResult{Failed: true, Unavailable: true, Cause: "the archive is down"}
+	}
+	result := &UploadResult{Instances: len(instances), Named: map[string]Outcome{}}
+	for _, id := range instances {
+		result.Named["uid-"+id] = OutcomeStored
+	}
+	if a.respond != nil {
+		result = cmp.Or(a.respond(instances), result)
+	}
+	for _, id := range instances {
+		if result.Named["uid-"+id] == OutcomeStored {
+			a.stored = append(a.stored, fmt.Sprint(url, " ", id))
+		}
+	}
+	return *result
+}

@@ -1,0 +1,338 @@
+package resend
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+const (
+	pacsURL  = "https://pacs.example/dicom-web"
+	otherURL = "https://other.example/dicom-web"
+)
+
+// site is a database with its Orthancs and their archives, in virtual time.
+type site struct {
+	*testing.T
+	db      *fakeDatabase
+	archive *fakeArchive
+}
+
+// inSite runs a test that starts its own Orthancs.
+func inSite(t *testing.T, test func(*site)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		s := &site{
+			T:       t,
+			db:      &fakeDatabase{instances: map[string]*fakeInstance{}, metadata: map[string]string{}, properties: map[string]map[int]string{}},
+			archive: &fakeArchive{closed: make(chan struct{}), hang: map[string]chan struct{}{}},
+		}
+		defer time.Sleep(time.Second) // The last jobs end meanwhile.
+		defer close(s.archive.closed)
+		test(s)
+	})
+}
+
+// withOrthanc runs a test with one Orthanc.
+func withOrthanc(t *testing.T, options orthancOptions, test func(*member)) {
+	t.Helper()
+	inSite(t, func(s *site) { test(s.start(options)) })
+}
+
+// member is a running Orthanc with its engine.
+type member struct {
+	*site
+	orthanc *fakeOrthanc
+	engine  *Engine
+
+	mu       sync.Mutex
+	log      strings.Builder
+	failures []JobFailure
+}
+
+func (s *site) start(options orthancOptions) *member {
+	o := &fakeOrthanc{orthancOptions: options, db: s.db, archive: s.archive, jobs: map[string]*fakeJob{}, cut: make(chan struct{})}
+	m := &member{site: s, orthanc: o}
+	m.engine = New(Config{
+		Orthanc: o, Log: slog.New(slog.NewTextHandler(m, nil)), Automatic: !options.manual, ServersURI: "/dicom-web/servers",
+		ConcurrentJobs: max(options.workers, 2), NoJobHistory: options.historySize < 0, Host: options.host,
+		IsRegistered: func(string) bool { return true },
+		JobFailed: func(failure JobFailure) {
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			m.failures = append(m.failures, failure)
+		},
+	})
+	o.engine = m.engine
+	m.configure(Server{Name: "pacs", URL: pacsURL, Aliases: []string{"alias"}}, Server{Name: "other", URL: otherURL})
+	m.engine.Start()
+	s.Cleanup(m.kill)
+	s.wait(time.Second)
+	return m
+}
+
+// Write implements io.Writer for the engine's log.
+func (m *member) Write(line []byte) (int, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.log.Write(line)
+}
+
+func (m *member) logged(text string) int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return strings.Count(m.log.String(), text)
+}
+
+func (m *member) configure(servers ...Server) {
+	m.locked(func() {
+		m.orthanc.urls = map[string]string{}
+		for _, server := range servers {
+			m.orthanc.urls[server.Name] = server.URL
+		}
+	})
+	m.engine.SetServers(servers)
+}
+
+func (m *member) kill() {
+	m.locked(func() {
+		if !m.orthanc.killed {
+			m.orthanc.killed = true
+			m.orthanc.cutLocked()
+		}
+	})
+	_ = m.engine.Close(context.Background())
+}
+
+func (o *fakeOrthanc) cutLocked() {
+	select {
+	case <-o.cut:
+	default:
+		close(o.cut)
+	}
+}
+
+// stop ends Orthanc in the plugin's order. Orthanc delivers no events meanwhile.
+func (m *member) stop() {
+	m.locked(func() { m.orthanc.holdsEvents = true })
+	ctx, cancel := context.WithTimeout(context.Background(), 800*time.Millisecond)
+	defer cancel()
+	m.engine.Drain(ctx)
+	m.locked(m.orthanc.cutLocked)
+	m.engine.Stop()
+	m.kill()
+}
+
+func (m *member) restartAfter(end func(*member)) *member {
+	end(m)
+	return m.start(m.orthanc.orthancOptions)
+}
+
+// waysToEnd are the two ways in which an Orthanc can end.
+var waysToEnd = map[string]func(*member){"stop": (*member).stop, "crash": (*member).kill}
+
+func (s *site) locked(change func()) {
+	s.db.mu.Lock()
+	defer s.db.mu.Unlock()
+	change()
+}
+
+func (s *site) wait(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+// store adds or overwrites instances. A name without a dot stands for a study with one instance.
+func (s *site) store(names ...string) {
+	s.locked(func() {
+		for _, id := range names {
+			if !strings.Contains(id, ".") {
+				id += ".1"
+			}
+			s.db.instances[id] = &fakeInstance{file: s.db.nextID("file-"), labels: map[string]bool{}, receivedAt: time.Now()}
+		}
+	})
+}
+
+func numbered(format string, count int) (names []string) {
+	for i := range count {
+		names = append(names, fmt.Sprintf(format, i))
+	}
+	return names
+}
+
+func (m *member) delete(resource string) {
+	m.locked(func() {
+		for _, id := range m.db.expandLocked(resource) {
+			delete(m.db.instances, id)
+			m.engine.InstanceDeleted(id)
+		}
+		delete(m.db.metadata, resource)
+	})
+}
+
+// submit starts a user's job, and stores its resources first if they do not exist.
+func (m *member) submit(server string, headers map[string]string, resources ...string) (j *fakeJob) {
+	for _, resource := range resources {
+		exists := false
+		m.locked(func() { exists = m.db.instances[resource] != nil || m.db.instances[resource+".1"] != nil })
+		if !exists {
+			m.store(resource)
+		}
+	}
+	m.locked(func() { j = m.orthanc.submitLocked(server, headers, resources) })
+	return j
+}
+
+// send submits a job to "pacs" and gives it time to end.
+func (m *member) send(resources ...string) *fakeJob {
+	j := m.submit("pacs", nil, resources...)
+	m.wait(2 * time.Second)
+	return j
+}
+
+// fail is like send while the archive is down.
+func (m *member) fail(resources ...string) *fakeJob {
+	m.setDown(true)
+	defer m.setDown(false)
+	return m.send(resources...)
+}
+
+// cancelOverHTTP and cancelByScript differ in whether the engine sees the request.
+func (m *member) cancelOverHTTP(j *fakeJob) {
+	m.engine.JobRequested(j.id, true)
+	synctest.Wait()
+	m.cancelByScript(j)
+}
+
+func (m *member) cancelByScript(j *fakeJob) { m.locked(func() { m.orthanc.cancelLocked(j) }) }
+
+func (m *member) resubmit(j *fakeJob) { m.locked(func() { m.orthanc.enqueueLocked(j) }) }
+
+func (m *member) holdEvents() (release func()) {
+	m.locked(func() { m.orthanc.holdsEvents = true })
+	return func() {
+		m.locked(func() {
+			for _, event := range m.orthanc.heldEvents {
+				m.engine.JobChanged(event.id, event.state)
+			}
+			m.orthanc.holdsEvents, m.orthanc.heldEvents = false, nil
+		})
+	}
+}
+
+// runningJob returns the only job that is running.
+func (m *member) runningJob() (running *fakeJob) {
+	m.locked(func() {
+		for _, j := range m.orthanc.jobs {
+			if j.state == JobRunning {
+				running = j
+			}
+		}
+	})
+	return running
+}
+
+func (s *site) changeArchive(change func(*fakeArchive)) {
+	s.archive.mu.Lock()
+	defer s.archive.mu.Unlock()
+	change(s.archive)
+}
+
+func (s *site) setDown(down bool) { s.changeArchive(func(a *fakeArchive) { a.down = down }) }
+
+func (s *site) respond(respond func(instances []string) *UploadResult) {
+	s.changeArchive(func(a *fakeArchive) { a.respond = respond })
+}
+
+// respondWith makes the archive give these outcomes, and fail all other instances.
+func (s *site) respondWith(outcomes map[string]Outcome) {
+	s.respond(func([]string) *UploadResult {
+		result := &UploadResult{Failed: true, Cause: "the archive stored only a part", Named: map[string]Outcome{}}
+		for id, outcome := range outcomes {
+			result.Named["uid-"+id] = outcome
+		}
+		return result
+	})
+}
+
+// hang makes the uploads of a study hang, or all uploads if the study is "".
+func (s *site) hang(study string) (release func()) {
+	gate := make(chan struct{})
+	s.changeArchive(func(a *fakeArchive) { a.hang[study] = gate })
+	return func() {
+		s.changeArchive(func(a *fakeArchive) { delete(a.hang, study) })
+		close(gate)
+	}
+}
+
+func (s *site) uploadCount() (count int) {
+	s.changeArchive(func(a *fakeArchive) { count = len(a.policies) })
+	return count
+}
+
+func (s *site) lastPolicy() (policy UploadPolicy) {
+	s.changeArchive(func(a *fakeArchive) { policy = a.policies[len(a.policies)-1] })
+	return policy
+}
+
+// takeStored returns what the archives have stored since the last call. The URL of "pacs" is left out.
+func (s *site) takeStored() (stored []string) {
+	s.changeArchive(func(a *fakeArchive) { stored, a.stored = a.stored, nil })
+	for i := range stored {
+		stored[i] = strings.TrimPrefix(stored[i], pacsURL+" ")
+	}
+	slices.Sort(stored)
+	return stored
+}
+
+// wantArrivals lets time pass, and checks what the archives have stored since the last check.
+func (s *site) wantArrivals(within time.Duration, want ...string) {
+	s.Helper()
+	s.wait(within)
+	if got := s.takeStored(); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+		s.Errorf("within %v, %d instances arrived, want %d: %.200s, want %.200s", within, len(got), len(want), fmt.Sprint(got), fmt.Sprint(want))
+	}
+}
+
+// wantBacklog checks the entries, each in the form "STATE INSTANCE...". A held entry begins with its hold.
+func (m *member) wantBacklog(want ...string) {
+	m.Helper()
+	var got []string
+	for _, entry := range m.engine.List(m.Context()) {
+		fields := append([]string{string(entry.State)}, entry.Instances...)
+		if entry.State == StateHeld {
+			fields[0] = string(entry.Hold)
+		}
+		if entry.UnknownJobs > 0 {
+			fields = append(fields, fmt.Sprintf("%d jobs", entry.UnknownJobs))
+		}
+		got = append(got, strings.Join(fields, " "))
+	}
+	if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+		m.Errorf("the backlog is %.300s, want %q", fmt.Sprintf("%q", got), want)
+	}
+}
+
+// resend makes a request that must succeed, and checks the number of studies that it selects.
+func (m *member) resend(selection Selection, studies int) {
+	m.Helper()
+	if selected, err := m.engine.Resend(m.Context(), selection); err != nil || selected.Studies != studies {
+		m.Errorf("Resend(%+v) = %+v, %v, want %d studies", selection, selected, err, studies)
+	}
+}
+
+func (s *site) labelCount() (count int) {
+	s.locked(func() {
+		for _, instance := range s.db.instances {
+			count += len(instance.labels)
+		}
+	})
+	return count
+}

@@ -1,0 +1,40 @@
+package resend
+
+import "slices"
+
+// JobFailure describes a job that failed, or that succeeded although one of its uploads failed.
+type JobFailure struct {
+	Job    string
+	Server string
+	Study  string // It is Orthanc's id, if the job has sent only one study.
+	// Requests are the ids of the job's failed uploads. If there are none, the proxy saw nothing
+	// wrong, and Cause and Advice explain the failure.
+	Requests      []string
+	Cause, Advice string
+}
+
+// failureReport returns nil if nothing has failed, or if several failed uploads fit the job.
+func (s *settlement) failureReport() *JobFailure {
+	j, candidates := s.job, s.evidence.candidates
+	report := &JobFailure{Job: j.id, Server: j.To.Server, Study: s.onlyStudy()}
+	switch failed := s.evidence.failure() != nil; {
+	case !j.ranToEnd():
+		return nil
+	case failed && len(candidates) == 1 && (s.evidence.matched || j.end == endFailed):
+		if report.Requests = slices.Clone(candidates[0].failedRequests); len(report.Requests) == 0 {
+			return nil
+		}
+	case failed, j.end == endSucceeded, s.stopping:
+		return nil
+	case len(candidates) > 0 && (s.evidence.matched || !j.isIdentified() || s.confirmedSome()):
+		report.Cause = causeUnreadable
+		report.Advice = "have the archive respond with one uncompressed application/dicom+json object"
+	default:
+		report.Cause, report.Advice = causeNoUpload, "see the job's error in Orthanc's log"
+	}
+	return report
+}
+
+func (s *settlement) confirmedSome() bool {
+	return slices.ContainsFunc(s.job.Instances, func(id string) bool { return s.outcomeOf(id).isConfirmed() })
+}

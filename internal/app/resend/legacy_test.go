@@ -1,0 +1,81 @@
+package resend
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+)
+
+// storeLegacyList stores a list as commit db827ff wrote it. Virtual time begins in the year 2000.
+func (s *site) storeLegacyList(jobs ...string) {
+	s.db.properties[""] = map[int]string{legacyProperty: "[" + strings.Join(jobs, ",") + "]"}
+}
+
+func legacyEntry(job, server string, refused bool, resources ...string) string {
+	return fmt.Sprintf(`{"job":%q,"server":%q,"resources":%s,"began":"2000-01-01T00:00:01Z","failed":"2000-01-01T00:00:02Z","refused":%v}`,
+		job, server, encodeJSON(resources), refused)
+}
+
+func TestLegacy_ListIsMigratedWhole(t *testing.T) {
+	for name, options := range map[string]orthancOptions{"newest": {}, "Debian 12": {dicomWeb: "1.7", noLabels: true}} {
+		t.Run(name, func(t *testing.T) {
+			inSite(t, func(s *site) {
+				s.store("a.1", "a.2", "b", "refused", "open", "removed")
+				s.wait(time.Minute)
+				s.store("a.3", "restored")
+				s.storeLegacyList(
+					legacyEntry("1", "pacs", false, "a", "b.1", "deleted", "restored"),
+					legacyEntry("2", "pacs", true, "refused", "b"),
+					`{"job":"3","server":"alias","resources":["open"],"began":"2000-01-01T00:00:03Z","failed":"0001-01-01T00:00:00Z","refused":false}`,
+					legacyEntry("4", "gone", false, "removed"),
+				)
+				m := s.start(options).restartAfter((*member).kill)
+				m.wantBacklog("waiting a.1 a.2", "migrated a.3", "waiting b.1", "lost 1 jobs", "waiting restored.1",
+					"migrated refused.1", "waiting open.1", "server_removed removed.1")
+				m.resend(Selection{}, 4)
+				m.wantArrivals(time.Hour, "a.1", "a.2", "b.1", "open.1", "restored.1")
+				m.resend(Selection{Job: "2"}, 1)
+				m.wantArrivals(time.Second, "refused.1")
+				m.restartAfter((*member).stop).wantBacklog("migrated a.3", "lost 1 jobs", "server_removed removed.1")
+			})
+		})
+	}
+}
+
+func TestLegacy_IntactPartOfADamagedListIsMigrated(t *testing.T) {
+	const good = `{"job": "1", "server": "pacs", "resources": ["a"], "failed": "2999-01-01T00:00:00Z"}`
+	for damaged, warnings := range map[string]int{
+		`null, {"job": "0", "server": "pacs"}, {"job": "0", "server": "../..", "resources": ["b"]}`: 0,
+		`{"job": "0", "server": "pacs", "resources": 7}`:                                            1,
+	} {
+		inSite(t, func(s *site) {
+			s.store("a", "b")
+			s.storeLegacyList(damaged, good)
+			m := s.start(orthancOptions{})
+			m.wantArrivals(10*time.Minute, "a.1")
+			if n := m.logged("may be forgotten"); n != warnings {
+				m.Errorf("%d warnings, want %d", n, warnings)
+			}
+		})
+	}
+}
+
+func TestLegacy_AStopLeavesAListForARollback(t *testing.T) {
+	withOrthanc(t, orthancOptions{manual: true}, func(m *member) {
+		m.setDown(true)
+		m.submit("pacs", tenantHeader, "held")
+		m.fail("a.1", "a.2")
+		m.stop()
+		var jobs []legacyJob
+		if err := json.Unmarshal([]byte(m.db.properties[""][legacyProperty]), &jobs); err != nil || len(jobs) != 1 ||
+			fmt.Sprint(jobs[0].Resources) != "[a.1 a.2]" || jobs[0].Refused || jobs[0].Failed.IsZero() {
+			m.Errorf("%+v, %v", jobs, err)
+		}
+		m = m.start(orthancOptions{manual: true})
+		m.resend(Selection{}, 1)
+		m.wait(2 * time.Second)
+		m.restartAfter((*member).kill).wantBacklog("headers held.1")
+	})
+}

@@ -1,0 +1,74 @@
+package resend
+
+import (
+	"cmp"
+	"slices"
+)
+
+// recordDeleted reports instances as lost that were deleted before their job was settled. Their
+// study is known only if they are in the backlog, or if the job names it.
+func (s *settlement) recordDeleted(ids []string) {
+	var known []*item
+	ids = slices.DeleteFunc(ids, func(id string) bool {
+		existing := s.backlog.itemsOf(s.job.To.Hash, id)
+		known = append(known, existing...)
+		return len(existing) > 0
+	})
+	s.markLostLocked(known)
+	if len(ids) == 0 {
+		return
+	}
+	studies := s.deletedStudies
+	if len(studies) == 0 && len(s.job.Studies) == 1 {
+		studies = s.job.Studies
+	}
+	if len(studies) == 0 {
+		studies = []string{""}
+	}
+	g := s.lostGroupLocked(s.job.To, studies[0], causeDeleted)
+	for _, id := range ids {
+		s.backlog.add(g, id, itemDetails{Job: s.job.id})
+	}
+	s.logLost(g, len(ids))
+	for _, study := range studies[1:] { // The job does not say which instances belong to which study.
+		s.recordUnknownJobLocked(s.job.To, study, causeDeleted)
+	}
+}
+
+func (e *Engine) logLost(g *group, instances int) {
+	e.log.Warn("unsent instances are lost", "server", g.To.Server, "study", cmp.Or(g.study, "unknown"),
+		"instances", instances, "cause", g.Cause, "hint", "see orthanc-oauth unsent")
+}
+
+func (e *Engine) lostGroupLocked(to destination, study, cause string) *group {
+	g := e.backlog.ensureGroup(to, holdLost, study)
+	g.Cause = cause
+	e.backlog.saveGroup(g)
+	return g
+}
+
+// recordUnknownJobLocked reports the loss of a job whose instances are not known.
+func (e *Engine) recordUnknownJobLocked(to destination, study, cause string) {
+	g := e.lostGroupLocked(to, study, cause)
+	g.UnknownJobs++
+	e.backlog.saveGroup(g)
+	if g.UnknownJobs == 1 {
+		e.log.Warn("an unsent job is lost", "server", cmp.Or(to.Server, "unknown"), "study", cmp.Or(study, "unknown"),
+			"cause", cause, "hint", "see orthanc-oauth unsent")
+	}
+}
+
+// markLostLocked reports items whose instances have been deleted.
+func (e *Engine) markLostLocked(items []*item) {
+	byGroup := map[*group][]*item{}
+	for _, it := range items {
+		if it.group.hold == HoldCancelled {
+			e.backlog.remove(it) // The user has cancelled the job and deleted the study.
+		} else if it.group.hold != holdLost {
+			byGroup[it.group] = append(byGroup[it.group], it)
+		}
+	}
+	for g, items := range byGroup {
+		e.logLost(e.backlog.move(items, g.To, holdLost, causeDeleted)[0].group, len(items))
+	}
+}
