@@ -21,16 +21,18 @@ const (
 func (p *plugin) newResendEngine(orthancConfig []byte, conf *config.Config) *resend.Engine {
 	settings := struct {
 		ConcurrentJobs, JobsHistorySize int
+		DatabaseServerIdentifier        string
 		Port                            int `json:"HttpPort"`
-	}{defaultConcurrentJobs, defaultJobsHistorySize, defaultHTTPPort}
+	}{defaultConcurrentJobs, defaultJobsHistorySize, "", defaultHTTPPort}
 	_ = json.Unmarshal(orthancConfig, &settings) // Orthanc itself refuses to start with invalid values.
 	hostname, _ := os.Hostname()                 // The port alone still tells the Orthancs of one host apart.
 	return resend.New(resend.Config{
 		Orthanc: p.host, Log: p.log, Automatic: conf.Resend, ServersURI: serversURI(conf.Orthanc),
 		ConcurrentJobs: settings.ConcurrentJobs, NoJobHistory: settings.JobsHistorySize == 0,
-		Host:         fmt.Sprintf("%s:%d", hostname, settings.Port),
-		IsRegistered: func(server string) bool { return p.registrar.Has(server) },
-		JobFailed:    func(failure resend.JobFailure) { p.node.RecordJobFailure(failure) },
+		FixedIdentifier: settings.DatabaseServerIdentifier != "",
+		Host:            fmt.Sprintf("%s:%d", hostname, settings.Port),
+		IsRegistered:    func(server string) bool { return p.registrar.Has(server) },
+		JobFailed:       func(failure resend.JobFailure) { p.node.RecordJobFailure(failure) },
 	})
 }
 

@@ -41,6 +41,7 @@ type switchableArchive struct {
 	gate          chan struct{} // Uploads wait until this channel is closed.
 	stored        []string      // Each entry has the form "archive:patient".
 	tokenRequests int
+	script        http.HandlerFunc // If it is not nil, it serves the uploads.
 }
 
 var testPatient = regexp.MustCompile(`<([\w-]+)-patient>`)
@@ -68,10 +69,14 @@ func newSwitchableArchive(t *testing.T) *switchableArchive {
 }
 
 func (a *switchableArchive) upload(w http.ResponseWriter, r *http.Request) {
-	body, _ := io.ReadAll(r.Body)
 	a.mu.Lock()
-	gate, accepts := a.gate, a.accepts
+	gate, accepts, script := a.gate, a.accepts, a.script
 	a.mu.Unlock()
+	if script != nil {
+		script(w, r)
+		return
+	}
+	body, _ := io.ReadAll(r.Body)
 	select {
 	case <-gate:
 	case <-r.Context().Done():

@@ -215,3 +215,22 @@ func TestStoreResult_SurvivesMalformedInput(t *testing.T) {
 		t.Errorf("%v allocations for 200 instances", n)
 	}
 }
+
+func TestStoreResult_NamesEachInstance(t *testing.T) {
+	for sample, want := range map[string][]StoreItem{
+		sampleResponses["Orthanc, JSON"].text:                                                                                               {{UID: "1.2.9.1.1"}, {UID: "1.2.9.1.2"}},
+		sampleResponses["Orthanc, XML, with an empty Value beside each Item"].text:                                                          {{"1.2.9.1.1", true, 272}, {"1.2.9.1.2", true, 272}},
+		sampleResponses["Azure, with a warning that has a list of its own"].text:                                                            {{"22", true, 43265}, {UID: "4a"}},
+		stowResponse(strings.Replace(storedItem, "1.2.3", `1.2.3\u0000`, 1), `{"00081155":{"vr":"UI"},"00081197":{"vr":"US","Value":[1]}}`): {{UID: "1.2.3"}},
+	} {
+		var got []StoreItem
+		result := NewStoreResult("")
+		result.OnItem = func(item StoreItem) { got = append(got, item) }
+		for i := range len(sample) {
+			result.Feed([]byte{sample[i]})
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("%+v, want %+v", got, want)
+		}
+	}
+}

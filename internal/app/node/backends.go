@@ -39,7 +39,7 @@ type noCluster struct{}
 
 func (noCluster) members() []cluster.Member { return []cluster.Member{{Self: true}} }
 
-func (noCluster) clusterStatus([]*tokens.Source) admin.ClusterStatus        { return admin.ClusterStatus{} }
+func (noCluster) clusterStatus([]*tokens.Source) admin.ClusterStatus   { return admin.ClusterStatus{} }
 func (noCluster) publishSummary(context.Context, func() memberSummary) {}
 
 // memoryBackend adapts the in-memory backend, which shares nothing, to tokenBackend.

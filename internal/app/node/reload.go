@@ -19,7 +19,9 @@ import (
 type RestartError struct{ Keys []string }
 
 // Error implements error.
-func (e *RestartError) Error() string { return "changing these settings needs a restart: " + strings.Join(e.Keys, ", ") }
+func (e *RestartError) Error() string {
+	return "changing these settings needs a restart: " + strings.Join(e.Keys, ", ")
+}
 
 var (
 	// errChangeInProgress is returned if Reload's context ends while it waits for another change.

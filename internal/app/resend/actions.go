@@ -75,24 +75,10 @@ const (
 // error is ErrNoMatch.
 func (e *Engine) Resend(ctx context.Context, selection Selection) (Selected, error) {
 	e.refresh(ctx)
-	e.mu.Lock()
-	if e.stopping {
-		e.mu.Unlock()
-		return Selected{}, ErrStopping
-	}
-	if e.remainingLocked() == 0 {
-		e.progress = Progress{StartedAt: time.Now()}
-	}
-	e.progress.Error = ""
-	request := openRequest{selection, time.Now()}
-	selected := e.requestSelectionLocked(request)
-	if e.isCatchingUpLocked() && len(e.openRequests) < maxOpenRequests {
-		e.openRequests = append(e.openRequests, request)
-	}
-	caps := e.caps
-	e.mu.Unlock()
-
-	switch {
+	selected, err := e.beginRequest(selection)
+	switch caps := e.Capabilities(); {
+	case err != nil:
+		return selected, err
 	case selected.Instances > 0:
 		e.awaitRounds(ctx, actionTimeout, func() bool { return true })
 		if cause := e.Progress().Error; cause != "" {
@@ -106,6 +92,24 @@ func (e *Engine) Resend(ctx context.Context, selection Selection) (Selected, err
 		return selected, ErrNoMatch
 	}
 	return selected, nil
+}
+
+// beginRequest marks the selected items, which the worker then sends.
+func (e *Engine) beginRequest(selection Selection) (Selected, error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.stopping {
+		return Selected{}, ErrStopping
+	}
+	if e.remainingLocked() == 0 {
+		e.progress = Progress{StartedAt: time.Now()}
+	}
+	e.progress.Error = ""
+	request := openRequest{selection, time.Now()}
+	if e.isCatchingUpLocked() && len(e.openRequests) < maxOpenRequests {
+		e.openRequests = append(e.openRequests, request)
+	}
+	return e.requestSelectionLocked(request), nil
 }
 
 // requestSelectionLocked requests the selected items that have not been sent since the request.

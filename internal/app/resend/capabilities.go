@@ -26,6 +26,7 @@ type Capabilities struct {
 	SharedDatabase   bool // A database plugin is in use, which other Orthancs may share.
 	ReadOnly         bool // Nothing can be stored, so a restart loses the backlog.
 	NoJobHistory     bool // JobsHistorySize is 0.
+	FixedIdentifier  bool // DatabaseServerIdentifier is set.
 }
 
 // Limitation is something that does not work with this Orthanc.
@@ -61,6 +62,11 @@ func (c Capabilities) Limitations() []Limitation {
 		list = append(list, Limitation{
 			"other Orthancs on this database cannot take over unsent studies, because the database does not support labels",
 			"give each Orthanc its own fixed DatabaseServerIdentifier, or upgrade Orthanc and its database plugin",
+		})
+	case c.SharedDatabase && !c.FixedIdentifier:
+		list = append(list, Limitation{
+			"jobs that are open when Orthanc crashes are lost if it restarts with another network address or port, because DatabaseServerIdentifier is not set",
+			"give each Orthanc a fixed DatabaseServerIdentifier",
 		})
 	}
 	if c.TracksFailedJobs && c.NoJobHistory {
@@ -109,7 +115,7 @@ func (e *Engine) detectCapabilities() error {
 	defer e.mu.Unlock()
 	e.caps = Capabilities{
 		Known: true, OrthancVersion: system.Version, DICOMwebVersion: dicomWeb.Version,
-		Automatic: e.cfg.Automatic, NoJobHistory: e.cfg.NoJobHistory,
+		Automatic: e.cfg.Automatic, NoJobHistory: e.cfg.NoJobHistory, FixedIdentifier: e.cfg.FixedIdentifier,
 		TracksFailedJobs: minor >= firstReportingRunningJobs, TracksQueuedJobs: minor >= firstReportingQueuedJobs,
 		Labels: system.HasLabels && !system.ReadOnly, SharedDatabase: system.DatabaseBackendPlugin != "", ReadOnly: system.ReadOnly,
 	}

@@ -26,3 +26,13 @@ func TestCapabilities_FollowTheVersionOfTheDICOMwebPlugin(t *testing.T) {
 		})
 	}
 }
+
+func TestCapabilities_AskForAFixedIdentifierOnlyWithADatabasePlugin(t *testing.T) {
+	for options, warnings := range map[orthancOptions]int{{}: 0, {shared: true}: 1, {shared: true, identifier: "orthanc-0"}: 0} {
+		withOrthanc(t, options, func(m *member) {
+			if n := m.logged("DatabaseServerIdentifier is not set"); n != warnings {
+				m.Errorf("%+v: %d warnings", options, n)
+			}
+		})
+	}
+}

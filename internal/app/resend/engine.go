@@ -4,6 +4,7 @@ import (
 	"container/list"
 	"context"
 	"crypto/rand"
+	"errors"
 	"log/slog"
 	"sync"
 	"time"
@@ -24,6 +25,8 @@ type Config struct {
 	ConcurrentJobs int
 	// NoJobHistory is true if Orthanc's JobsHistorySize is 0.
 	NoJobHistory bool
+	// FixedIdentifier is true if Orthanc's DatabaseServerIdentifier is set.
+	FixedIdentifier bool
 	// Host is the host name and HTTP port of this Orthanc. No two running Orthancs share it, so
 	// a journal that carries it was left by an earlier process.
 	Host string
@@ -72,9 +75,10 @@ type Engine struct {
 	recentOrder   []string
 	uploads       map[string]*jobUploads // by Upload.Boundary
 
-	refreshAt     time.Time
-	foreignLabels []labelRef // These labels are in the database, but not yet in the backlog.
-	suspects      map[string]suspicion
+	refreshAt        time.Time  // The next refresh of the labels is due then. It is zero if one is awaited.
+	refreshRestUntil time.Time  // Until then, even an operator's request does not cause a refresh.
+	foreignLabels    []labelRef // These labels are in the database, but not yet in the backlog.
+	suspects         map[string]suspicion
 
 	batches      map[string]*batch // by the value of BatchHeader
 	requested    []*group          // These groups have items that are to be sent now.
@@ -118,6 +122,23 @@ func (e *Engine) Start() {
 // Close ends the engine's goroutines without calling Orthanc, and waits as long as ctx allows.
 func (e *Engine) Close(ctx context.Context) error { return e.tasks.Close(ctx) }
 
+// withLock runs a function with e.mu held. The lock is released even if the function panics, because
+// the proxy and Orthanc's event thread also need it.
+func (e *Engine) withLock(f func()) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	f()
+}
+
+var errPanicked = errors.New("the task panicked")
+
+// runRecovering turns a panic of a task into an error, so that the calling goroutine can go on.
+func (e *Engine) runRecovering(name string, task func() error) (err error) {
+	err = errPanicked
+	defer taskgroup.Recover(e.log, name)
+	return task()
+}
+
 // logLimitations warns only operators who rely on automatic resending.
 func (e *Engine) logLimitations() {
 	level := slog.LevelInfo
@@ -148,7 +169,7 @@ func (e *Engine) writeJournal(ctx context.Context) {
 		case <-e.journal.changed:
 		case <-heartbeat.C:
 		}
-		err, pause := e.flushJournal(), journalPause
+		err, pause := e.runRecovering("resend journal", e.flushJournal), journalPause
 		if err != nil {
 			pause = errorPause
 			if !failing {

@@ -113,5 +113,5 @@ func (v evidence) hasOwnHeaders(j *job, archive *archiveState) bool {
 	if v.matched || j.end == endSucceeded && len(v.candidates) > 0 {
 		return v.some(func(uploads *jobUploads) bool { return uploads.ownHeaders })
 	}
-	return archive.ownHeaders
+	return archive.suspectsOwnHeaders(j)
 }

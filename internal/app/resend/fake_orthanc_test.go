@@ -187,6 +187,7 @@ type fakeOrthanc struct {
 	holdsEvents    bool
 	unsendable     string // No job can be submitted for this instance.
 	onSubmit       func() // It runs before the response to a submitted job.
+	panicsAt       string // A request for this URI panics.
 	submitted      int
 }
 
@@ -223,6 +224,9 @@ func (o *fakeOrthanc) Do(request Request) (Response, error) {
 	defer o.db.mu.Unlock()
 	if o.killed || o.db.down && !slices.Contains([]string{"jobs", "system", "plugins"}, path[0]) {
 		return Response{}, errDatabaseDown
+	}
+	if request.URI == o.panicsAt {
+		panic("on command")
 	}
 	if path[2] == "metadata" {
 		return o.db.serveMetadata(request, path[1])

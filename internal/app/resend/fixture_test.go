@@ -62,7 +62,8 @@ func (s *site) start(options orthancOptions) *member {
 	m.engine = New(Config{
 		Orthanc: o, Log: slog.New(slog.NewTextHandler(m, nil)), Automatic: !options.manual, ServersURI: "/dicom-web/servers",
 		ConcurrentJobs: max(options.workers, 2), NoJobHistory: options.historySize < 0, Host: options.host,
-		IsRegistered: func(string) bool { return true },
+		FixedIdentifier: options.identifier != "",
+		IsRegistered:    func(string) bool { return true },
 		JobFailed: func(failure JobFailure) {
 			m.mu.Lock()
 			defer m.mu.Unlock()

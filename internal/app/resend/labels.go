@@ -16,6 +16,8 @@ const (
 	// refreshPauseFactor lengthens the interval after a slow refresh, so that a large backlog
 	// takes only a small share of the database's time.
 	refreshPauseFactor = 20
+	// slowRefresh is the duration from which a refresh is too costly to repeat for each request.
+	slowRefresh = 100 * time.Millisecond
 	// deletionDelay is how long a deleted instance may take to return. Orthanc overwrites or
 	// modifies an instance by deleting it and storing it again.
 	deletionDelay = 500 * time.Millisecond
@@ -128,7 +130,12 @@ func (e *Engine) refreshLabels(context.Context) error {
 	if e.caps.SharedDatabase {
 		interval = sharedRefreshInterval
 	}
-	e.refreshAt = time.Now().Add(max(interval, refreshPauseFactor*time.Since(startedAt)))
+	now := time.Now()
+	took := now.Sub(startedAt)
+	e.refreshAt, e.refreshRestUntil = now.Add(max(interval, refreshPauseFactor*took)), now
+	if took > slowRefresh {
+		e.refreshRestUntil = e.refreshAt
+	}
 	return nil
 }
 
@@ -219,14 +226,14 @@ func (e *Engine) importLabelLocked(ref labelRef, info *instanceInfo, record stud
 // verifySuspects checks the instances that may have been deleted, or settled by another Orthanc.
 func (e *Engine) verifySuspects(ctx context.Context) error {
 	var due []string
-	e.mu.Lock()
-	for id, reason := range e.suspects {
-		// An instance that a job is sending may have been confirmed before it was deleted.
-		if !time.Now().Before(reason.dueAt) && !slices.ContainsFunc(e.backlog.byInstance[id], e.isBeingSentLocked) {
-			due = append(due, id)
+	e.withLock(func() {
+		for id, reason := range e.suspects {
+			// An instance that a job is sending may have been confirmed before it was deleted.
+			if !time.Now().Before(reason.dueAt) && !slices.ContainsFunc(e.backlog.byInstance[id], e.isBeingSentLocked) {
+				due = append(due, id)
+			}
 		}
-	}
-	e.mu.Unlock()
+	})
 	return e.verifyInstances(ctx, due)
 }
 
@@ -249,16 +256,16 @@ func (e *Engine) verifyInstances(ctx context.Context, ids []string) error {
 		if err != nil {
 			return err
 		}
-		e.mu.Lock()
-		if e.suspects[id] == reason { // Otherwise the instance was deleted during the call.
-			delete(e.suspects, id)
-		}
-		for _, it := range slices.Clone(e.backlog.byInstance[id]) {
-			if e.verifyItemLocked(it, info, reason.deletedHere) {
-				deleted = append(deleted, it)
+		e.withLock(func() {
+			if e.suspects[id] == reason { // Otherwise the instance was deleted during the call.
+				delete(e.suspects, id)
 			}
-		}
-		e.mu.Unlock()
+			for _, it := range slices.Clone(e.backlog.byInstance[id]) {
+				if e.verifyItemLocked(it, info, reason.deletedHere) {
+					deleted = append(deleted, it)
+				}
+			}
+		})
 	}
 	return nil
 }

@@ -54,10 +54,8 @@ func (e *Engine) updateStudyRecords(study string, change func(studyRecords) bool
 	if err != nil {
 		return err
 	}
-	e.mu.Lock()
-	changed := change(records)
-	e.mu.Unlock()
-	if !changed {
+	var changed bool
+	if e.withLock(func() { changed = change(records) }); !changed {
 		return nil
 	}
 	request := Request{Method: http.MethodDelete, URI: studyMetadataURI(study), IfMatch: etag}

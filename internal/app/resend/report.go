@@ -87,7 +87,9 @@ func (e *Engine) List(ctx context.Context) []Entry {
 // refresh brings the backlog up to date, as far as that is possible within refreshTimeout.
 func (e *Engine) refresh(ctx context.Context) {
 	e.mu.Lock()
-	e.refreshAt = time.Time{}
+	if !time.Now().Before(e.refreshRestUntil) {
+		e.refreshAt = time.Time{}
+	}
 	e.mu.Unlock()
 	e.awaitRounds(ctx, refreshTimeout, func() bool { return !e.isCatchingUpLocked() })
 }

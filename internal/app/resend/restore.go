@@ -10,7 +10,7 @@ import (
 
 // The key of a journal record consists of one of these kinds and further fields, joined by slashes.
 const (
-	archiveRecord    = "archive" // hash: a job has sent its own headers to this destination
+	archiveRecord    = "archive" // hash: archiveState.ownHeadersAt
 	groupRecord      = "group"   // hash, hold, study: groupDetails
 	itemRecord       = "item"    // hash, hold, study, instance: itemDetails
 	jobRecord        = "job"     // id: jobDetails
@@ -104,7 +104,11 @@ func (e *Engine) restoreRecords(records map[string]json.RawMessage) (damaged int
 func (e *Engine) restoreRecordLocked(key []string, value json.RawMessage) (valid bool) {
 	switch kind, fields := key[0], key[1:]; {
 	case kind == archiveRecord && len(fields) == 1:
-		e.noteOwnHeadersLocked(fields[0])
+		var at time.Time
+		if json.Unmarshal(value, &at) != nil {
+			return false
+		}
+		e.noteOwnHeadersLocked(fields[0], at)
 	case kind == groupRecord && len(fields) == 3:
 		var details groupDetails
 		if json.Unmarshal(value, &details) != nil || details.To.Hash != fields[0] {

@@ -57,17 +57,13 @@ func (e *Engine) requestLocked(it *item, kind requestKind) {
 
 // submitBatches starts jobs for the items that are requested or due.
 func (e *Engine) submitBatches(ctx context.Context) error {
-	e.mu.Lock()
-	e.repeatOpenRequestsLocked()
-	e.mu.Unlock()
+	e.withLock(e.repeatOpenRequestsLocked)
 	for ctx.Err() == nil {
-		e.mu.Lock()
-		b := e.nextBatchLocked()
-		e.mu.Unlock()
-		if b == nil {
+		var b *batch
+		if e.withLock(func() { b = e.nextBatchLocked() }); b == nil {
 			break
 		}
-		if err := e.submitBatch(b); err != nil {
+		if err := e.runRecovering("submit a resend job", func() error { return e.submitBatch(b) }); err != nil {
 			e.failBatch(b, err)
 		}
 	}

@@ -111,16 +111,24 @@ func (s serverSet) successorOf(old destination) (destination, bool) {
 	return sameURL[0], true
 }
 
-// archiveState is what the engine has learned about one destination since Orthanc started.
+// archiveState is what the engine has learned about one destination.
 type archiveState struct {
-	confirmedAt time.Time // The archive last confirmed a whole upload at this time.
-	failedAt    time.Time // An upload last failed at this time.
-	ownHeaders  bool      // A job has sent its own HttpHeaders.
-	untracked   int       // The number of failed jobs whose instances are unknown.
+	confirmedAt  time.Time // The archive last confirmed a whole upload at this time.
+	failedAt     time.Time // An upload last failed at this time.
+	ownHeadersAt time.Time // A job last sent its own HttpHeaders at about this time. The journal keeps it.
+	untracked    int       // The number of failed jobs since the start whose instances are unknown.
 
 	failedResends int // The number of resend jobs that have failed since confirmedAt.
 	backoff       time.Duration
 	backoffUntil  time.Time
+}
+
+// ownHeadersMemory is how long other jobs are suspected of having their own HttpHeaders too.
+const ownHeadersMemory = 7 * 24 * time.Hour
+
+// suspectsOwnHeaders reports whether a job whose upload is unknown may have its own HttpHeaders.
+func (a *archiveState) suspectsOwnHeaders(j *job) bool {
+	return j.SubmittedAt.Before(a.ownHeadersAt.Add(ownHeadersMemory))
 }
 
 func (e *Engine) archiveLocked(hash string) *archiveState {

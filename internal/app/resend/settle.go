@@ -20,22 +20,28 @@ const (
 	causeUnknownJob = "Orthanc forgot a job before it had reported the job's server and instances; version 1.23 of the DICOMweb plugin reports them at once"
 )
 
-// settleJobs enters the results of the jobs that have ended into the backlog.
+// settleJobs enters the results of the jobs that have ended into the backlog. A job that cannot be
+// settled yet moves to the end of the queue, so that it does not block the others.
 func (e *Engine) settleJobs(ctx context.Context) error {
-	for skipped := 0; ctx.Err() == nil; {
-		e.mu.Lock()
-		if skipped >= len(e.endedJobs) {
-			e.mu.Unlock()
-			break
-		}
-		j := e.endedJobs[skipped]
-		e.mu.Unlock()
-		settled, err := e.settleJob(j)
+	var count int
+	e.withLock(func() { count = len(e.endedJobs) })
+	for ; count > 0 && ctx.Err() == nil; count-- {
+		var j *job
+		e.withLock(func() { j = e.endedJobs[0] })
+		settled := false
+		err := e.runRecovering("settle a job", func() (err error) {
+			settled, err = e.settleJob(j)
+			return err
+		})
+		e.withLock(func() {
+			i := slices.Index(e.endedJobs, j) // It is not 0 only if Stop has reordered the queue.
+			e.endedJobs[i] = e.endedJobs[0]
+			if e.endedJobs = e.endedJobs[1:]; !settled {
+				e.endedJobs = append(e.endedJobs, j)
+			}
+		})
 		if err != nil {
 			return err
-		}
-		if !settled {
-			skipped++
 		}
 	}
 	return nil
@@ -43,41 +49,25 @@ func (e *Engine) settleJobs(ctx context.Context) error {
 
 // settleJob reports false if the job has to wait for the result of its upload.
 func (e *Engine) settleJob(j *job) (settled bool, err error) {
-	var firstUID string
-	if j.end != endCancelled && !j.Resend && !j.restored {
-		if firstUID, err = e.client.firstUID(j.Instances); err != nil {
+	s := settlement{Engine: e, job: j}
+	if j.end != endCancelled {
+		if complete, err := s.investigate(); err != nil || !complete {
 			return false, err
 		}
 	}
-	e.mu.Lock()
-	s := settlement{Engine: e, job: j, evidence: e.gatherEvidenceLocked(j, firstUID), archive: e.archiveLocked(j.To.Hash)}
-	incomplete := s.evidence.isIncomplete(j)
-	s.allConfirmed = s.confirmsAll()
-	e.mu.Unlock()
-	if incomplete && j.end != endCancelled {
-		return false, nil
-	}
-	if !s.allConfirmed && j.end != endCancelled {
-		if err := s.locate(); err != nil {
-			return false, err
-		}
-	}
-	e.mu.Lock()
-	failure := s.apply()
-	e.releaseJobLocked(j)
-	if i := slices.Index(e.endedJobs, j); i == 0 {
-		e.endedJobs = e.endedJobs[1:]
-	} else {
-		e.endedJobs = slices.Delete(e.endedJobs, i, i+1)
-	}
-	e.mu.Unlock()
+	var failure *JobFailure
+	e.withLock(func() {
+		failure = s.apply()
+		e.releaseJobLocked(j)
+	})
 	if failure != nil {
 		e.cfg.JobFailed(*failure)
 	}
 	return true, nil
 }
 
-// settlement enters the result of one job into the backlog. Its methods need Engine.mu, except locate.
+// settlement enters the result of one job into the backlog. The caller of its methods must hold
+// Engine.mu. The exceptions are investigate and locate, which call Orthanc.
 type settlement struct {
 	*Engine
 	job          *job
@@ -89,12 +79,32 @@ type settlement struct {
 	deletedStudies []string
 }
 
+// investigate finds the job's uploads, and looks up the instances that they may not have delivered.
+// It reports false if the proxy has yet to report the result of an upload.
+func (s *settlement) investigate() (complete bool, err error) {
+	j := s.job
+	var firstUID string
+	if !j.Resend && !j.restored {
+		if firstUID, err = s.client.firstUID(j.Instances); err != nil {
+			return false, err
+		}
+	}
+	s.withLock(func() {
+		s.evidence, s.archive = s.gatherEvidenceLocked(j, firstUID), s.archiveLocked(j.To.Hash)
+		complete, s.allConfirmed = !s.evidence.isIncomplete(j), s.confirmsAll()
+	})
+	if !complete || s.allConfirmed {
+		return complete, nil
+	}
+	return true, s.locate()
+}
+
 // confirmsAll reports whether the whole job has arrived. A job's success alone does not prove
 // that: Orthanc ignores the failure of an upload if the job is paused or resubmitted afterwards.
 func (s *settlement) confirmsAll() bool {
 	j := s.job
-	if j.end == endSucceeded && s.archive.failedAt.Before(j.SubmittedAt) && s.evidence.failure() == nil {
-		return true
+	if j.end == endSucceeded && !s.evidence.matched && s.archive.failedAt.Before(j.SubmittedAt) {
+		return true // The job's upload is not known, but no upload to this archive has failed.
 	}
 	return (j.end == endSucceeded || j.batch != nil) && s.evidence.confirmsCount(len(j.Instances))
 }
@@ -172,7 +182,7 @@ func (s *settlement) confirm(id string, outcome Outcome) {
 		}
 	}
 	for _, other := range s.deliveries[delivery{hash, id}] {
-		if other != s.job && !s.archive.ownHeaders {
+		if other != s.job && !s.archive.suspectsOwnHeaders(other) {
 			if other.confirmed == nil {
 				other.confirmed = map[string]bool{}
 			}

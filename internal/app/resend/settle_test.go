@@ -273,6 +273,17 @@ func TestSettle_AnOverwrittenInstanceKeepsWaiting(t *testing.T) {
 	})
 }
 
+func TestSettle_SurvivesAPanic(t *testing.T) {
+	withOrthanc(t, orthancOptions{}, func(m *member) {
+		m.locked(func() { m.orthanc.panicsAt = "/instances/bad.1" })
+		m.fail("bad")
+		m.fail("good")
+		m.wantArrivals(10*time.Minute, "good.1")
+		m.locked(func() { m.orthanc.panicsAt = "" })
+		m.wantArrivals(10*time.Minute, "bad.1")
+	})
+}
+
 // DICOMweb 1.7 does not even report a job's server, so only the time links a job to its upload.
 func TestSettle_NamesNoJobForAFailureInCaseOfDoubt(t *testing.T) {
 	withOrthanc(t, orthancOptions{dicomWeb: "1.7"}, func(m *member) {

@@ -171,18 +171,19 @@ func (e *Engine) pollOpenJobs(ctx context.Context, cancelQueued bool) (busy bool
 // first, because the confirmations of their uploads are only in memory.
 func (e *Engine) settleAtStop() {
 	hasRun := func(j *job) bool { return j.Started || j.ranToEnd() }
-	e.mu.Lock()
-	for e.jobQueue.Len() > 0 {
-		j := e.jobQueue.Front().Value.(*job)
-		e.endJobLocked(j, j.endAtStop(), time.Now())
-	}
-	ran := slices.DeleteFunc(slices.Clone(e.endedJobs), func(j *job) bool { return !hasRun(j) })
-	e.endedJobs = append(ran, slices.DeleteFunc(e.endedJobs, hasRun)...)
-	caps, idle := e.caps, len(e.backlog.writes) == 0 && !slices.ContainsFunc(e.endedJobs, (*job).isIdentified)
-	e.mu.Unlock()
+	var idle bool
+	e.withLock(func() {
+		for e.jobQueue.Len() > 0 {
+			j := e.jobQueue.Front().Value.(*job)
+			e.endJobLocked(j, j.endAtStop(), time.Now())
+		}
+		ran := slices.DeleteFunc(slices.Clone(e.endedJobs), func(j *job) bool { return !hasRun(j) })
+		e.endedJobs = append(ran, slices.DeleteFunc(e.endedJobs, hasRun)...)
+		idle = len(e.backlog.writes) == 0 && !slices.ContainsFunc(e.endedJobs, (*job).isIdentified)
+	})
 	switch {
 	case idle:
-	case !caps.usesLeases():
+	case !e.Capabilities().usesLeases():
 		e.awaitRounds(context.Background(), settleTimeout, func() bool { return !slices.ContainsFunc(e.endedJobs, hasRun) })
 	case !e.awaitRounds(context.Background(), handOverTimeout, func() bool { return len(e.endedJobs)+len(e.backlog.writes) == 0 }):
 		e.log.Warn("not all unsent studies could be handed over to the other Orthancs",

@@ -3,6 +3,8 @@ package resend
 import (
 	"context"
 	"time"
+
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // Orthanc sends an event when a job is submitted, succeeds or fails. It sends none when a job
@@ -139,6 +141,7 @@ func (e *Engine) sweepQueue(ctx context.Context) {
 // checkJob reads a job and updates the engine. Reported is the state in the event that has caused
 // the check, if any. It returns the current state, or "" if that is unknown.
 func (e *Engine) checkJob(id string, reported JobState) JobState {
+	defer taskgroup.Recover(e.log, "job tracker")
 	status, err := e.client.job(id)
 	if err != nil {
 		return "" // Polling tries again.
@@ -253,29 +256,30 @@ func (e *Engine) handleMissingJobLocked(id string, reported JobState) {
 // noteCancelRequest records that a user wants to cancel a job. Orthanc shows the cancel of a
 // running job only after its upload has ended, so the proxy is told not to repeat that upload.
 func (e *Engine) noteCancelRequest(id string) {
-	e.mu.Lock()
-	j := e.jobs[id]
-	if j == nil {
-		e.mu.Unlock()
+	defer taskgroup.Recover(e.log, "job tracker")
+	var cancelled jobDetails
+	e.withLock(func() {
+		if j := e.jobs[id]; j != nil {
+			j.CancelRequested, j.cancelRequestedAt = true, time.Now()
+			e.saveJobLocked(j)
+			cancelled = j.jobDetails
+		}
+	})
+	if !cancelled.Started {
 		return
 	}
-	j.CancelRequested, j.cancelRequestedAt = true, time.Now()
-	e.saveJobLocked(j)
-	started, instances := j.Started, j.Instances
-	e.mu.Unlock()
-	if !started {
-		return
-	}
-	firstUID, _ := e.client.firstUID(instances) // Without the UID, the upload runs its course.
+	firstUID, _ := e.client.firstUID(cancelled.Instances) // If this fails, no upload matches, and none is aborted.
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	var active []*jobUploads
+	var matching []*jobUploads
 	for _, uploads := range e.uploads {
-		if uploads.active > 0 && (!j.isIdentified() || uploads.to.Server == j.To.Server && uploads.firstUID == firstUID) {
-			active = append(active, uploads)
+		// If Orthanc does not report the content of the job, any upload may belong to it.
+		mayBelong := cancelled.To.Server == "" || uploads.to.Server == cancelled.To.Server && uploads.firstUID == firstUID
+		if uploads.active > 0 && mayBelong {
+			matching = append(matching, uploads)
 		}
 	}
-	if len(active) == 1 {
-		active[0].cancel()
+	if len(matching) == 1 {
+		matching[0].cancel()
 	}
 }

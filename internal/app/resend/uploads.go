@@ -111,7 +111,7 @@ func (e *Engine) BeginUpload(upload Upload) (policy UploadPolicy, finish func(Up
 	}
 	uploads.active++
 	if upload.OwnHeaders {
-		e.noteOwnHeadersLocked(to.Hash)
+		e.noteOwnHeadersLocked(to.Hash, time.Now())
 	}
 	policy = UploadPolicy{
 		WrongArchive: upload.Batch != "" && !strings.HasPrefix(upload.Batch, to.Hash),
@@ -148,17 +148,17 @@ func (e *Engine) finishUpload(uploads *jobUploads, requestID string, result Uplo
 }
 
 // NoteOwnHeaders records that jobs to a server may have their own HttpHeaders. A job does not show
-// its headers, so from now on jobs that end without an upload are held.
+// its headers, so for some time all jobs that end without an upload are held.
 func (e *Engine) NoteOwnHeaders(server, url string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.noteOwnHeadersLocked(newDestination(server, url).Hash)
+	e.noteOwnHeadersLocked(newDestination(server, url).Hash, time.Now())
 }
 
-func (e *Engine) noteOwnHeadersLocked(hash string) {
-	if archive := e.archiveLocked(hash); !archive.ownHeaders {
-		archive.ownHeaders = true
-		e.journal.put(recordKey(archiveRecord, hash), true)
+func (e *Engine) noteOwnHeadersLocked(hash string, at time.Time) {
+	if archive := e.archiveLocked(hash); at.Sub(archive.ownHeadersAt) > time.Hour { // This spares most writes.
+		archive.ownHeadersAt = at
+		e.journal.put(recordKey(archiveRecord, hash), at)
 	}
 }
 

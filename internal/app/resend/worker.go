@@ -60,7 +60,7 @@ func (e *Engine) runStep(ctx context.Context, step *workerStep) {
 	}
 	budget, cancel := context.WithTimeout(ctx, stepBudget)
 	defer cancel()
-	err := step.run(budget)
+	err := e.runRecovering("resend worker", func() error { return step.run(budget) })
 	step.dueAt = time.Now().Add(step.interval)
 	if err != nil {
 		step.dueAt = time.Now().Add(errorPause)
@@ -119,13 +119,12 @@ func (e *Engine) awaitRounds(ctx context.Context, timeout time.Duration, done fu
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for first := true; ; first = false {
-		e.mu.Lock()
-		if !first && done() {
-			e.mu.Unlock()
+		var isDone bool
+		var round chan struct{}
+		e.withLock(func() { isDone, round = !first && done(), e.nextRound })
+		if isDone {
 			return true
 		}
-		round := e.nextRound
-		e.mu.Unlock()
 		if first {
 			notify(e.wakeWorker)
 		}
