@@ -81,30 +81,6 @@ configuration has an error or needs a restart, nothing changes, and the output s
 	}, actionTimeout, "0 if every instance has applied the configuration, otherwise 1.", postRequest("reload"), printActionResults)
 }
 
-func newResendCommand() *cobra.Command {
-	var opts clientOptions
-	return opts.configureCommand(&cobra.Command{
-		Use:   "resend [SERVER] [URL...]",
-		Short: "Send again what an archive did not get",
-		Long: `Resend has Orthanc send again what it could not send to SERVER, or to any server of the
-plugin, and what has not arrived since. Use it after an outage: Orthanc itself does not retry.
-Jobs that a user has cancelled are not sent. With SERVER, nothing is sent if the name is
-unknown, or if the instance is too old to select a server.
-
-The plugin remembers what has failed, also over a restart of Orthanc. It needs version 1.18
-of Orthanc's DICOMweb plugin, and does not send the HttpHeaders of a request again. A sidecar
-does not know what Orthanc sends.`,
-		Example: `  orthanc-oauth resend
-  orthanc-oauth resend archive --user admin --password-file pw http://orthanc-1:8042`,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 0 && !strings.Contains(args[0], "://") {
-				return requestAndPrint(cmd, opts, args[1:], serverActionRequest(args[0], "resend"), printActionResults)
-			}
-			return requestAndPrint(cmd, opts, args, postRequest("resend"), printActionResults)
-		},
-	}, actionTimeout, "0 if every instance has begun, or has nothing to send, else 1.")
-}
-
 // serverActionRequest returns the request that makes an instance perform an action on one server.
 //
 // Orthanc decodes a path and then resolves its dot segments, so escaping does not keep a name in
@@ -180,6 +156,9 @@ type actionResult struct {
 	Error   string            `json:"error,omitempty"`
 	Advice  []string          `json:"do,omitempty"`     // how to fix Error
 	Result  *admin.TestResult `json:"result,omitempty"` // set if the action is about one server
+
+	Studies  int                   `json:"studies,omitempty"`  // how many studies were resent, dropped or acknowledged
+	Progress *admin.ResendProgress `json:"progress,omitempty"` // of the instance's resend, when it responded
 }
 
 func (a actionResult) ok() bool { return a.OK }
@@ -187,8 +166,13 @@ func (a actionResult) ok() bool { return a.OK }
 // postAction sends a POST request to an admin route. Whatever its status code, the response holds
 // either a result or an error with its cause and advice.
 func (c *instanceClient) postAction(ctx context.Context, instance, route string) actionResult {
+	return c.postActionWithBody(ctx, instance, route, nil)
+}
+
+// postActionWithBody is like postAction, and sends body as JSON unless it is nil.
+func (c *instanceClient) postActionWithBody(ctx context.Context, instance, route string, body any) actionResult {
 	a := actionResult{URL: instance}
-	res, err := c.send(ctx, http.MethodPost, instance+"/dicomweb-oauth/"+route)
+	res, err := c.send(ctx, http.MethodPost, instance+"/dicomweb-oauth/"+route, body)
 	if err != nil {
 		a.Error = withAddressHints(instance, err).Error()
 		return a
@@ -198,6 +182,8 @@ func (c *instanceClient) postAction(ctx context.Context, instance, route string)
 		Data struct {
 			reply.ErrorBody
 			admin.TestResult
+			Studies, Sent int // Older instances report only Sent.
+			Progress      *admin.ResendProgress
 		}
 	}
 	err = json.NewDecoder(io.LimitReader(res.Body, maxResponseBytes)).Decode(&response)
@@ -212,7 +198,7 @@ func (c *instanceClient) postAction(ctx context.Context, instance, route string)
 			a.Error += ": " + cause
 		}
 	case result.Server == "":
-		a.Summary = result.Summary
+		a.Summary, a.Studies, a.Progress = result.Summary, max(response.Data.Studies, response.Data.Sent), response.Data.Progress
 	default:
 		a.Result = &result
 		if result.Archive != nil {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -262,7 +263,7 @@ func withProxyHint(u *url.URL, err error) error {
 
 // requestBody sends a request and returns the undecoded response body.
 func (c *instanceClient) requestBody(ctx context.Context, method, url string) ([]byte, error) {
-	res, err := c.send(ctx, method, url)
+	res, err := c.send(ctx, method, url, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -290,8 +291,8 @@ func (e authError) Error() string { return string(e) }
 
 // send sends an authenticated request. It converts the statuses 401, 403 and 404, which mean that
 // the route was not reached, into errors, and returns any other response.
-func (c *instanceClient) send(ctx context.Context, method, url string) (*http.Response, error) {
-	req, err := http.NewRequestWithContext(ctx, method, url, nil)
+func (c *instanceClient) send(ctx context.Context, method, url string, body any) (*http.Response, error) {
+	req, err := newJSONRequest(ctx, method, url, body)
 	if err != nil {
 		return nil, err
 	}
@@ -310,6 +311,22 @@ func (c *instanceClient) send(ctx context.Context, method, url string) (*http.Re
 	}
 	res.Body.Close()
 	return nil, err
+}
+
+// newJSONRequest returns a request with body encoded as JSON, or without a body if body is nil.
+func newJSONRequest(ctx context.Context, method, url string, body any) (*http.Request, error) {
+	if body == nil {
+		return http.NewRequestWithContext(ctx, method, url, nil)
+	}
+	content, err := json.Marshal(body)
+	if err != nil {
+		return nil, err
+	}
+	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(content))
+	if err == nil {
+		req.Header.Set("Content-Type", "application/json")
+	}
+	return req, err
 }
 
 // newAuthError explains a 401 or 403. With Debian's default configuration, Orthanc responds to

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/spf13/cobra"
@@ -17,6 +18,7 @@ import (
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/testkit/compattest"
 )
 
@@ -76,9 +78,20 @@ func startInstanceWithText(t *testing.T, health admin.Health, text string) *http
 		Failures: func(string) (admin.Failures, error) { return compattest.FilledWith[admin.Failures](text), nil },
 		Doctor:   func(context.Context) (doctor.Report, error) { return compattest.FilledWith[doctor.Report](text), nil },
 		Redacted: func() any { return map[string]any{} }, // its fields are the configuration's keys
+		Backlog:  filledBacklog(text),
 	}))
 	t.Cleanup(s.Close)
 	return s
+}
+
+// filledBacklog returns a backlog with one entry and a finished resend, with text in their strings.
+func filledBacklog(text string) *scriptedBacklog {
+	return &scriptedBacklog{
+		entries: []resend.Entry{{
+			Server: text, Study: text, State: resend.StateHeld, Hold: resend.HoldPaused, UnknownJobs: 1, Cause: text, NextAttemptAt: time.Now(),
+		}},
+		progress: []resend.Progress{{Requested: 1, Error: text}},
+	}
 }
 
 // adminRoutes lists all admin routes of an instance.
@@ -86,7 +99,7 @@ var adminRoutes = []string{
 	"GET live", "GET status", "GET servers", "GET cluster", "GET failures", "GET failures?server=x", "GET failures?last=1", "GET doctor",
 	"GET configuration", "GET metrics", "GET ui/", "GET ../plugins/oauth/status", "GET ../plugins/oauth/metrics",
 	"POST servers/x/test", "POST servers/x/token", "POST servers/x/invalidate", "POST cache/clear", "POST reload", "POST nothing",
-	"POST servers/x/renew", "GET bundle",
+	"POST servers/x/renew", "GET bundle", "GET unsent", "POST resend", "POST servers/pacs/resend", "POST jobs/x/resend",
 }
 
 // requestRoute calls one of adminRoutes with the admin token and returns the response.
@@ -136,6 +149,8 @@ var instanceCommands = [][]string{
 	{"invalidate", "x"},
 	{"clear"},
 	{"reload"},
+	{"resend"},
+	{"unsent"},
 }
 
 func TestPromise_ExitCodesAndPrintedFields(t *testing.T) {

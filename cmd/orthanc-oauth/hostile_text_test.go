@@ -97,7 +97,8 @@ func TestHostileText_OfAnInstanceStaysText(t *testing.T) {
 		"doctor":        {{"--bundle", bundle, instance}, {"--pre", odd}},
 		"init":          {{maliciousText}}, // also tested below
 		"watch":         {{maliciousText}}, // also tested below
-		"resend":        {{instance}, {maliciousText, instance}, {"--json", instance}},
+		"resend":        {{instance}, {maliciousText, instance}, {"--json", instance}, {"--wait", instance}},
+		"unsent":        {{"--server", maliciousText, instance}, {"drop", "--study", maliciousText, instance}},
 	}
 	for _, args := range instanceCommands {
 		lines[args[0]] = append(lines[args[0]], append(slices.Clone(args[1:]), instance), append(slices.Clone(args[1:]), maliciousText))

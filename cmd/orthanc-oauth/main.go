@@ -152,6 +152,7 @@ func subcommands() []*cobra.Command {
 		newInvalidateCommand(),
 		newClearCommand(),
 		newReloadCommand(),
+		newUnsentCommand(),
 		newResendCommand(),
 		newUICommand(),
 		newVersionCommand(),

@@ -26,7 +26,7 @@ func instanceWithoutSelection(t *testing.T) (url string, paths func() []string) 
 		route := path.Clean(strings.ReplaceAll(r.URL.Path, `\`, "/"))
 		seen = append(seen, route)
 		if route == "/dicomweb-oauth/resend" {
-			reply.JSON(w, "1.0.0", http.StatusOK, admin.ResendResult{Status: "resent", Summary: "everything was sent"})
+			reply.JSON(w, "1.0.0", http.StatusOK, map[string]any{"status": "resent", "summary": "everything was sent", "sent": 2})
 			return
 		}
 		reply.Fail(w, "1.0.0", "", problem.CallerError(http.StatusNotFound, problem.CodeRequest, admin.NoRoute, "see the status"))

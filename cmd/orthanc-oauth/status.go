@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -63,7 +64,7 @@ func printStatus(w io.Writer, instances []statusResult) error {
 		if !t.checkResponded(i.resultHeader) {
 			continue
 		}
-		for _, reason := range i.Status.Reasons {
+		for _, reason := range slices.Concat(i.Status.Reasons, reminders(i.Status)) {
 			t.addNote(i.URL + ": " + reason)
 		}
 		head := []string{i.URL, string(i.Status.Status), i.Status.Backend.Name, strconv.Itoa(i.Status.Members)}

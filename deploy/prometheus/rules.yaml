@@ -37,6 +37,46 @@ groups:
           summary: "{{ $labels.server }} rejects the requests of {{ $labels.instance }} or does not respond"
           description: "To see the cause, run: orthanc-oauth failures --server {{ $labels.server }}"
 
+      - alert: OrthancOAuthStudiesWaiting
+        expr: orthanc_oauth_unsent_oldest_age_seconds{state="waiting"} > 15 * 60
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has studies that have not reached {{ $labels.server }} for {{ $value | humanizeDuration }}"
+          description: "To see the cause, run: orthanc-oauth unsent. After fixing it, run: orthanc-oauth resend"
+
+      - alert: OrthancOAuthStudiesHeld
+        expr: orthanc_oauth_unsent_studies{state="held"} > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} holds unsent studies for {{ $labels.server }} that need a decision ({{ $value }} in total)"
+          description: "Held studies are not resent automatically. To see why, and how to resend or drop them, run: orthanc-oauth unsent --state held"
+
+      - alert: OrthancOAuthStudiesLost
+        expr: orthanc_oauth_unsent_studies{state="lost"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has unsent studies that can no longer be sent ({{ $value }} in total)"
+          description: "To see them, run: orthanc-oauth unsent --state lost. Send them again from their source, then run: orthanc-oauth unsent acknowledge --all"
+
+      - alert: OrthancOAuthUploadsNotResent
+        expr: increase(orthanc_oauth_untracked_failed_jobs_total[1h]) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "uploads from {{ $labels.instance }} to {{ $labels.server }} failed in the last hour, and its DICOMweb plugin is too old to resend them"
+          description: "To see when and why, run: orthanc-oauth failures. Then send the studies again from Orthanc."
+
+      - alert: OrthancOAuthCredentialExpires
+        expr: orthanc_oauth_credential_expiry_timestamp_seconds - time() < 30 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the {{ $labels.kind }} that {{ $labels.instance }} uses for {{ $labels.server }} expires within 30 days or has expired"
+          description: "To see the date and how to replace it, run: orthanc-oauth status"
+
       # This alert ignores instances with few requests, because each new token costs one miss. It
       # also ignores hours in which no token was available, which other alerts report.
       - alert: OrthancOAuthFewHits
@@ -107,6 +147,7 @@ groups:
         expr: |
           orthanc_oauth_healthy == 0
             unless on (job, instance) (orthanc_oauth_token_failing == 1 or orthanc_oauth_archive_ok == 0)
+            unless on (job, instance) (orthanc_oauth_unsent_studies{state!="waiting"} > 0 or orthanc_oauth_unsent_oldest_age_seconds > 15 * 60)
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -211,3 +211,76 @@ tests:
             exp_annotations:
               summary: "the instances of o have 2 different configurations"
               description: "Compare the output of orthanc-oauth check on each instance. Secrets and an instance's own name and addresses may differ."
+
+  - name: a study waits, and the general alert leaves it to the specific one
+    interval: 1m
+    input_series:
+      - {series: 'orthanc_oauth_unsent_studies{job="o", instance="a", server="pacs", state="waiting"}', values: '1x40 0x5'}
+      - {series: 'orthanc_oauth_unsent_oldest_age_seconds{job="o", instance="a", server="pacs", state="waiting"}', values: '0+60x40 0x5'}
+      - {series: 'orthanc_oauth_healthy{job="o", instance="a"}', values: '1x15 0x24 1x5'}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: OrthancOAuthStudiesWaiting}
+      - eval_time: 20m
+        alertname: OrthancOAuthStudiesWaiting
+        exp_alerts:
+          - exp_labels: {severity: critical, job: o, instance: a, server: pacs, state: waiting}
+            exp_annotations:
+              summary: "a has studies that have not reached pacs for 20m 0s"
+              description: "To see the cause, run: orthanc-oauth unsent. After fixing it, run: orthanc-oauth resend"
+      - {eval_time: 35m, alertname: OrthancOAuthDegraded}
+      - {eval_time: 35m, alertname: OrthancOAuthStudiesHeld}
+      - {eval_time: 35m, alertname: OrthancOAuthStudiesLost}
+      - {eval_time: 42m, alertname: OrthancOAuthStudiesWaiting}
+
+  - name: studies are held and lost
+    interval: 1m
+    input_series:
+      - {series: 'orthanc_oauth_unsent_studies{job="o", instance="a", server="pacs", state="held"}', values: '2x20'}
+      - {series: 'orthanc_oauth_unsent_studies{job="o", instance="a", server="pacs", state="lost"}', values: '3x20'}
+      - {series: 'orthanc_oauth_unsent_studies{job="o", instance="b", server="pacs", state="lost"}', values: '0x20'}
+      - {series: 'orthanc_oauth_healthy{job="o", instance="a"}', values: '0x20'}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: OrthancOAuthStudiesHeld
+        exp_alerts:
+          - exp_labels: {severity: warning, job: o, instance: a, server: pacs, state: held}
+            exp_annotations:
+              summary: "a holds unsent studies for pacs that need a decision (2 in total)"
+              description: "Held studies are not resent automatically. To see why, and how to resend or drop them, run: orthanc-oauth unsent --state held"
+      - eval_time: 2m
+        alertname: OrthancOAuthStudiesLost
+        exp_alerts:
+          - exp_labels: {severity: critical, job: o, instance: a, server: pacs, state: lost}
+            exp_annotations:
+              summary: "a has unsent studies that can no longer be sent (3 in total)"
+              description: "To see them, run: orthanc-oauth unsent --state lost. Send them again from their source, then run: orthanc-oauth unsent acknowledge --all"
+      - {eval_time: 15m, alertname: OrthancOAuthDegraded}
+
+  - name: a job fails with an old DICOMweb plugin
+    interval: 1m
+    input_series:
+      - {series: 'orthanc_oauth_untracked_failed_jobs_total{job="o", instance="a", server="pacs"}', values: '0x10 1x80'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: OrthancOAuthUploadsNotResent}
+      - eval_time: 15m
+        alertname: OrthancOAuthUploadsNotResent
+        exp_alerts:
+          - exp_labels: {severity: warning, job: o, instance: a, server: pacs}
+            exp_annotations:
+              summary: "uploads from a to pacs failed in the last hour, and its DICOMweb plugin is too old to resend them"
+              description: "To see when and why, run: orthanc-oauth failures. Then send the studies again from Orthanc."
+      - {eval_time: 80m, alertname: OrthancOAuthUploadsNotResent}
+
+  - name: a client secret expires in 30 days and 20 minutes
+    interval: 1m
+    input_series:
+      - {series: 'orthanc_oauth_credential_expiry_timestamp_seconds{job="o", instance="a", server="pacs", kind="client_secret"}', values: '2593200x40'}
+    alert_rule_test:
+      - {eval_time: 19m, alertname: OrthancOAuthCredentialExpires}
+      - eval_time: 30m
+        alertname: OrthancOAuthCredentialExpires
+        exp_alerts:
+          - exp_labels: {severity: warning, job: o, instance: a, server: pacs, kind: client_secret}
+            exp_annotations:
+              summary: "the client_secret that a uses for pacs expires within 30 days or has expired"
+              description: "To see the date and how to replace it, run: orthanc-oauth status"

@@ -31,10 +31,12 @@ app.kubernetes.io/component: sidecar
 {{- mergeOverwrite $section (deepCopy .Values.oauth) | toJson }}
 {{- end }}
 
-{{/* The image's start copies its plugins to /run/orthanc/plugins, and replaces $name by a
-variable. Only HOSTNAME can be meant: the others are the same in every pod. */}}
+{{/* The image's entrypoint copies its plugins to /run/orthanc/plugins, and replaces $name with
+an environment variable. Every $name except $HOSTNAME is escaped, because only that one differs
+between pods. Orthanc's default DatabaseServerIdentifier changes with a pod's MAC address, so a
+recreated pod would not find its unfinished jobs; the pod's name is stable. */}}
 {{- define "orthanc.json" -}}
-{{- $config := merge (dict "DicomWebOAuth" (include "section" . | fromJson)) .Values.orthanc.config }}
+{{- $config := merge (dict "DicomWebOAuth" (include "section" . | fromJson)) .Values.orthanc.config (dict "DatabaseServerIdentifier" "$HOSTNAME") }}
 {{- with $config.Plugins }}
   {{- $_ := set $config "Plugins" (append . "/run/orthanc/plugins" | uniq) }}
 {{- end }}

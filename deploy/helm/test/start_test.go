@@ -74,11 +74,13 @@ func TestOrthanc_StartsFromItsVolumes(t *testing.T) {
 		DicomAet   string
 		Plugins    []string
 		PostgreSQL struct{ Password string }
+
+		DatabaseServerIdentifier string
 	}
 	if err := json.Unmarshal([]byte(after["/tmp/orthanc.json"]), &config); err != nil {
 		t.Fatal(err)
 	}
-	if config.PostgreSQL.Password != password || config.DicomAet != "orthanc-0" {
+	if config.PostgreSQL.Password != password || config.DicomAet != "orthanc-0" || config.DatabaseServerIdentifier != "orthanc-0" {
 		t.Errorf("the start script changes the configuration to %+v", config)
 	}
 	if !slices.ContainsFunc(config.Plugins, func(folder string) bool { return after[folder+"/libOrthancDicomWeb.so"] != "" }) {

@@ -33,9 +33,6 @@ import (
 // ErrUnknownServer is returned by the functions of Config for a server that is not configured.
 var ErrUnknownServer = errors.New("unknown server")
 
-// ErrUnknownJob is returned by Config.Resend for a job that is not waiting to be resent.
-var ErrUnknownJob = errors.New("unknown job")
-
 // Config supplies the data and the actions of the admin routes. If a function is nil, its route
 // does not exist.
 type Config struct {
@@ -49,12 +46,12 @@ type Config struct {
 	Renew      func(ctx context.Context, name string) (TestResult, error) // keeps the token unless it obtains another
 	ClearCache func(ctx context.Context) error
 	Reload     func(ctx context.Context) (ReloadResult, error) // its error is a *problem.Problem
-	Resend     func(server, job string) (int, error)           // resends failed transfers; "" selects all servers or all jobs
 	Cluster    func(ctx context.Context) ClusterStatus
 	Failures   func(server string) (Failures, error) // "" selects all servers
 	Doctor     func(ctx context.Context) (doctor.Report, error)
 	Redacted   func() any // the effective configuration, without secrets
 	Gatherer   prometheus.Gatherer
+	Backlog    Backlog // nil if the host cannot resend
 
 	// Auth guards every route except live and the login link. If it is nil, the host is responsible
 	// for authentication.
@@ -160,7 +157,7 @@ func (a *adminHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodPost {
 		id := requestid.ParseOrNew(r.Header.Get(requestid.Header)) // All log lines that the request causes carry this ID.
 		r = r.WithContext(requestid.NewContext(r.Context(), &id))
-		defer func() { a.logRequest(r, endpoint, selected.server, rec.Status) }()
+		defer func() { a.logRequest(r, endpoint, r.PathValue("server"), rec.Status) }()
 	}
 	r.SetPathValue("server", selected.server)
 	r.SetPathValue("job", selected.job)

@@ -24,12 +24,12 @@ func TestAPI_EachDocumentedRouteExists(t *testing.T) {
 	h := newTestHandler(t, func(c *Config) {
 		c.Doctor = func(context.Context) (doctor.Report, error) { return doctor.Report{}, nil }
 		c.Reload = func(context.Context) (ReloadResult, error) { return ReloadResult{}, nil }
-		c.Resend = func(string, string) (int, error) { return 0, nil }
+		c.Backlog = new(fakeBacklog)
 		c.Redacted = func() any { return nil }
 		c.Auth = newTestAuthenticator(t)
 	})
 	for _, row := range rows {
-		if w := serveRequest(t, h, row[1], strings.NewReplacer("{name}", "my%20pacs", "{id}", "7f2d").Replace(row[2]), "", "Authorization", "Bearer "+adminToken); w.Code != http.StatusOK && w.Code != http.StatusTemporaryRedirect {
+		if w := serveRequest(t, h, row[1], strings.NewReplacer("{name}", "my%20pacs", "{id}", "7f2d").Replace(row[2]), `{"all": true}`, "Content-Type", "application/json", "Authorization", "Bearer "+adminToken); w.Code != http.StatusOK && w.Code != http.StatusTemporaryRedirect {
 			t.Errorf("%s %s: %d", row[1], row[2], w.Code)
 		}
 	}
@@ -46,6 +46,10 @@ func TestAPI_EachFieldIsDocumented(t *testing.T) {
 		TestResult{},
 		ReloadResult{},
 		Failures{},
+		UnsentList{},
+		UnsentSelection{},
+		UnsentResult{},
+		ResendResult{},
 		ClusterStatus{},
 		doctor.Report{},
 	} {

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"mime"
@@ -16,7 +17,7 @@ import (
 	"orthanc-oauth/internal/netx/netutil"
 )
 
-// maxBody bounds the body of a POST. No route uses its content.
+// maxBody bounds the body of a POST. The largest useful body is a selection of studies.
 const maxBody = 64 << 10
 
 // pageHeader marks requests from the web page's own script. A page from another origin cannot send
@@ -28,13 +29,9 @@ const pageHeader = "Orthanc-Oauth-Page"
 // clients, such as curl -X POST, pass.
 func checkCrossSite(r *http.Request) *problem.Problem {
 	if reason := crossSiteReason(r); reason != "" {
-		return csrfProblem(http.StatusForbidden, reason)
+		return problem.CallerError(http.StatusForbidden, problem.CodeRequest, reason, "use the instance's own web page, the orthanc-oauth command or curl")
 	}
 	return nil
-}
-
-func csrfProblem(status int, reason string) *problem.Problem {
-	return problem.CallerError(status, problem.CodeRequest, reason, "use the instance's own web page, the orthanc-oauth command, or curl with no body or a JSON body")
 }
 
 // crossSiteReason returns why a request counts as cross-site, or "" if it does not. It relies on
@@ -72,23 +69,24 @@ func isSubresourceRequest(r *http.Request) bool {
 		r.Header.Get("Sec-Fetch-Site") == "" && r.Header.Get("Upgrade-Insecure-Requests") == ""
 }
 
-// checkBody discards the body of a POST, and checks its size and type. Any web page may post forms
-// and plain text to any site, but JSON needs a CORS preflight.
+// checkBody checks the size and the type of a POST's body, and replaces it with a copy in memory.
+// Any web page may post forms and plain text to any site, but JSON needs a CORS preflight.
 func checkBody(w http.ResponseWriter, r *http.Request) *problem.Problem {
 	var body io.ReadCloser = http.NoBody
 	if r.Body != nil { // It is nil if a host other than net/http built the request.
 		body = r.Body
 	}
-	n, err := io.Copy(io.Discard, http.MaxBytesReader(w, body, maxBody))
+	content, err := io.ReadAll(http.MaxBytesReader(w, body, maxBody))
+	r.Body = io.NopCloser(bytes.NewReader(content))
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge):
-		return csrfProblem(http.StatusRequestEntityTooLarge, "the request body exceeds the limit of 64 KiB")
+		return problem.CallerError(http.StatusRequestEntityTooLarge, problem.CodeRequest, "the request body exceeds the limit of 64 KiB", "send no body, or only a selection of studies")
 	case err != nil:
-		return csrfProblem(http.StatusBadRequest, "the request body could not be read")
+		return problem.CallerError(http.StatusBadRequest, problem.CodeRequest, "the request body could not be read", "repeat the request")
 	}
-	if (n > 0 || r.Header.Get("Origin") != "") && !isJSON(r.Header.Get("Content-Type")) {
-		return csrfProblem(http.StatusUnsupportedMediaType, "Content-Type must be application/json")
+	if (len(content) > 0 || r.Header.Get("Origin") != "") && !isJSON(r.Header.Get("Content-Type")) {
+		return problem.CallerError(http.StatusUnsupportedMediaType, problem.CodeRequest, "Content-Type must be application/json", "add the header Content-Type: application/json")
 	}
 	return nil
 }

@@ -1,10 +1,8 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"math"
 	"net/http"
 	"net/url"
@@ -88,20 +86,6 @@ func (a *adminHandler) serveClearCache(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	a.respondOK(w, map[string]string{"status": "cleared"})
-}
-
-// serveResend serves the routes for one server, for one job and for everything. If a host passes a
-// query string on, it narrows the selection too: ignoring it would send more than was asked for.
-func (a *adminHandler) serveResend(w http.ResponseWriter, r *http.Request) {
-	argument := func(name string) string { return cmp.Or(r.PathValue(name), r.URL.Query().Get(name)) }
-	sent, err := a.cfg.Resend(argument("server"), argument("job"))
-	if errors.Is(err, ErrUnknownJob) {
-		err = problem.CallerError(http.StatusNotFound, problem.CodeRequest, "no job with this id is waiting to be resent",
-			"check the id with orthanc-oauth failures; a job that was cancelled or already resent is no longer waiting")
-	} else if err != nil && !errors.Is(err, ErrUnknownServer) {
-		err = &problem.Problem{Code: problem.CodeInternal, Message: err.Error(), Hints: []string{"check that Orthanc's DICOMweb plugin runs, and repeat this"}}
-	}
-	a.respondWithResult(w, ResendResult{"resent", fmt.Sprintf("transfers that are sent again: %d", sent), sent}, err)
 }
 
 func (a *adminHandler) serveReload(w http.ResponseWriter, r *http.Request) {

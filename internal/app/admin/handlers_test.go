@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/transfers"
 )
 
@@ -105,7 +106,7 @@ func TestResend_SelectsTheServerOrJobInTheURL(t *testing.T) {
 		"resend?server=my+pacs":      {200, &pathSelection{server: "my pacs"}},
 		"resend?job=7f2d":            {200, &pathSelection{job: "7f2d"}},
 		"servers/a/resend?server=b":  {200, &pathSelection{server: "a"}},
-		"servers/unknown/resend":     {404, &pathSelection{server: "unknown"}},
+		"servers/unknown/resend":     {404, nil},
 		"jobs/unknown/resend":        {404, &pathSelection{job: "unknown"}},
 		"servers//resend":            {404, nil},
 		"jobs//resend":               {404, nil},
@@ -115,16 +116,13 @@ func TestResend_SelectsTheServerOrJobInTheURL(t *testing.T) {
 	} {
 		var selected *pathSelection
 		h := newTestHandler(t, func(c *Config) {
-			c.Resend = func(server, job string) (int, error) {
-				selected = &pathSelection{server, job}
-				switch {
-				case server == "unknown":
-					return 0, ErrUnknownServer
-				case job == "unknown":
-					return 0, ErrUnknownJob
+			c.Backlog = &fakeBacklog{act: func(s resend.Selection) (resend.Selected, error) {
+				selected = &pathSelection{s.Server, s.Job}
+				if s.Job == "unknown" {
+					return resend.Selected{}, resend.ErrNoMatch
 				}
-				return 1, nil
-			}
+				return resend.Selected{Studies: 1}, nil
+			}}
 		})
 		wantEqual(t, target, serveRequest(t, h, http.MethodPost, routePrefix+target, "").Code, expected.status)
 		if (selected == nil) != (expected.selected == nil) || selected != nil && *selected != *expected.selected {

@@ -34,7 +34,7 @@ type route struct {
 const maxWaitersPerRoute = 8
 
 // pathSelection is the server or the job that a path names. A POST route must take its arguments
-// from the path, because Orthanc drops the query string of every request except GET.
+// from the path or the body, because Orthanc drops the query string of every request except GET.
 type pathSelection struct{ server, job string }
 
 // Routes lists the routes of a handler that New has returned, in the form
@@ -86,9 +86,13 @@ func (a *adminHandler) buildRoutes() map[string]route {
 	add(cfg.Doctor != nil, "bundle", remote(action(http.MethodGet, "bundle", a.serveBundle)))
 	add(cfg.ClearCache != nil, "cache/clear", action(http.MethodPost, "clear", a.serveClearCache))
 	add(cfg.Reload != nil, "reload", action(http.MethodPost, "reload", a.serveReload))
-	add(cfg.Resend != nil, "resend", action(http.MethodPost, "resend", a.serveResend))
-	add(cfg.Resend != nil, "servers/*/resend", action(http.MethodPost, "resend", a.serveResend))
-	add(cfg.Resend != nil, "jobs/*/resend", action(http.MethodPost, "resend", a.serveResend))
+	add(cfg.Backlog != nil, "resend", action(http.MethodPost, "resend", a.serveResend))
+	add(cfg.Backlog != nil, "servers/*/resend", action(http.MethodPost, "resend", a.serveResend))
+	add(cfg.Backlog != nil, "jobs/*/resend", action(http.MethodPost, "resend", a.serveResend))
+	add(cfg.Backlog != nil, "unsent", action(http.MethodGet, "unsent", a.serveUnsent))
+	add(cfg.Backlog != nil, "unsent/resend", action(http.MethodPost, "resend", a.backlogActionHandler(a.resendStudies)))
+	add(cfg.Backlog != nil, "unsent/drop", action(http.MethodPost, "drop", a.backlogActionHandler(a.dropStudies)))
+	add(cfg.Backlog != nil, "unsent/acknowledge", action(http.MethodPost, "acknowledge", a.backlogActionHandler(a.acknowledgeStudies)))
 	add(cfg.Test != nil, "servers/*/test", remote(action(http.MethodPost, "test", a.tokenActionHandler(a.testTokenAndArchive))))
 	add(cfg.Test != nil, "servers/*/token", remote(action(http.MethodPost, "token", a.tokenActionHandler(cfg.Test))))
 	add(cfg.Invalidate != nil, "servers/*/invalidate", remote(action(http.MethodPost, "invalidate", a.tokenActionHandler(cfg.Invalidate))))

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/http"
 	"strings"
+	"time"
 
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/problem"
@@ -40,6 +41,21 @@ type Status struct {
 	Session           bool            `json:"session,omitempty"` // the caller has a browser session; set by the route
 
 	Instance string `json:"instance,omitempty"` // the name of this instance
+
+	Backlog             *BacklogStatus     `json:"backlog,omitempty"`              // nil in a sidecar
+	ExpiringCredentials []CredentialExpiry `json:"expiring_credentials,omitempty"` // those that have Soon set
+}
+
+// CredentialExpiry says when a server's client secret or certificate expires. It is a reminder,
+// and never affects the health.
+type CredentialExpiry struct {
+	Server   string    `json:"server"`
+	Kind     string    `json:"kind"` // "client_secret", "signing_certificate" or "client_certificate"
+	Expires  time.Time `json:"expires"`
+	DaysLeft int       `json:"days_left"` // whole days; negative from a day after the expiry
+	Soon     bool      `json:"soon"`      // it expires within 30 days, or has expired
+	Text     string    `json:"text"`
+	Advice   string    `json:"do,omitempty"` // set if Soon is
 }
 
 // BackendStatus describes the state of the shared token cache.
@@ -81,6 +97,8 @@ type ServerStatus struct {
 	LastFailure *transfers.Failure      `json:"last_failure,omitempty"` // the last failed transfer
 	LastDay     transfers.UploadsByHour `json:"uploads_last_day"`
 	Problem     *ServerProblem          `json:"trouble,omitempty"` // nil if images can be sent
+
+	CredentialExpiries []CredentialExpiry `json:"credentials_expire,omitempty"` // the earliest first
 
 	// ProblemsOf reads these two and Archive.Problem. They are nil in a status decoded from JSON.
 	TokenProblem *problem.Problem `json:"-"` // set if the last token request failed
@@ -144,13 +162,6 @@ func (t *TestResult) AddProbe(a proxy.ProbeResult) {
 	default:
 		t.Summary = "token and query OK"
 	}
-}
-
-// ResendResult is the data of POST /dicomweb-oauth/resend.
-type ResendResult struct {
-	Status  string `json:"status"` // "resent"
-	Summary string `json:"summary"`
-	Sent    int    `json:"sent"` // the number of jobs that were started
 }
 
 // ReloadResult is the data of POST /dicomweb-oauth/reload.

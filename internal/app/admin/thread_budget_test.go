@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 
 	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/app/resend"
 )
 
 func TestWaitingCallers_AreBoundedAcrossRoutes(t *testing.T) {
@@ -34,7 +35,7 @@ func TestWaitingCallers_AreBoundedAcrossRoutes(t *testing.T) {
 				c.Invalidate = c.Test
 				c.ClearCache = func(context.Context) error { wait(); return nil }
 				c.Reload = func(context.Context) (ReloadResult, error) { wait(); return ReloadResult{}, nil }
-				c.Resend = func(string, string) (int, error) { wait(); return 0, nil }
+				c.Backlog = &fakeBacklog{act: func(resend.Selection) (resend.Selected, error) { wait(); return resend.Selected{}, nil }}
 			})
 			flood := func(routes ...string) int64 {
 				for _, route := range routes {

@@ -32,7 +32,11 @@ func (n *Node) doctorChecks() []doctor.Check {
 			all,
 			doctor.Check{Group: group, Name: "archive connection", Run: s.checkArchiveConnection},
 			doctor.Check{Group: group, Name: "token", Run: func(ctx context.Context) []doctor.Finding { return n.checkToken(ctx, s) }},
+			doctor.Check{Group: group, Name: "credential expiry", Run: s.checkExpiries},
 		)
+	}
+	if n.cfg.Resend != nil {
+		all = append(all, doctor.Check{Group: groupResend, Name: findingResend, Run: n.checkBacklog})
 	}
 	all = append(all, n.backend.doctorChecks(n)...)
 	all = append(all, doctor.DiskChecks(n.currentState().conf.Orthanc.StorageDirectory)...)

@@ -8,6 +8,7 @@ import (
 
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/app/resend"
 )
 
 // statusCollector computes gauges from the node's status at scrape time. It adds no work to the
@@ -28,11 +29,21 @@ var (
 	configInfo   = newGaugeDesc("orthanc_oauth_config_fingerprint_info", "Always 1. Instances with the same version and configuration have the same fingerprint label. It does not cover secrets.", "fingerprint")
 	healthy      = newGaugeDesc("orthanc_oauth_healthy", "1 if the status of this instance is healthy, 0 if it is degraded or unhealthy.")
 	buildInfo    = newGaugeDesc("orthanc_oauth_build_info", "Always 1. The labels give the versions of orthanc-oauth and Go.", "version", "goversion")
+
+	credentialExpiry = newGaugeDesc("orthanc_oauth_credential_expiry_timestamp_seconds", "Unix time at which a client secret or certificate expires. Only credentials with a known date appear.", "server", "kind")
+
+	unsentStudies   = newGaugeDesc("orthanc_oauth_unsent_studies", "Studies that the archive has not confirmed, by state: waiting, held or lost. Plugin only.", "server", "state")
+	unsentInstances = newGaugeDesc("orthanc_oauth_unsent_instances", "DICOM instances that the archive has not confirmed, by state. Plugin only.", "server", "state")
+	unsentOldest    = newGaugeDesc("orthanc_oauth_unsent_oldest_age_seconds", "Seconds since the first failure of the oldest unsent study, by state; 0 if there is none. Plugin only.", "server", "state")
+	untrackedJobs   = prometheus.NewDesc("orthanc_oauth_untracked_failed_jobs_total", "Failed upload jobs that cannot be resent because the DICOMweb plugin is too old. Plugin only.", []string{"server"}, nil)
 )
 
 // Describe implements prometheus.Collector.
 func (c statusCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{tokenValid, tokenExpires, tokenFailing, lastSuccess, archiveOK, configInfo, healthy, buildInfo} {
+	for _, d := range []*prometheus.Desc{
+		tokenValid, tokenExpires, tokenFailing, lastSuccess, archiveOK, configInfo, healthy, buildInfo,
+		credentialExpiry, unsentStudies, unsentInstances, unsentOldest, untrackedJobs,
+	} {
 		ch <- d
 	}
 }
@@ -57,6 +68,17 @@ func (c statusCollector) Collect(ch chan<- prometheus.Metric) {
 			last = float64(at.UnixMilli()) / 1e3
 		}
 		emit(lastSuccess, last, s.Name)
+		for _, e := range s.CredentialExpiries {
+			emit(credentialExpiry, float64(e.Expires.Unix()), s.Name, e.Kind)
+		}
+	}
+	for name, server := range c.node.backlogSummary().Servers {
+		for state, counts := range map[resend.State]resend.Counts{resend.StateWaiting: server.Waiting, resend.StateHeld: server.Held, resend.StateLost: server.Lost} {
+			emit(unsentStudies, float64(counts.Studies), name, string(state))
+			emit(unsentInstances, float64(counts.Instances), name, string(state))
+			emit(unsentOldest, float64(admin.CountsOf(counts).OldestSeconds), name, string(state))
+		}
+		ch <- prometheus.MustNewConstMetric(untrackedJobs, prometheus.CounterValue, float64(server.Untracked), name)
 	}
 }
 

@@ -1,10 +1,6 @@
 package node
 
 import (
-	"context"
-	"errors"
-
-	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/proxy"
 	"orthanc-oauth/internal/app/resend"
 )
@@ -25,25 +21,4 @@ func (n *Node) unsentJobs() map[string]bool {
 		return nil
 	}
 	return n.cfg.Resend.UnsentJobs()
-}
-
-// unsentCount returns the number of transfers that did not arrive and can be sent again.
-func (n *Node) unsentCount() int {
-	if n.cfg.Resend == nil {
-		return 0
-	}
-	return n.cfg.Resend.Summary().Unsent
-}
-
-// resendJobs returns the number of studies that are being resent. An empty argument selects all
-// servers or all jobs.
-func (n *Node) resendJobs(server, job string) (int, error) {
-	if server != "" && !n.cfg.Resend.IsConfigured(server) {
-		return 0, admin.ErrUnknownServer
-	}
-	selected, err := n.cfg.Resend.Resend(context.Background(), resend.Selection{Server: server, Job: job})
-	if errors.Is(err, resend.ErrNoMatch) {
-		err = admin.ErrUnknownJob
-	}
-	return selected.Studies, err
 }

@@ -28,7 +28,7 @@ func (n *Node) newAdminHandler(conf *config.Config, metrics *reply.Metrics) http
 		Log:        n.cfg.Log,
 	}
 	if n.cfg.Resend != nil {
-		routes.Resend = n.resendJobs
+		routes.Backlog = n.cfg.Resend
 		// Only in the plugin do admin requests and transfers use the same pool of threads.
 		routes.MaxWaiters = n.cfg.WaitLimits.MaxWaiters
 	}

@@ -36,6 +36,8 @@ type serverState struct {
 	account   provider.Fetcher  // requests tokens; nil for plain client credentials
 	transport http.RoundTripper // replaced when its CA file changes
 	caErr     error             // set if this server needs Orthanc's CA file and it is unusable
+
+	expiries []config.CredentialExpiry // also guarded by mu; replaced at a reload and when a credential changes
 }
 
 // buildServers creates the servers of a configuration, and reuses those in unchanged. The new
@@ -76,6 +78,7 @@ func (n *Node) installServers(conf *config.Config, servers []*serverState) error
 		sources[i] = s.source
 		n.watcher.serverWatches = append(n.watcher.serverWatches, s.watches...)
 		s.startDiscovery()
+		s.loadExpiries(conf)
 	}
 	err := n.tokens.Replace(sources)
 	n.state.Store(&configState{conf: conf, servers: servers})
@@ -361,6 +364,7 @@ func (s *serverState) reloadCredentials() error {
 		return err
 	}
 	s.node.clients.pruneUnused(s.node.currentState().servers)
+	s.loadExpiries(s.node.currentState().conf)
 	return nil
 }
 

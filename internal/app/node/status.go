@@ -29,7 +29,7 @@ func (n *Node) status(ctx context.Context) admin.Status {
 
 // statusWithServers returns the status of the node and the server statuses on which it is based.
 func (n *Node) statusWithServers(ctx context.Context) (s admin.Status, servers []admin.ServerStatus) {
-	state := n.currentState()
+	state, backlog := n.currentState(), n.backlogSummary()
 	s = admin.Status{
 		Status:            admin.Healthy,
 		Instance:          instanceName(state.conf),
@@ -37,8 +37,11 @@ func (n *Node) statusWithServers(ctx context.Context) (s admin.Status, servers [
 		ServersConfigured: len(state.servers) + len(state.conf.Disabled),
 		Backend:           n.backend.status(),
 		Members:           len(n.backend.members()),
-		Unsent:            n.unsentCount(),
+		Unsent:            backlog.Unsent,
 		UptimeSeconds:     int64((n.backend.Clock().Now() - time.Duration(n.startedAt.Load())) / time.Second),
+	}
+	if n.cfg.Resend != nil {
+		s.Backlog = admin.StatusOfBacklog(n.cfg.Resend, backlog)
 	}
 	degrade := func(health admin.Health, reason string) {
 		if s.Status != admin.Unhealthy {
@@ -52,7 +55,7 @@ func (n *Node) statusWithServers(ctx context.Context) (s admin.Status, servers [
 	if cause, fix := n.cfg.HostProblem(); cause != "" {
 		degrade(admin.Degraded, cause+"; "+fix)
 	}
-	for _, reason := range slices.Concat(state.conf.Degraded, n.watcher.unusableFiles()) {
+	for _, reason := range slices.Concat(state.conf.Degraded, n.watcher.unusableFiles(), backlogReasons(backlog)) {
 		degrade(admin.Degraded, reason)
 	}
 	if s.Backend.State != "ok" {
@@ -82,6 +85,11 @@ func (n *Node) statusWithServers(ctx context.Context) (s admin.Status, servers [
 	s.Sending = n.transferStatus(servers)
 	s.OtherReasons = slices.Clone(s.Reasons)
 	for _, server := range servers {
+		for _, expiry := range server.CredentialExpiries {
+			if expiry.Soon {
+				s.ExpiringCredentials = append(s.ExpiringCredentials, expiry)
+			}
+		}
 		for i, t := range admin.ProblemsOf(&server) {
 			health := admin.Degraded
 			if t.Side == problem.SideToken && !t.StillWorks {
@@ -129,6 +137,8 @@ func (n *Node) serverStatus(context.Context) []admin.ServerStatus {
 			LastDay:          record.Uploads,
 			TokenProblem:     problem.FromTokenStatus(st),
 			NoToken:          record.NoToken,
+
+			CredentialExpiries: s.expiryStatus(),
 		}
 		if record.LastFailure != nil {
 			record.LastFailure.Unsent = jobs[record.LastFailure.Job]

@@ -13,6 +13,7 @@ import (
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/transfers"
 	"orthanc-oauth/tokens"
 )
@@ -50,14 +51,26 @@ func (s *nodeScene) config() admin.Config {
 		Failures: func(string) (admin.Failures, error) {
 			return admin.Failures{Failures: append([]transfers.Failure{}, s.failures...)}, nil
 		},
-		Resend: func(_, job string) (int, error) {
-			s.resent.Store(&job)
-			return 1, nil
-		},
-		Test:  act(&s.tested),
-		Renew: act(&s.renewed),
-		Probe: func(context.Context, string) proxy.ProbeResult { return proxy.ProbeResult{Accepted: true} },
+		Backlog: sceneBacklog{scene: s},
+		Test:    act(&s.tested),
+		Renew:   act(&s.renewed),
+		Probe:   func(context.Context, string) proxy.ProbeResult { return proxy.ProbeResult{Accepted: true} },
 	}
+}
+
+// sceneBacklog is an empty backlog that records which job is resent.
+type sceneBacklog struct {
+	admin.Backlog
+	scene *nodeScene
+}
+
+func (sceneBacklog) Summary() resend.Summary           { return resend.Summary{} }
+func (sceneBacklog) Progress() resend.Progress         { return resend.Progress{} }
+func (sceneBacklog) Capabilities() resend.Capabilities { return resend.Capabilities{} }
+
+func (b sceneBacklog) Resend(_ context.Context, selection resend.Selection) (resend.Selected, error) {
+	b.scene.resent.Store(&selection.Job)
+	return resend.Selected{Studies: 1, Instances: 1}, nil
 }
 
 // serversWithProblems returns the servers with their Problem fields set, as a real instance does.

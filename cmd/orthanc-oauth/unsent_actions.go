@@ -1,0 +1,94 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"orthanc-oauth/internal/app/admin"
+)
+
+func newUnsentResendCommand() *cobra.Command {
+	var wait waitOption
+	cmd := newSelectionCommand(&cobra.Command{
+		Use:   "resend [URL...]",
+		Short: "Resend selected studies, including held ones",
+		Long: `Resend sends the selected studies again. Waiting studies, and studies that the archive has
+rejected, are sent with any selection. Other held studies are sent only with --study or
+--state held. They go to the server's current Url, without any HttpHeaders of their original job.
+
+` + waitHelp,
+		Example: `  orthanc-oauth unsent resend --server archive --study ` + exampleStudy + `
+  orthanc-oauth unsent resend --server archive --state held --wait`,
+	}, resendExitCodeHelp, wait.runResend)
+	wait.addFlag(cmd)
+	return cmd
+}
+
+func newUnsentDropCommand() *cobra.Command {
+	return newSelectionCommand(&cobra.Command{
+		Use:   "drop [URL...]",
+		Short: "Give up on waiting or held studies",
+		Long: `Drop removes the selected waiting and held studies from the list, so they will not be
+resent. The images stay in Orthanc. This cannot be undone: to deliver a dropped study, send it
+from Orthanc again.`,
+		Example: `  orthanc-oauth unsent drop --server archive --study ` + exampleStudy + `
+  orthanc-oauth unsent drop --server old-archive`,
+	}, selectionExitCodeHelp, runAction)
+}
+
+func newUnsentAcknowledgeCommand() *cobra.Command {
+	return newSelectionCommand(&cobra.Command{
+		Use:   "acknowledge [URL...]",
+		Short: "Remove lost studies from the list",
+		Long: `Acknowledge removes the selected lost studies from the list. Run it after you have checked
+that the archive has the images or does not need them. If several Orthancs share a database,
+give the URL of each one that lists the study.`,
+		Example: `  orthanc-oauth unsent acknowledge --study ` + exampleStudy + `
+  orthanc-oauth unsent acknowledge --all`,
+	}, selectionExitCodeHelp, runAction)
+}
+
+const selectionExitCodeHelp = "0 on success, 1 if an instance fails or does not list the study given with --study."
+
+// actionRunner sends an action to the instances at urls and prints the results.
+type actionRunner func(cmd *cobra.Command, opts clientOptions, urls []string, request instanceRequest[actionResult]) error
+
+func runAction(cmd *cobra.Command, opts clientOptions, urls []string, request instanceRequest[actionResult]) error {
+	return requestAndPrint(cmd, opts, urls, request, printActionResults)
+}
+
+// newSelectionCommand completes cmd so that it posts a selection of studies to the route that has
+// the command's name.
+func newSelectionCommand(cmd *cobra.Command, exitCodeHelp string, run actionRunner) *cobra.Command {
+	var opts clientOptions
+	var selection admin.UnsentSelection
+	f := cmd.Flags()
+	f.StringVar(&selection.Server, "server", "", "select the studies for this server")
+	f.StringVar(&selection.Study, "study", "", "select the study with this Orthanc ID")
+	f.StringVar((*string)(&selection.State), "state", "", "select the studies in this state: waiting, held or lost")
+	f.BoolVar(&selection.All, "all", false, "select the studies for all servers")
+	cmd.Args = func(cmd *cobra.Command, _ []string) error { return checkSelection(cmd, selection) }
+	cmd.RunE = func(cmd *cobra.Command, urls []string) error {
+		return run(cmd, opts, urls, func(c *instanceClient, ctx context.Context, instance string) actionResult {
+			return c.postActionWithBody(ctx, instance, "unsent/"+cmd.Name(), selection)
+		})
+	}
+	return opts.configureCommand(cmd, actionTimeout, exitCodeHelp)
+}
+
+// checkSelection also rejects a flag with an empty value. An unset variable in a script would
+// otherwise widen the selection.
+func checkSelection(cmd *cobra.Command, selection admin.UnsentSelection) error {
+	for _, name := range []string{"server", "study", "state"} {
+		if flag := cmd.Flag(name); flag.Changed && flag.Value.String() == "" {
+			return fmt.Errorf("--%s must not be empty", name)
+		}
+	}
+	if selection == (admin.UnsentSelection{}) {
+		return errors.New("select studies with --server, --study, --state or --all")
+	}
+	return checkState(selection.State)
+}

@@ -1,0 +1,210 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"orthanc-oauth/internal/app/resend"
+)
+
+// This file defines the JSON data about unsent studies. It identifies a study only by Orthanc's ID.
+
+// Backlog is the list of studies that have not reached their archive. [resend.Engine] implements
+// it and documents the methods.
+type Backlog interface {
+	List(context.Context) []resend.Entry
+	Summary() resend.Summary
+	Progress() resend.Progress
+	Capabilities() resend.Capabilities
+	IsConfigured(server string) bool
+
+	Resend(context.Context, resend.Selection) (resend.Selected, error)
+	Drop(context.Context, resend.Selection) (resend.Selected, error)
+	Acknowledge(context.Context, resend.Selection) (resend.Selected, error)
+}
+
+// OverdueAfter is how long a study may wait before it needs an operator's attention. By then,
+// automatic resending has been trying for ten minutes.
+const OverdueAfter = 15 * time.Minute
+
+// BacklogStatus summarizes the unsent studies of all servers.
+type BacklogStatus struct {
+	Waiting        BacklogCounts   `json:"waiting"`
+	Held           BacklogCounts   `json:"held"`
+	Lost           BacklogCounts   `json:"lost"`
+	UntrackedJobs  int             `json:"untracked_jobs"`  // failed jobs whose instances the DICOMweb plugin does not report
+	NeedsAttention bool            `json:"needs_attention"` // a study is held, lost or overdue
+	Automatic      bool            `json:"automatic"`       // waiting studies are resent without a request
+	Progress       *ResendProgress `json:"progress,omitempty"`
+}
+
+// BacklogCounts counts the unsent studies in one state.
+type BacklogCounts struct {
+	Studies       int   `json:"studies"`
+	Instances     int   `json:"instances"`
+	OldestSeconds int64 `json:"oldest_seconds"` // 0 if there are no studies
+}
+
+// ResendProgress describes the resends that operators have requested, counted in instances.
+type ResendProgress struct {
+	Started        time.Time `json:"started"`
+	Requested      int       `json:"requested"`
+	Remaining      int       `json:"remaining"` // 0 when the resend has finished
+	Confirmed      int       `json:"confirmed"`
+	AlreadyPresent int       `json:"already_present"`
+	Failed         int       `json:"failed"`
+	Error          string    `json:"error,omitempty"` // why Orthanc did not accept the last job
+}
+
+// UnsentList is the data of GET /dicomweb-oauth/unsent.
+type UnsentList struct {
+	Studies     []UnsentStudy  `json:"studies"` // one page, oldest first
+	Total       int            `json:"total"`   // the matching entries on all pages
+	Backlog     *BacklogStatus `json:"backlog,omitempty"`
+	Limitations []Limitation   `json:"limitations,omitempty"`
+}
+
+// UnsentStudy describes the unsent instances of one study that have the same server and state.
+type UnsentStudy struct {
+	Server      string       `json:"server"` // "" if it is unknown
+	Study       string       `json:"study"`  // Orthanc's ID; "" if it is unknown
+	State       resend.State `json:"state"`
+	Hold        resend.Hold  `json:"hold,omitempty"` // why the study is held
+	Instances   int          `json:"instances"`
+	UnknownJobs int          `json:"unknown_jobs,omitempty"` // lost jobs whose instances are unknown
+	Since       time.Time    `json:"since"`
+	AgeSeconds  int64        `json:"age_seconds"`
+	Cause       string       `json:"cause"`
+	Advice      string       `json:"do,omitempty"`
+	Attempts    int          `json:"attempts"`
+	NextAttempt time.Time    `json:"next_attempt,omitzero"`
+	Sending     bool         `json:"sending"`
+}
+
+// Limitation is a part of resending that does not work with this Orthanc.
+type Limitation struct {
+	Text   string `json:"text"`
+	Advice string `json:"do"`
+}
+
+// UnsentSelection is the request body of the actions on unsent studies. An empty field matches
+// everything, but All must be set if all the other fields are empty.
+type UnsentSelection struct {
+	Server string       `json:"server,omitempty"`
+	Study  string       `json:"study,omitempty"`
+	State  resend.State `json:"state,omitempty"`
+	All    bool         `json:"all,omitempty"`
+}
+
+// UnsentResult is the data of the actions on unsent studies.
+type UnsentResult struct {
+	Status    string          `json:"status"` // "resent", "dropped" or "acknowledged"
+	Summary   string          `json:"summary"`
+	Studies   int             `json:"studies"`
+	Instances int             `json:"instances"`
+	LeftHeld  int             `json:"left_held"` // held entries that a resend matched but did not send
+	Progress  *ResendProgress `json:"progress,omitempty"`
+}
+
+// ResendResult is the data of POST /dicomweb-oauth/resend and of its variants for a server or a job.
+type ResendResult struct {
+	UnsentResult
+	Sent int `json:"sent"` // the same number as Studies, for older clients
+}
+
+// StatusOfBacklog returns the status of a backlog, given its current summary.
+func StatusOfBacklog(b Backlog, summary resend.Summary) *BacklogStatus {
+	total := summary.Total
+	return &BacklogStatus{
+		Waiting: CountsOf(total.Waiting), Held: CountsOf(total.Held), Lost: CountsOf(total.Lost), UntrackedJobs: total.Untracked,
+		NeedsAttention: total.Held.Studies > 0 || total.Lost.Studies > 0 || IsOverdue(total.Waiting),
+		Automatic:      b.Capabilities().Automatic, Progress: progressOf(b),
+	}
+}
+
+// CountsOf converts the time of the oldest study into its current age.
+func CountsOf(c resend.Counts) BacklogCounts {
+	return BacklogCounts{Studies: c.Studies, Instances: c.Instances, OldestSeconds: ageInSeconds(c.OldestAt)}
+}
+
+// IsOverdue reports whether the oldest of the waiting studies is older than OverdueAfter.
+func IsOverdue(waiting resend.Counts) bool {
+	return waiting.Studies > 0 && time.Since(waiting.OldestAt) > OverdueAfter
+}
+
+// ageInSeconds returns 0 for the zero time, and for a time from a clock that is ahead.
+func ageInSeconds(since time.Time) int64 {
+	if since.IsZero() {
+		return 0
+	}
+	return max(0, int64(time.Since(since)/time.Second))
+}
+
+// progressOf returns nil if no resend has been requested yet.
+func progressOf(b Backlog) *ResendProgress {
+	p := b.Progress()
+	if p.Requested == 0 {
+		return nil
+	}
+	return &ResendProgress{
+		Started: p.StartedAt.UTC(), Requested: p.Requested, Remaining: p.Remaining,
+		Confirmed: p.Confirmed, AlreadyPresent: p.AlreadyPresent, Failed: p.Failed, Error: p.Error,
+	}
+}
+
+// String describes the progress in one line.
+func (p *ResendProgress) String() string {
+	parts := []string{fmt.Sprintf("%d of %s confirmed", p.Confirmed, Count(p.Requested, "instance", "instances"))}
+	for _, part := range []struct {
+		count int
+		label string
+	}{{p.AlreadyPresent, "already present"}, {p.Failed, "failed"}, {p.Remaining, "remaining"}} {
+		if part.count > 0 {
+			parts = append(parts, fmt.Sprintf("%d %s", part.count, part.label))
+		}
+	}
+	return strings.TrimSuffix(strings.Join(parts, ", ")+"; "+p.Error, "; ")
+}
+
+// Count formats a number with its noun, as in "1 study" or "2 studies".
+func Count(n int, singular, plural string) string {
+	if n == 1 {
+		return "1 " + singular
+	}
+	return fmt.Sprintf("%d %s", n, plural)
+}
+
+func unsentStudyOf(e resend.Entry) UnsentStudy {
+	return UnsentStudy{
+		Server: e.Server, Study: e.Study, State: e.State, Hold: e.Hold, Instances: len(e.Instances), UnknownJobs: e.UnknownJobs,
+		Since: e.Since.UTC(), AgeSeconds: ageInSeconds(e.Since), Cause: e.Cause, Advice: adviceFor(e),
+		Attempts: e.Attempts, NextAttempt: e.NextAttemptAt.UTC(), Sending: e.Sending,
+	}
+}
+
+// adviceByHold explains the decision that a held study needs. The table is read-only.
+var adviceByHold = map[resend.Hold]string{
+	resend.HoldRefused:       "the archive rejected these images; fix the cause and resend the study, or drop it",
+	resend.HoldOwnHeaders:    "the job had its own HttpHeaders, which a resend would leave out; repeat the original request, or resend the study without the headers, or drop it",
+	resend.HoldPaused:        "the job was paused when Orthanc stopped; resend the study if it should still be sent, otherwise drop it",
+	resend.HoldCancelled:     "the job may have been cancelled; resend the study if it should still be sent, otherwise drop it",
+	resend.HoldMigrated:      "version 1.0.0 did not record whether this job was cancelled or rejected; resend the study if it should still be sent, otherwise drop it",
+	resend.HoldURLChanged:    "the study was meant for the server's previous Url; resend it to send it to the new Url, or change the Url back, or drop it",
+	resend.HoldServerRemoved: "add the server to the configuration again with the same name and Url, or drop the study",
+}
+
+func adviceFor(e resend.Entry) string {
+	switch {
+	case e.State == resend.StateLost:
+		return "check whether the archive has these images; if not, send the modified study or get the images from their source again; then acknowledge the loss"
+	case e.State == resend.StateHeld:
+		return adviceByHold[e.Hold]
+	case e.Sending:
+		return ""
+	case e.NextAttemptAt.IsZero():
+		return "fix the cause, then resend the study"
+	}
+	return "fix the cause; the study is then resent automatically"
+}

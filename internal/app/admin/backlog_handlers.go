@@ -1,0 +1,198 @@
+package admin
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/app/resend"
+)
+
+// maxUnsentPage bounds the entries in one response, which keeps it below the command line's limit
+// of 1 MiB.
+const maxUnsentPage = 500
+
+// serveUnsent lists one page of the unsent studies.
+func (a *adminHandler) serveUnsent(w http.ResponseWriter, r *http.Request) {
+	filter, offset, limit, ok := parseUnsentQuery(r.URL.RawQuery)
+	if !ok {
+		a.respondWithProblem(w, "", problem.CallerError(http.StatusBadRequest, problem.CodeRequest, "the query string is malformed",
+			"use GET "+routePrefix+"unsent?server=NAME&state=STATE&offset=N&limit=N, where STATE is waiting, held or lost; all parameters are optional"))
+		return
+	}
+	backlog := a.cfg.Backlog
+	entries := backlog.List(r.Context())
+	if !a.isKnownToBacklog(filter.Server) {
+		a.respondWithResult(w, nil, ErrUnknownServer)
+		return
+	}
+	entries = slices.DeleteFunc(entries, func(e resend.Entry) bool {
+		return filter.Server != "" && filter.Server != e.Server || filter.State != "" && filter.State != e.State
+	})
+	list := UnsentList{Studies: []UnsentStudy{}, Total: len(entries), Backlog: StatusOfBacklog(backlog, backlog.Summary())}
+	entries = entries[min(offset, len(entries)):]
+	for _, e := range entries[:min(limit, len(entries))] {
+		list.Studies = append(list.Studies, unsentStudyOf(e))
+	}
+	for _, l := range backlog.Capabilities().Limitations() {
+		list.Limitations = append(list.Limitations, Limitation(l))
+	}
+	a.respondOK(w, list)
+}
+
+func parseUnsentQuery(rawQuery string) (filter resend.Selection, offset, limit int, ok bool) {
+	query, queryErr := url.ParseQuery(rawQuery)
+	filter = resend.Selection{Server: query.Get("server"), State: resend.State(query.Get("state"))}
+	offset, offsetErr := strconv.Atoi(cmp.Or(query.Get("offset"), "0"))
+	limit, limitErr := strconv.Atoi(cmp.Or(query.Get("limit"), strconv.Itoa(maxUnsentPage)))
+	ok = errors.Join(queryErr, offsetErr, limitErr) == nil && offset >= 0 && limit >= 0 && len(query["server"]) <= 1 && isStateOrEmpty(filter.State)
+	return filter, offset, min(limit, maxUnsentPage), ok
+}
+
+func isStateOrEmpty(state resend.State) bool {
+	return slices.Contains([]resend.State{"", resend.StateWaiting, resend.StateHeld, resend.StateLost}, state)
+}
+
+// isKnownToBacklog reports whether a name is empty, is configured, or belongs to a removed server
+// that still has unsent studies.
+func (a *adminHandler) isKnownToBacklog(server string) bool {
+	if server == "" || a.cfg.Backlog.IsConfigured(server) {
+		return true
+	}
+	_, hasStudies := a.cfg.Backlog.Summary().Servers[server]
+	return hasStudies
+}
+
+// backlogAction performs an action on the selected studies.
+type backlogAction func(context.Context, resend.Selection) (UnsentResult, error)
+
+// backlogActionHandler returns the handler for an action whose selection is in the request body.
+// The body is the only part of a POST that Orthanc passes on unchanged.
+func (a *adminHandler) backlogActionHandler(action backlogAction) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		selection, err := readSelection(r)
+		if err == nil && !a.isKnownToBacklog(selection.Server) {
+			err = ErrUnknownServer
+		}
+		if err != nil {
+			a.respondWithResult(w, nil, err)
+			return
+		}
+		r.SetPathValue("server", selection.Server) // for the security log
+		result, err := action(r.Context(), selection)
+		a.respondWithResult(w, result, explainBacklogError(err, "run orthanc-oauth unsent to see the studies and their states; only lost studies can be acknowledged, and only waiting and held ones can be resent or dropped"))
+	}
+}
+
+// readSelection rejects unknown fields, empty values and an empty selection. Ignoring a misspelled
+// field or a script's unset variable would select more studies than the caller meant.
+func readSelection(r *http.Request) (resend.Selection, error) {
+	content, _ := io.ReadAll(r.Body) // checkBody has copied it into memory.
+	var fields map[string]any
+	var body UnsentSelection
+	strict := json.NewDecoder(bytes.NewReader(content))
+	strict.DisallowUnknownFields()
+	var message string
+	switch {
+	case json.Unmarshal(content, &fields) != nil || strict.Decode(&body) != nil:
+		message = "the request body is not a valid selection of studies"
+	case slices.ContainsFunc(slices.Collect(maps.Values(fields)), func(value any) bool { return value == nil || value == "" }):
+		message = "a field of the selection is empty"
+	case body == UnsentSelection{}:
+		message = "the request selects no studies"
+	case !isStateOrEmpty(body.State):
+		message = `"state" must be waiting, held or lost`
+	default:
+		return resend.Selection{Server: body.Server, Study: body.Study, State: body.State}, nil
+	}
+	return resend.Selection{}, problem.CallerError(http.StatusBadRequest, problem.CodeRequest, message,
+		`send a JSON object with one or more of "server", "study" and "state", or {"all": true}`)
+}
+
+// serveResend serves the routes that resend everything, or the server or job in their path. If a
+// host passes a query string on, it narrows the selection too: ignoring it would send more than was
+// asked for.
+func (a *adminHandler) serveResend(w http.ResponseWriter, r *http.Request) {
+	argument := func(name string) string { return cmp.Or(r.PathValue(name), r.URL.Query().Get(name)) }
+	selection := resend.Selection{Server: argument("server"), Job: argument("job")}
+	if selection.Server != "" && !a.cfg.Backlog.IsConfigured(selection.Server) {
+		a.respondWithResult(w, nil, ErrUnknownServer)
+		return
+	}
+	result, err := a.resendStudies(r.Context(), selection)
+	if errors.Is(err, resend.ErrNoMatch) {
+		err = fmt.Errorf("no job with this id is waiting to be resent: %w", err)
+	}
+	a.respondWithResult(w, ResendResult{result, result.Studies},
+		explainBacklogError(err, "check the id with orthanc-oauth failures; a job that was cancelled or already resent is no longer waiting"))
+}
+
+// explainBacklogError converts the error of an action into a problem with advice.
+func explainBacklogError(err error, noMatchAdvice string) error {
+	advice := "check that Orthanc's DICOMweb plugin is running, then retry"
+	switch limitation, isLimitation := errors.AsType[*resend.LimitationError](err); {
+	case err == nil:
+		return nil
+	case errors.Is(err, resend.ErrNoMatch):
+		return problem.CallerError(http.StatusNotFound, problem.CodeRequest, err.Error(), noMatchAdvice)
+	case errors.Is(err, resend.ErrStopping):
+		advice = "retry after Orthanc has restarted"
+	case isLimitation:
+		advice = limitation.Advice
+	}
+	return &problem.Problem{Code: problem.CodeInternal, Message: err.Error(), Hints: []string{advice}}
+}
+
+// resendStudies starts a resend. Its summary also names what will not be sent, so that an operator
+// does not take the resend for complete.
+func (a *adminHandler) resendStudies(ctx context.Context, selection resend.Selection) (UnsentResult, error) {
+	backlog := a.cfg.Backlog
+	selected, err := backlog.Resend(ctx, selection)
+	result := newUnsentResult("resent", "resending", "no study to resend", selected)
+	result.Progress = progressOf(backlog)
+	if selected.Studies == 0 && result.Progress != nil && result.Progress.Remaining > 0 {
+		result.Summary = "a resend is already running: " + result.Progress.String()
+	}
+	parts := []string{result.Summary}
+	if selected.LeftHeld > 0 {
+		parts = append(parts, Count(selected.LeftHeld, "held study was", "held studies were")+" not sent (see orthanc-oauth unsent)")
+	}
+	if lost := backlog.Summary().Total.Lost.Studies; lost > 0 {
+		parts = append(parts, Count(lost, "study is", "studies are")+" lost and cannot be resent (see orthanc-oauth unsent)")
+	}
+	for _, l := range backlog.Capabilities().Limitations() {
+		parts = append(parts, "note: "+l.Text+" ("+l.Advice+")")
+	}
+	result.Summary = strings.Join(parts, "; ")
+	return result, err
+}
+
+func (a *adminHandler) dropStudies(ctx context.Context, selection resend.Selection) (UnsentResult, error) {
+	selected, err := a.cfg.Backlog.Drop(ctx, selection)
+	return newUnsentResult("dropped", "dropped", "no waiting or held study to drop", selected), err
+}
+
+func (a *adminHandler) acknowledgeStudies(ctx context.Context, selection resend.Selection) (UnsentResult, error) {
+	selected, err := a.cfg.Backlog.Acknowledge(ctx, selection)
+	return newUnsentResult("acknowledged", "acknowledged the loss of", "no lost study to acknowledge", selected), err
+}
+
+// newUnsentResult summarizes an action with its verb, or with ifNone if it affected no study.
+func newUnsentResult(status, verb, ifNone string, selected resend.Selected) UnsentResult {
+	result := UnsentResult{Status: status, Summary: ifNone, Studies: selected.Studies, Instances: selected.Instances, LeftHeld: selected.LeftHeld}
+	if selected.Studies > 0 {
+		result.Summary = fmt.Sprintf("%s %s (%s)", verb, Count(selected.Studies, "study", "studies"), Count(selected.Instances, "instance", "instances"))
+	}
+	return result
+}

@@ -1,0 +1,142 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"orthanc-oauth/internal/app/resend"
+)
+
+// fakeBacklog reports fixed data. Every server except "unknown" and "removed" is configured.
+type fakeBacklog struct {
+	entries      []resend.Entry
+	summary      resend.Summary
+	capabilities resend.Capabilities
+	act          func(resend.Selection) (resend.Selected, error) // handles all three actions; may be nil
+}
+
+func (b *fakeBacklog) List(context.Context) []resend.Entry { return slices.Clone(b.entries) }
+func (b *fakeBacklog) Summary() resend.Summary             { return b.summary }
+func (b *fakeBacklog) Progress() resend.Progress           { return resend.Progress{} }
+func (b *fakeBacklog) Capabilities() resend.Capabilities   { return b.capabilities }
+func (b *fakeBacklog) IsConfigured(name string) bool       { return name != "unknown" && name != "removed" }
+
+func (b *fakeBacklog) Resend(_ context.Context, s resend.Selection) (resend.Selected, error) {
+	if b.act == nil {
+		return resend.Selected{}, nil
+	}
+	return b.act(s)
+}
+
+func (b *fakeBacklog) Drop(ctx context.Context, s resend.Selection) (resend.Selected, error) {
+	return b.Resend(ctx, s)
+}
+
+func (b *fakeBacklog) Acknowledge(ctx context.Context, s resend.Selection) (resend.Selected, error) {
+	return b.Resend(ctx, s)
+}
+
+func TestUnsentActions_NeverSelectMoreThanWasMeant(t *testing.T) {
+	for body, want := range map[string]struct {
+		status   int
+		selected *resend.Selection
+	}{
+		`{"all": true}`: {200, &resend.Selection{}},
+		`{"server": "pacs", "study": "s", "state": "held"}`: {200, &resend.Selection{Server: "pacs", Study: "s", State: resend.StateHeld}},
+		`{"server": "removed"}`:                             {200, &resend.Selection{Server: "removed"}},
+		`{"server": "unknown"}`:                             {404, nil},
+		``:                                                  {400, nil},
+		`{}`:                                                {400, nil},
+		`null`:                                              {400, nil},
+		`{"all": false}`:                                    {400, nil},
+		`{"server": ""}`:                                    {400, nil},
+		`{"server": "pacs", "study": ""}`:                   {400, nil},
+		`{"server": "pacs", "study": null}`:                 {400, nil},
+		`{"server": "pacs", "studies": ["s"]}`:              {400, nil},
+		`{"server": "pacs", "state": "Held"}`:               {400, nil},
+		`{"server": "pacs"} {"study": "s"}`:                 {400, nil},
+	} {
+		for _, action := range []string{"resend", "drop", "acknowledge"} {
+			var selected *resend.Selection
+			h := newTestHandler(t, func(c *Config) {
+				c.Backlog = &fakeBacklog{
+					summary: resend.Summary{Servers: map[string]resend.ServerSummary{"removed": {}}},
+					act: func(s resend.Selection) (resend.Selected, error) {
+						selected = &s
+						return resend.Selected{}, nil
+					},
+				}
+			})
+			w := serveRequest(t, h, http.MethodPost, routePrefix+"unsent/"+action, body, "Content-Type", "application/json")
+			wantEqual(t, action+" "+body, w.Code, want.status)
+			wantEqual(t, action+" "+body, fmt.Sprintf("%+v", selected), fmt.Sprintf("%+v", want.selected))
+		}
+	}
+}
+
+func TestUnsent_IsFilteredAndPaged(t *testing.T) {
+	backlog := &fakeBacklog{entries: []resend.Entry{{Server: "other", Study: "held", State: resend.StateHeld, Hold: resend.HoldPaused}}}
+	for i := range maxUnsentPage + 1 {
+		backlog.entries = append(backlog.entries, resend.Entry{Server: "pacs", Study: fmt.Sprint(i), State: resend.StateWaiting})
+	}
+	h := newTestHandler(t, func(c *Config) { c.Backlog = backlog })
+	for query, want := range map[string]string{
+		"":                       "500 of 502 from held",
+		"limit=9999":             "500 of 502 from held",
+		"state=held":             "1 of 1 from held",
+		"server=pacs&offset=500": "1 of 501 from 500",
+		"offset=3&limit=2":       "2 of 502 from 2",
+		"offset=9999":            "0 of 502",
+	} {
+		var response struct{ Data UnsentList }
+		must(t, json.Unmarshal(serveRequest(t, h, http.MethodGet, routePrefix+"unsent?"+query, "").Body.Bytes(), &response))
+		got := fmt.Sprintf("%d of %d", len(response.Data.Studies), response.Data.Total)
+		if len(response.Data.Studies) > 0 {
+			got += " from " + response.Data.Studies[0].Study
+		}
+		wantEqual(t, query, got, want)
+	}
+	for query, status := range map[string]int{"state=x": 400, "offset=-1": 400, "limit=x": 400, "server=a&server=b": 400, "server=unknown": 404} {
+		wantEqual(t, query, serveRequest(t, h, http.MethodGet, routePrefix+"unsent?"+query, "").Code, status)
+	}
+}
+
+func TestResend_NamesWhatItDoesNotSend(t *testing.T) {
+	h := newTestHandler(t, func(c *Config) {
+		c.Backlog = &fakeBacklog{
+			summary:      resend.Summary{Total: resend.ServerSummary{Lost: resend.Counts{Studies: 1}}},
+			capabilities: resend.Capabilities{Known: true, TracksFailedJobs: true, DICOMwebVersion: "1.20"},
+			act: func(resend.Selection) (resend.Selected, error) {
+				return resend.Selected{Studies: 3, Instances: 7, LeftHeld: 2}, nil
+			},
+		}
+	})
+	body := serveRequest(t, h, http.MethodPost, routePrefix+"resend", "").Body.String()
+	for _, want := range []string{`"status":"resent"`, `"sent":3`, "resending 3 studies (7 instances)", "2 held studies were not sent", "1 study is lost", "version 1.23"} {
+		if !strings.Contains(body, want) {
+			t.Errorf("no %q in %s", want, body)
+		}
+	}
+}
+
+func TestBacklog_NeedsAttentionIfHeldLostOrOverdue(t *testing.T) {
+	aged := func(age time.Duration) resend.Counts {
+		return resend.Counts{Studies: 1, OldestAt: time.Now().Add(-age)}
+	}
+	for total, want := range map[resend.ServerSummary]bool{
+		{}:                                false,
+		{Untracked: 1}:                    false,
+		{Waiting: aged(5 * time.Minute)}:  false,
+		{Waiting: aged(16 * time.Minute)}: true,
+		{Held: aged(0)}:                   true,
+		{Lost: aged(0)}:                   true,
+	} {
+		wantEqual(t, fmt.Sprint(total), StatusOfBacklog(new(fakeBacklog), resend.Summary{Total: total}).NeedsAttention, want)
+	}
+}

@@ -1,0 +1,102 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/util/sanitize"
+)
+
+// The doctor's heading and the names of its findings about unsent studies.
+const (
+	groupResend   = "resend"
+	findingResend = "resend"
+	findingUnsent = "unsent studies"
+)
+
+// backlogSummary returns an empty summary for a host that cannot resend.
+func (n *Node) backlogSummary() resend.Summary {
+	if n.cfg.Resend == nil {
+		return resend.Summary{}
+	}
+	return n.cfg.Resend.Summary()
+}
+
+// checkBacklog reports which parts of resending work with this Orthanc, and the unsent studies.
+func (n *Node) checkBacklog(context.Context) []doctor.Finding {
+	findings := backlogFindings(n.backlogSummary())
+	capabilities := n.cfg.Resend.Capabilities()
+	if len(findings) == 0 && capabilities.TracksFailedJobs {
+		findings = []doctor.Finding{{Name: findingUnsent, State: doctor.StateOK, Observed: "none"}}
+	}
+	return append(capabilityFindings(capabilities), findings...)
+}
+
+func capabilityFindings(c resend.Capabilities) (findings []doctor.Finding) {
+	if !c.Known {
+		return []doctor.Finding{{Name: findingResend, State: doctor.StateNote, Observed: "not checked, because Orthanc is still starting"}}
+	}
+	if c.TracksFailedJobs {
+		mode := `on request (set "Resend": true to resend them automatically)`
+		if c.Automatic {
+			mode = "automatically"
+		}
+		findings = append(findings, doctor.Finding{
+			Name: findingResend, State: doctor.StateOK,
+			Observed: fmt.Sprintf("Orthanc %s with DICOMweb plugin %s: failed uploads are recorded and sent again %s", c.OrthancVersion, c.DICOMwebVersion, mode),
+		})
+	}
+	for _, l := range c.Limitations() {
+		findings = append(findings, doctor.Finding{Name: findingResend, State: doctor.StateNote, Observed: l.Text, Fix: l.Advice})
+	}
+	return findings
+}
+
+// backlogFindings describes the unsent studies of each server. A finding fails if the studies need
+// an operator, and the status is then degraded for the same reason.
+func backlogFindings(summary resend.Summary) (findings []doctor.Finding) {
+	for _, name := range slices.Sorted(maps.Keys(summary.Servers)) {
+		server := summary.Servers[name]
+		prefix, listCommand := "server "+name+": ", "orthanc-oauth unsent --server "+sanitize.ShellArgOrPlaceholder(name, "NAME")
+		if name == "" {
+			prefix, listCommand = "unknown server: ", "orthanc-oauth unsent"
+		}
+		add := func(count int, state doctor.State, observed, fix string) {
+			if count > 0 {
+				findings = append(findings, doctor.Finding{Name: findingUnsent, State: state, Observed: prefix + observed, Fix: fix})
+			}
+		}
+		waiting, waitingState := admin.CountsOf(server.Waiting), doctor.StateNote
+		if admin.IsOverdue(server.Waiting) {
+			waitingState = doctor.StateFailed
+		}
+		add(waiting.Studies, waitingState,
+			admin.Count(waiting.Studies, "study has", "studies have")+" not arrived (oldest: "+admin.FormatSeconds(waiting.OldestSeconds)+")",
+			"run "+listCommand+" to see the cause, fix it, then run orthanc-oauth resend")
+		add(server.Held.Studies, doctor.StateFailed,
+			admin.Count(server.Held.Studies, "unsent study is", "unsent studies are")+" held and will not be resent automatically",
+			"run "+listCommand+" to see why, then resend or drop each study")
+		add(server.Lost.Studies, doctor.StateFailed,
+			admin.Count(server.Lost.Studies, "unsent study is", "unsent studies are")+" lost and can no longer be resent",
+			"run "+listCommand+" to see why, send the images again from their source if needed, then acknowledge the loss")
+		add(server.Untracked, doctor.StateNote,
+			admin.Count(server.Untracked, "upload job has", "upload jobs have")+" failed since the start, and this DICOMweb plugin is too old to tell which studies are affected",
+			"run orthanc-oauth failures to see the times and causes, and send the studies again from Orthanc")
+	}
+	return findings
+}
+
+// backlogReasons returns the reasons why unsent studies degrade the status.
+func backlogReasons(summary resend.Summary) (reasons []string) {
+	for _, f := range backlogFindings(summary) {
+		if f.State == doctor.StateFailed {
+			reasons = append(reasons, f.Observed+"; "+f.Fix)
+		}
+	}
+	return reasons
+}
