@@ -235,7 +235,7 @@ func refusedKeysTable() string {
 }
 
 func noEffectKeysTable() string {
-	text := "| key | instead |\n|---|---|\n"
+	text := "| key | advice |\n|---|---|\n"
 	for _, k := range legacyKeys {
 		if k.noEffectHint != "" {
 			text += tableRow("`"+k.key+"`", k.noEffectHint)

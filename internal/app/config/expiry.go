@@ -114,6 +114,16 @@ func readSecretExpiry(c *checker, cfg *Config, e jsonObject, s *Server) {
 	cfg.secretExpiries[s.Name] = date
 }
 
+// canonicalizeSecretExpiries rewrites each valid date as YYYY-MM-DD, so that the effective
+// configuration shows how it was understood.
+func canonicalizeSecretExpiries(servers []jsonObject) {
+	for _, server := range servers {
+		if date, err := ParseDate(valueOr(server.values[SecretExpiryKey], "")); err == nil {
+			server.values[SecretExpiryKey] = date.Format(time.DateOnly)
+		}
+	}
+}
+
 // withoutSecretExpiry returns a copy of a server's settings that lacks SecretExpiryKey.
 func withoutSecretExpiry(server map[string]any) map[string]any {
 	server = maps.Clone(server)

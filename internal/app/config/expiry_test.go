@@ -39,7 +39,7 @@ func TestParseDate_ReadsWhatPortalsShow(t *testing.T) {
 
 func TestSecretExpiry_IsOnlyAReminder(t *testing.T) {
 	without := mustParse(t, withServer(``, ``), Options{})
-	with := mustParse(t, withServer(`"ClientSecretExpires": "2020-03-31", `, ``), Options{})
+	with := mustParse(t, withServer(`"ClientSecretExpires": "31.3.2020", `, ``), Options{})
 	date := time.Date(2020, 3, 31, 0, 0, 0, 0, time.UTC)
 	got := with.CredentialExpiries("pacs")
 	if want := []CredentialExpiry{{Kind: ClientSecretCredential, Time: date}}; !reflect.DeepEqual(got, want) {
@@ -55,7 +55,7 @@ func TestSecretExpiry_IsOnlyAReminder(t *testing.T) {
 		t.Errorf("the date has an effect: %+v, warnings %s", without.Compare(with), warningsOf(with))
 	}
 	if !strings.Contains(fmt.Sprint(with.Redacted()), "2020-03-31") {
-		t.Error("the effective configuration lacks the date")
+		t.Error("the effective configuration lacks the date in its canonical form")
 	}
 }
 

@@ -113,6 +113,7 @@ func readSection(c *checker, cfg *Config, doc *configDocument) {
 	newerRedis := hasNewerRedisKeys(objectAt(section.values, "Redis"))
 	_, cfg.Proxy.TimeoutIsSet = objectAt(section.values, "Proxy")["TimeoutSeconds"]
 	warnPastedValues(c, doc, section.path, "", section.values)
+	canonicalizeSecretExpiries(doc.serverObjects())
 	fillDefaults(doc, c.opts.Sidecar)
 	// This must come first, because reading removes keys from the section.
 	cfg.recordEffective(c, doc)

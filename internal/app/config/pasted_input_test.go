@@ -58,7 +58,8 @@ func TestParse_WarnsAboutPastedValuesAndKeepsThem(t *testing.T) {
 // settingsThatExpectNames returns the paths of all settings below p that name a file or a variable.
 func settingsThatExpectNames(p *schemaProperty) (paths [][]string) {
 	for key, child := range p.Properties {
-		if strings.HasSuffix(key, "File") || strings.HasSuffix(key, "Env") || strings.HasSuffix(key, "VerifySSL") || key == "SecurityLog" {
+		if strings.HasSuffix(key, "File") || strings.HasSuffix(key, "Env") || strings.HasSuffix(key, "VerifySSL") ||
+			key == "SecurityLog" || key == SecretExpiryKey {
 			paths = append(paths, []string{key})
 		}
 		for _, rest := range settingsThatExpectNames(child) {

@@ -56,7 +56,7 @@ func (c *checker) hidePastedSecrets(value any, p *schemaProperty) any {
 	return value
 }
 
-// mustHide reports whether value may be a secret although its setting expects a name.
+// mustHide reports whether value may be a secret although its setting expects a name or a date.
 func (c *checker) mustHide(value string, p *schemaProperty) bool {
 	switch {
 	case value == "":
@@ -65,6 +65,9 @@ func (c *checker) mustHide(value string, p *schemaProperty) bool {
 	case p == serverSchema.Properties["ClientSecretEnv"]:
 		_, isSet := c.opts.Getenv(value)
 		return !isSet && !conventionalVariable.MatchString(value)
+	case p == serverSchema.Properties[SecretExpiryKey]: // portals show the date next to the secret
+		_, err := ParseDate(value)
+		return err != nil
 	case p.namesFile():
 		return c.mayBePastedSecret(value)
 	}
