@@ -13,11 +13,11 @@ import (
 )
 
 // ErrMiss means that the key has no live entry, or none that satisfies the caller's [Want].
-var ErrMiss = errors.New("no live entry")
+var ErrMiss = errors.New("no valid entry in the cache")
 
 // ErrAlone is returned to a caller that set [Want.Patient] if the fleet's shared storage cannot be
 // reached.
-var ErrAlone = errors.New("the other nodes cannot be reached")
+var ErrAlone = errors.New("the other instances cannot be reached")
 
 // ErrClosed is returned by a backend that has been closed.
 var ErrClosed = errors.New("backend closed")
@@ -235,7 +235,7 @@ type CooldownError struct {
 
 // Error implements error.
 func (e *CooldownError) Error() string {
-	return fmt.Sprintf("refused too soon after the last replacement; next in %v", e.Left.Round(time.Millisecond))
+	return fmt.Sprintf("token rejected too soon after the last replacement; next replacement possible in %v", e.Left.Round(time.Millisecond))
 }
 
 // Credentials gives a backend access to the operations that need a client secret. The process that
@@ -365,7 +365,7 @@ func (r *Refusal) Error() string {
 	}
 	switch {
 	case r.probing:
-		msg += fmt.Sprintf("; tried again at least every %v", maxProbeInterval)
+		msg += fmt.Sprintf("; retrying at least every %v", maxProbeInterval)
 	case r.RetryAfter > 0:
 		msg += fmt.Sprintf("; next attempt in %v", r.RetryAfter.Round(time.Millisecond))
 	}

@@ -19,7 +19,7 @@ import (
 func NewErrorCounter(reg prometheus.Registerer) (*prometheus.CounterVec, error) {
 	vec := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "orthanc_oauth_cache_errors_total",
-		Help: "Failed operations of the token cache and values that could not be used, by backend and reason.",
+		Help: "Failed operations and unusable entries of the token cache, by backend and reason.",
 	}, []string{"backend", "reason"})
 	if reg == nil {
 		return vec, nil

@@ -99,7 +99,7 @@ func (c *Cluster) replaceMissingAddr(next netip.AddrPort, existedBefore bool) bo
 // the node returns to it when it reappears.
 func (c *Cluster) tryMove(to, preferred netip.AddrPort) bool {
 	if err := c.restartAt(to); err != nil {
-		c.throttled.warn("move", "new address could not be taken", "address", to, "err", err)
+		c.throttled.warn("move", "cannot switch to the new address", "address", to, "err", err)
 		return false
 	}
 	c.addrState.missingSince, c.addrState.preferred, c.addrState.candidate = time.Time{}, preferred, netip.Addr{}
@@ -134,7 +134,7 @@ func (c *Cluster) restartAt(to netip.AddrPort) error {
 	if err := c.startMemberlist(); err != nil {
 		self.Addr = from // The next check then tries again.
 		c.setSelf(self)
-		return fmt.Errorf("go on at %s: %w", to, err)
+		return fmt.Errorf("switch to address %s: %w", to, err)
 	}
 	c.log.Info("address changed", "from", from, "to", to)
 	c.rotateConnections(keyRing.epoch)

@@ -90,7 +90,7 @@ func orDefault[T comparable](v, def T) T {
 // bindAddr returns the address to bind.
 func (cfg Config) bindAddr() (netip.AddrPort, error) {
 	if cfg.BindPort < 0 || cfg.BindPort > 65535 || cfg.AdvertisePort < 0 || cfg.AdvertisePort > 65535 {
-		return netip.AddrPort{}, fmt.Errorf("port %d or %d is outside of 0 to 65535", cfg.BindPort, cfg.AdvertisePort)
+		return netip.AddrPort{}, fmt.Errorf("port %d or %d is not in the range 0 to 65535", cfg.BindPort, cfg.AdvertisePort)
 	}
 	host := cfg.BindAddr
 	if host == "localhost" {
@@ -105,7 +105,7 @@ func (cfg Config) bindAddr() (netip.AddrPort, error) {
 
 // ErrNoSecret is returned by New if a node without Secrets would listen on an address other than
 // loopback and AllowInsecure is not set.
-var ErrNoSecret = errors.New("gossip beyond loopback needs a secret key")
+var ErrNoSecret = errors.New("a gossip secret is required unless gossip listens only on loopback")
 
 // validate returns the first error in the configuration.
 func (cfg Config) validate(bind netip.Addr) error {
@@ -149,7 +149,7 @@ func memberlistConfig(profile string) (*memberlist.Config, error) {
 		m = memberlist.DefaultLANConfig()
 		m.ProbeTimeout, m.GossipInterval = 200*time.Millisecond, 100*time.Millisecond
 	default:
-		return nil, fmt.Errorf("profile %q is invalid, want lan, wan or local", profile)
+		return nil, fmt.Errorf("unknown profile %q; use lan, wan or local", profile)
 	}
 	// Updates that gossip has missed arrive with the next full exchange. memberlist doubles this
 	// interval above 32 nodes and triples it above 64.

@@ -200,7 +200,7 @@ func ReadSecrets(file string) ([][]byte, error) {
 		secrets, err = keyfile.Keys(text)
 	}
 	if err == nil && len(secrets) == 0 {
-		err = errors.New("is empty; make one with: orthanc-oauth keygen")
+		err = errors.New("is empty; create a secret with: orthanc-oauth keygen")
 	}
 	if err = cmp.Or(err, checkSecrets(secrets)); err != nil {
 		return nil, fmt.Errorf("gossip secret: file %q %w", file, err)
@@ -214,7 +214,7 @@ func ReadSecrets(file string) ([][]byte, error) {
 func base64Hint(secrets [][]byte) string {
 	for _, s := range secrets {
 		if keys, err := keyfile.Keys(string(s)); err == nil && len(keys) > 0 {
-			return "; the secret given here looks like base64: cluster.ReadSecrets decodes a key file"
+			return "; this instance's secret looks like undecoded base64, so read the key file with cluster.ReadSecrets"
 		}
 	}
 	return ""
@@ -223,11 +223,11 @@ func base64Hint(secrets [][]byte) string {
 // checkSecrets returns an error if there are too many secrets or one is too short.
 func checkSecrets(secrets [][]byte) error {
 	if len(secrets) > maxSecrets {
-		return fmt.Errorf("%d secrets in the ring, at most %d", len(secrets), maxSecrets)
+		return fmt.Errorf("the key ring has %d secrets, but the limit is %d", len(secrets), maxSecrets)
 	}
 	for i, s := range secrets {
 		if len(s) < minSecretBytes {
-			return fmt.Errorf("secret %d of the ring has %d bytes, at least %d", i+1, len(s), minSecretBytes)
+			return fmt.Errorf("secret %d of the key ring has %d bytes, but needs at least %d", i+1, len(s), minSecretBytes)
 		}
 	}
 	return nil
@@ -235,7 +235,7 @@ func checkSecrets(secrets [][]byte) error {
 
 // errWrongKey means that the other side has a different gossip secret, a different cluster name, or
 // no secret at all.
-var errWrongKey = errors.New("peer does not hold this cluster's key")
+var errWrongKey = errors.New("peer has a different gossip secret or cluster name")
 
 // verifyChain verifies a peer's certificate chain for one key usage.
 func (k *keyring) verifyChain(chain []*x509.Certificate, use x509.ExtKeyUsage) error {
@@ -250,7 +250,7 @@ func (k *keyring) verifyChain(chain []*x509.Certificate, use x509.ExtKeyUsage) e
 		return errWrongKey // The x509 error would confuse an operator who never made a certificate.
 	}
 	if !validID(chain[0].Subject.CommonName) {
-		return fmt.Errorf("%w: its certificate names no instance", errWrongKey)
+		return fmt.Errorf("%w: its certificate contains no instance id", errWrongKey)
 	}
 	return nil
 }

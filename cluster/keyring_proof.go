@@ -58,7 +58,7 @@ func (k *keyring) verifyProof(binding, b []byte) (id string, err error) {
 			return id, nil
 		}
 	}
-	return "", fmt.Errorf("%w: its proof is under no secret of our ring", errWrongKey)
+	return "", fmt.Errorf("%w: its proof matches no secret in this instance's key ring", errWrongKey)
 }
 
 func proofMAC(key, binding []byte, id string) []byte {
@@ -107,7 +107,7 @@ func (k *keyring) receiveProof(c *tls.Conn, side string) (id string, err error) 
 		return "", fmt.Errorf("read proof: %w", err)
 	}
 	if b[0] == 0 {
-		return "", fmt.Errorf("%w: it does not accept our proof", errWrongKey)
+		return "", fmt.Errorf("%w: it does not accept this instance's proof", errWrongKey)
 	}
 	if id, err = k.verifyProof(binding, b); err != nil && side == sideClient {
 		// Without this reply, the client could not distinguish a refusal from a broken connection.

@@ -186,7 +186,7 @@ func (c *Cluster) logChange(before, now map[string]Member) {
 	}
 	for id, m := range before {
 		if _, still := now[id]; !still && !m.Self && c.memberLogLimit.allow() {
-			c.log.Info("member left, or does not answer any more", "event", "member_left", "member", m.Name, "address", m.Addr)
+			c.log.Info("member left or stopped responding", "event", "member_left", "member", m.Name, "address", m.Addr)
 		}
 	}
 }

@@ -196,7 +196,7 @@ func (c *Cluster) verifyDirectly(m Member, known *Member, delay time.Duration) {
 		for tries := 0; taskgroup.Sleep(ctx, delay) && c.table.isVerifying(m.ID); tries++ {
 			delay = verifyInterval
 			if tries == verifyWarnAfterTries {
-				c.throttled.warn("contested", "gossip contradicts a member that answers; check that UDP is open between the nodes", "member", m.Name, "address", m.Addr)
+				c.throttled.warn("contested", "peer is reported as down but still responds; check that UDP is open between the instances", "member", m.Name, "address", m.Addr)
 			}
 			pingCtx, cancel := context.WithTimeout(ctx, verifyTimeout)
 			if err := c.Ping(pingCtx, m); err != nil && ctx.Err() == nil { // On success, Ping has applied the response.
@@ -227,7 +227,7 @@ func (c *Cluster) publishMetaLoop(ctx context.Context) {
 // [MaxGossip] is dropped with a warning. Broadcast exists for the gossip backend.
 func (c *Cluster) Broadcast(name string, msg []byte) {
 	if len(msg) > MaxGossip {
-		c.throttled.warn("broadcast", "message is too long to be gossiped", "bytes", len(msg), "limit", MaxGossip)
+		c.throttled.warn("broadcast", "message is too long to send by gossip", "bytes", len(msg), "limit", MaxGossip)
 		return
 	}
 	c.gossip.queue.QueueBroadcast(namedBroadcast{name, slices.Clone(msg)})

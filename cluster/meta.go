@@ -136,7 +136,7 @@ func decodeMeta(b []byte) (Meta, error) {
 	for b = b[1:]; len(b) > 0; {
 		size, n := binary.Uvarint(b[1:])
 		if n <= 0 || size > uint64(len(b)-1-n) {
-			return m, fmt.Errorf("%w: cut short", errMeta)
+			return m, fmt.Errorf("%w: truncated", errMeta)
 		}
 		kind, value := b[0], b[1+n:1+n+int(size)] //nolint:gosec // at most len(b)
 		if err := m.decodeField(kind, value); err != nil {
@@ -181,7 +181,7 @@ func (m *Meta) decodeField(kind byte, value []byte) error {
 
 func (m *Meta) decodeProofs(value []byte) error {
 	if len(value)%credentialProofSize != 0 || len(value) > maxCredentialProofs*credentialProofSize {
-		return fmt.Errorf("%w: badges", errMeta)
+		return fmt.Errorf("%w: credential proofs", errMeta)
 	}
 	m.proofs = nil
 	for c := range slices.Chunk(value, credentialProofSize) {

@@ -45,17 +45,17 @@ func newMetrics(members, unreachable func() float64) *clusterMetrics {
 	}
 	return &clusterMetrics{
 		members: prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Namespace: ns, Subsystem: sub, Name: "members", Help: "Members alive, this node included.",
+			Namespace: ns, Subsystem: sub, Name: "members", Help: "Live instances in the fleet, including this instance.",
 		}, members),
 		unreachable: prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Namespace: ns, Subsystem: sub, Name: "unreachable", Help: "Members whose calls of this node, or its calls of them, go to a wrong address or nowhere.",
+			Namespace: ns, Subsystem: sub, Name: "unreachable", Help: "Peers that this instance cannot connect to, or that cannot connect to this instance, at the advertised address.",
 		}, unreachable),
 		refusedConns:   counter("refused_connections_total", "Connections refused, by side and reason.", "side", "reason"),
-		refusedMembers: counter("refused_members_total", "Times that a member told of was not taken in, by reason.", "reason"),
+		refusedMembers: counter("refused_members_total", "Times that an announced peer was not admitted to the fleet, by reason.", "reason"),
 		dropped:        counter("dropped_packets_total", "Packets dropped, by reason.", "reason"),
-		joins:          counter("joins_total", "Attempts to join an address that was no member, by result.", "result"),
+		joins:          counter("joins_total", "Attempts to join the fleet through an address that was not yet a known peer, by result.", "result"),
 		rotations: prometheus.NewCounter(prometheus.CounterOpts{
-			Namespace: ns, Subsystem: sub, Name: "key_rotations_total", Help: "Changes of the secret ring.",
+			Namespace: ns, Subsystem: sub, Name: "key_rotations_total", Help: "Changes of the key ring that holds the gossip secrets.",
 		}),
 		totals: newEventCounts(),
 	}

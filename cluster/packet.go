@@ -193,13 +193,13 @@ func validateCompound(b []byte) error {
 	count := int(b[0])
 	lengths, rest := b[1:], b[1:]
 	if len(rest) < 2*count {
-		return fmt.Errorf("%w: compound cut short", errPacket)
+		return fmt.Errorf("%w: truncated compound message", errPacket)
 	}
 	rest = rest[2*count:]
 	for i := range count {
 		n := int(binary.BigEndian.Uint16(lengths[2*i:]))
 		if n > len(rest) {
-			return fmt.Errorf("%w: compound cut short", errPacket)
+			return fmt.Errorf("%w: truncated compound message", errPacket)
 		}
 		if err := validateMessage(rest[:n]); err != nil {
 			return err

@@ -39,7 +39,7 @@ func parsePeer(s string, defaultPort uint16) (peerEntry, error) {
 	case strings.HasPrefix(host, "["):
 		end := strings.IndexByte(host, ']')
 		if end < 0 {
-			return peerEntry{}, fmt.Errorf("peer %q: ] is missing", s)
+			return peerEntry{}, fmt.Errorf("peer %q: the closing ] is missing", s)
 		}
 		rest := host[end+1:]
 		host = host[1:end]
@@ -47,19 +47,19 @@ func parsePeer(s string, defaultPort uint16) (peerEntry, error) {
 			return peerEntry{}, fmt.Errorf("peer %q: :port expected after ]", s)
 		}
 		if a, err := netip.ParseAddr(host); err != nil || !a.Is6() {
-			return peerEntry{}, fmt.Errorf("peer %q: no IPv6 address in brackets", s)
+			return peerEntry{}, fmt.Errorf("peer %q: the brackets must contain an IPv6 address", s)
 		}
 	case strings.Count(host, ":") == 1:
 		host, port, hasPort = strings.Cut(host, ":")
 	}
 	p := peerEntry{host: host, port: defaultPort}
 	if hasPort && netutil.IsSRVName(host) {
-		return peerEntry{}, fmt.Errorf("peer %q: DNS names the port of a service; leave :%s out", s, port)
+		return peerEntry{}, fmt.Errorf("peer %q: an SRV record provides the port; remove :%s", s, port)
 	}
 	if hasPort {
 		n, err := strconv.ParseUint(port, 10, 16)
 		if err != nil || n == 0 {
-			return peerEntry{}, fmt.Errorf("peer %q: port %q is not 1 to 65535", s, port)
+			return peerEntry{}, fmt.Errorf("peer %q: port %q is not a number from 1 to 65535", s, port)
 		}
 		p.port = uint16(n)
 	}
@@ -90,7 +90,7 @@ func checkHost(s, host string) error {
 		return nil
 	}
 	if host == "" || len(host) > 253 || strings.ContainsAny(host, " /:@?#%[]\t\r\n") {
-		return fmt.Errorf("peer %q: %q is no host name and no address", s, host)
+		return fmt.Errorf("peer %q: %q is not a host name or an IP address", s, host)
 	}
 	return nil
 }

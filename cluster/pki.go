@@ -32,7 +32,7 @@ type PKI struct {
 
 // ErrNoPeerName is returned by New if [PKI.PeerName] is empty, because any certificate from the
 // operator's CA would then be accepted.
-var ErrNoPeerName = errors.New("an own PKI needs PeerName, the DNS name that every instance's certificate carries")
+var ErrNoPeerName = errors.New("using your own CA requires PeerName, the DNS name in every instance's certificate")
 
 // validate checks PeerName. A nil PKI is valid.
 func (p *PKI) validate(insecure bool) error {
@@ -42,7 +42,7 @@ func (p *PKI) validate(insecure bool) error {
 	case p.PeerName == "":
 		return ErrNoPeerName
 	case !netutil.IsCertNamePattern(p.PeerName):
-		return fmt.Errorf("PeerName %q is not a DNS name, nor one with *. in front", p.PeerName)
+		return fmt.Errorf("PeerName %q must be a DNS name, optionally starting with *.", p.PeerName)
 	}
 	return nil
 }
@@ -54,7 +54,7 @@ func (k *keyring) loadPKI(pki *PKI) error {
 		return fmt.Errorf("cluster CA: %w", err)
 	}
 	if !k.roots.AppendCertsFromPEM(pem) {
-		return fmt.Errorf("cluster CA %s: no certificate in PEM", pki.CAFile)
+		return fmt.Errorf("cluster CA %s: the file contains no PEM certificate", pki.CAFile)
 	}
 	if k.leaf, err = tls.LoadX509KeyPair(pki.CertFile, pki.KeyFile); err != nil {
 		return fmt.Errorf("cluster certificate: %w", err)
@@ -100,6 +100,6 @@ func (k *keyring) checkPeerName(leaf *x509.Certificate) error {
 	if k.peerName == "" || slices.ContainsFunc(leaf.DNSNames, matches) {
 		return nil
 	}
-	return fmt.Errorf("%w: PeerName demands the DNS name %q, and it carries %q; issue it with that name",
+	return fmt.Errorf("%w: PeerName requires the DNS name %q, but the certificate has %q; reissue it with the required name",
 		errCertificate, k.peerName, leaf.DNSNames[:min(len(leaf.DNSNames), maxNamesInError)])
 }

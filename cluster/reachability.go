@@ -211,23 +211,23 @@ func (r *reachTracker) sourceIfUnreachable(id string) (from netip.Addr, unreacha
 // describeProblem returns a message for operators about the member's wrong advertised address.
 func (state *reachState) describeProblem(own netip.AddrPort, members []Member) string {
 	m := state.member
-	detail := "where it cannot be called (" + rootCause(state.err) + ")"
+	detail := "but connections to that address fail (" + rootCause(state.err) + ")"
 	other := slices.IndexFunc(members, func(n Member) bool { return n.ID != m.ID && n.Addr == m.Addr })
 	switch {
 	case m.Addr == own:
-		detail = "which is this node's own address"
+		detail = "which is this instance's own address"
 	case other >= 0:
-		detail = fmt.Sprintf("and so does member %q", members[other].Name)
+		detail = fmt.Sprintf("but peer %q advertises the same address", members[other].Name)
 	case errors.Is(state.err, errOtherInstance):
-		detail = "where another instance answers"
+		detail = "but a different instance responds there"
 	case errors.Is(state.err, errSelf):
-		detail = "where this node itself answers"
+		detail = "but that address leads back to this instance"
 	}
 	from := ""
 	if state.seenFrom.IsValid() && state.seenFrom != m.Addr.Addr() {
-		from = fmt.Sprintf("; it was heard from %s", state.seenFrom)
+		from = fmt.Sprintf("; its traffic comes from %s", state.seenFrom)
 	}
-	return fmt.Sprintf("member %q says it is at %s, %s%s: set Gossip.AdvertiseAddr on that node, or open the firewall", m.Name, m.Addr, detail, from)
+	return fmt.Sprintf("peer %q advertises the address %s, %s%s: set Gossip.AdvertiseAddr on that peer, or open the firewall", m.Name, m.Addr, detail, from)
 }
 
 // rootCause returns the text of the innermost error, which does not repeat the address.
@@ -288,7 +288,7 @@ func (c *Cluster) reachabilityProblems() []string {
 		switch {
 		case len(list) == maxReportedProblems:
 		case state.seesUsAt.IsValid():
-			list = append(list, fmt.Sprintf("member %q cannot call this node at %s and sees it come from %s: set Gossip.AdvertiseAddr here, or open the firewall",
+			list = append(list, fmt.Sprintf("peer %q cannot connect to this instance at %s, and sees its traffic come from %s: set Gossip.AdvertiseAddr on this instance, or open the firewall",
 				state.member.Name, c.Addr(), state.seesUsAt))
 		case state.isUnreachable(now):
 			list = append(list, state.describeProblem(c.Addr(), members))

@@ -42,7 +42,7 @@ func (c *Cluster) SetSecrets(secrets [][]byte) error {
 		return err
 	}
 	if (len(secrets) == 0) != (len(c.cfg.Secrets) == 0) {
-		return errors.New("a running node keeps its choice between a secret key and none")
+		return errors.New("adding the first gossip secret or removing the last one requires a restart")
 	}
 	self := c.Self()
 	keyRing, err := newKeyring(secrets, c.cfg.ClusterName, self.ID, c.cfg.PKI, c.cfg.Wall)
@@ -58,7 +58,7 @@ func (c *Cluster) SetSecrets(secrets [][]byte) error {
 	self.Meta.Fingerprints = keyRing.fingerprints
 	c.setSelf(self)
 	c.metrics.rotations.Inc()
-	c.log.Info("secret ring changed", "event", "gossip_key_changed", "fingerprints", formatFingerprints(keyRing.fingerprints))
+	c.log.Info("gossip key ring changed", "event", "gossip_key_changed", "fingerprints", formatFingerprints(keyRing.fingerprints))
 	c.rotateConnections(keyRing.epoch)
 	return nil
 }

@@ -93,14 +93,14 @@ func (c *Cluster) Trouble() (state, reason string) {
 	case !c.HasPeers():
 		return StateAlone, "Gossip.Peers is empty and no other instance has joined"
 	case c.hasJoined():
-		return StateAlone, "no other instance answers any more"
+		return StateAlone, "lost contact with all other instances; check that they are running and that the gossip port is open for TCP and UDP"
 	case c.joinErr != nil && strings.Contains(c.joinErr.Error(), errWrongKey.Error()): // memberlist does not wrap errors.
-		return StateAlone, "no other instance has answered yet; one has a different gossip secret or cluster name" + c.transport.keyring.Load().base64Hint
+		return StateAlone, "no other instance has responded yet; a peer has a different gossip secret or cluster name" + c.transport.keyring.Load().base64Hint
 	}
 	if cause, _ := netutil.DNSHint(c.joinErr, "Gossip.Peers"); cause != "" {
-		return StateAlone, "no other instance has answered yet; " + cause
+		return StateAlone, "no other instance has responded yet; " + cause
 	}
-	return StateAlone, "no other instance has answered yet"
+	return StateAlone, "no other instance has responded yet"
 }
 
 func (c *Cluster) memberStatus(m Member) MemberStatus {
@@ -116,7 +116,7 @@ func (c *Cluster) memberStatus(m Member) MemberStatus {
 // port.
 func dockerSwarmHint(err error, port uint16) string {
 	if port == defaultPort && errors.Is(err, syscall.EADDRINUSE) {
-		return " (Docker Swarm uses port 7946 as well: set Gossip.BindPort, and the port in Gossip.Peers)"
+		return " (Docker Swarm also uses port 7946: choose another port in Gossip.BindPort and Gossip.Peers)"
 	}
 	return ""
 }

@@ -44,7 +44,7 @@ func (c *validatingConn) Read(p []byte) (int, error) {
 		return 0, c.err
 	}
 	if c.remaining <= 0 {
-		c.err = fmt.Errorf("%w: longer than its kind may be", errStream)
+		c.err = fmt.Errorf("%w: the message exceeds the size limit for its type", errStream)
 		c.onInvalid(c.err)
 		return 0, c.err
 	}
@@ -97,7 +97,7 @@ func validateHeader(b []byte, dialled bool) (limit int, ok bool, err error) {
 		return 0, false, fmt.Errorf("%w: message type %d", errStream, kind)
 	}
 	if err == nil && !ok && len(b) >= maxStreamHeaderBytes {
-		err = fmt.Errorf("%w: endless header", errStream)
+		err = fmt.Errorf("%w: the header is too long", errStream)
 	}
 	return maxStreamBytes, ok, err
 }

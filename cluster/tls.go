@@ -26,14 +26,14 @@ const (
 var (
 	// errProtocol means that the two sides have no ALPN protocol in common. TLS itself accepts a
 	// client that offers no protocol at all.
-	errProtocol = errors.New("no common protocol")
+	errProtocol = errors.New("no common protocol version")
 
 	// errOtherInstance means that a different instance responded at a member's address, so the
 	// known instance is gone.
 	errOtherInstance = errors.New("another instance answered at this address")
 
 	// errSelf means that an address turned out to belong to this instance.
-	errSelf = errors.New("this instance answered itself")
+	errSelf = errors.New("the address leads back to this instance")
 )
 
 // serverTLS returns the listener's TLS configuration for one keyring.

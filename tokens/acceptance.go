@@ -153,7 +153,7 @@ func (s *Source) markRejectedLocked(rejected *grantedToken, ambiguous bool) (rep
 	}
 	if !a.mark.active.Swap(true) {
 		a.mark.acceptedBefore, a.mark.saw401, a.cooldown.errUntil = s.lastAccepted, false, 0
-		s.manager.log.Info("server refuses the token", "event", "token_refused", "server", s.name, "key", shortKey(rejected.cred.key))
+		s.manager.log.Info("archive rejected the token", "event", "token_refused", "server", s.name, "key", shortKey(rejected.cred.key))
 	}
 	a.mark.saw401 = a.mark.saw401 || !ambiguous
 	s.lastAccepted = false
@@ -197,7 +197,7 @@ func (s *Source) fallbackToken(rejected *grantedToken) *grantedToken {
 	fallback := rejected.acceptance.usableFallback(now)
 	if fallback != nil && rejected.acceptance.fallback.until == 0 {
 		rejected.acceptance.fallback.until = now + fallbackWindow
-		s.manager.log.Info("server does not take the new token yet, sending the one before", "server", s.name, "key", shortKey(rejected.cred.key))
+		s.manager.log.Info("archive does not accept the new token yet, using the previous token", "server", s.name, "key", shortKey(rejected.cred.key))
 	}
 	return fallback
 }

@@ -43,17 +43,17 @@ func (b Budget) isNearLimit(requests, limit int) bool {
 }
 
 // HintBudget is the advice for an operator whose budget is nearly used up.
-const HintBudget = "let all instances share tokens (CacheBackend gossip or redis), have the provider grant longer ones, or raise its limit"
+const HintBudget = "let all instances share tokens (CacheBackend gossip or redis), or increase the token lifetime or the quota at the identity provider"
 
 // String describes how much of the budget is used, for the period that is nearer to its limit. If
 // counting began during this month, it also says when.
 func (a Asked) String() string {
-	text := fmt.Sprintf("%d tokens asked for this month", a.Month)
+	text := fmt.Sprintf("%d tokens requested this month", a.Month)
 	switch day, month := a.Budget.PerDay, a.Budget.PerMonth; {
 	case day > 0 && (month == 0 || a.Day*month > a.Month*day):
-		text = fmt.Sprintf("%d of %d tokens asked for today", a.Day, day)
+		text = fmt.Sprintf("%d of %d tokens requested today", a.Day, day)
 	case month > 0:
-		text = fmt.Sprintf("%d of %d tokens asked for this month", a.Month, month)
+		text = fmt.Sprintf("%d of %d tokens requested this month", a.Month, month)
 	}
 	if !a.Since.IsZero() {
 		text += ", counted since " + a.Since.UTC().Format(time.DateTime) + " UTC"
@@ -66,11 +66,11 @@ type usageCollector struct{ manager *Manager }
 
 var (
 	requestedDesc = prometheus.NewDesc("orthanc_oauth_tokens_asked",
-		"Tokens that all instances have asked for in the present minute, day and month (UTC), as far as this one has heard.", []string{"server", "period"}, nil)
+		"Token requests of the whole fleet in the current minute, day and month (UTC), as known to this instance.", []string{"server", "period"}, nil)
 	withoutSharingDesc = prometheus.NewDesc("orthanc_oauth_tokens_without_sharing",
-		"How many it would be this month, at the least, if each instance asked for itself.", []string{"server"}, nil)
+		"Minimum number of token requests that the fleet would have made this month without sharing tokens.", []string{"server"}, nil)
 	budgetDesc = prometheus.NewDesc("orthanc_oauth_token_budget",
-		"Tokens that TokenBudget allows for, by period.", []string{"server", "period"}, nil)
+		"Number of token requests that TokenBudget allows, by period.", []string{"server", "period"}, nil)
 )
 
 // Describe implements prometheus.Collector.

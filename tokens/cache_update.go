@@ -93,7 +93,7 @@ func (s *Source) adoptEntry(c *activeCredential, e backend.Entry, allowOld bool)
 	default:
 		g.inheritFrom(held)
 		if held.acceptance.mark.active.Load() {
-			s.manager.log.Info("refused token replaced", "server", s.name, "key", shortKey(c.key))
+			s.manager.log.Info("rejected token replaced", "server", s.name, "key", shortKey(c.key))
 		}
 	}
 	s.setCachedLocked(g)

@@ -111,11 +111,11 @@ func (attempt *connectAttempt) withStageTrace(ctx context.Context) context.Conte
 
 // hintsByStage maps each step that an acquisition may wait for to advice for the operator.
 var hintsByStage = map[string]string{
-	"DNS":                   netutil.SlowDNS,
-	"TCP":                   "check routes, firewall and HttpProxy",
-	"TLS":                   "the provider is busy, or a packet size (MTU) on the way is too small",
-	"the proxy":             "the proxy takes long to connect to the provider; see its log",
-	"the provider's answer": "the provider is slow; see its status page or its log. A token that comes late is used all the same",
+	"DNS":                              netutil.SlowDNS,
+	"TCP":                              "check the network route, the firewall and HttpProxy",
+	"TLS":                              "the identity provider is overloaded, or the network drops large packets; check the provider's status and the MTU of the route",
+	"the proxy":                        "the HTTP proxy is slow to connect to the identity provider; check the proxy's log",
+	"the identity provider's response": "the identity provider is slow; check its status page or its log. If the token arrives late, it will still be used",
 }
 
 // waitingError tells a caller that an acquisition is slow. The acquisition itself continues.
@@ -126,7 +126,7 @@ type waitingError struct {
 
 // Error implements error.
 func (w waitingError) Error() string {
-	return fmt.Sprintf("waiting for %s for %v, and going on", w.stage, w.waited)
+	return fmt.Sprintf("still waiting for %s after %v", w.stage, w.waited)
 }
 
 // Unwrap makes the error match context.DeadlineExceeded.
@@ -142,7 +142,7 @@ func (w waitingError) toRefusal(r backend.Refusal) *backend.Refusal {
 // acquisition is waiting for: this node's connection to the provider, or the provider's response to
 // this node or another.
 func (c *activeCredential) stillWaitingError() error {
-	stage := "the provider's answer"
+	stage := "the identity provider's response"
 	if attempt := c.preferConnected().connecting.Load(); attempt.isUsable() {
 		stage = *attempt.stage.Load()
 	}

@@ -15,10 +15,10 @@ var (
 	// ErrPaced means that a rejected token was not replaced because of the replacement cooldown:
 	// the last replacement is recent, and the server did not accept that token either. The
 	// rejection then means "not allowed", and the caller should pass it on.
-	ErrPaced = errors.New("the last replacement is too recent")
+	ErrPaced = errors.New("the token was replaced only recently")
 	// ErrAccepted means that no replacement was requested because the server has just accepted the
 	// same token. The rejection is about the request, not the token.
-	ErrAccepted = errors.New("server has just accepted this token")
+	ErrAccepted = errors.New("the archive has just accepted this token")
 
 	errExpiredOnArrival = errors.New("token expired before it arrived")
 )
@@ -67,14 +67,14 @@ func newError(server string, err error) *Error {
 
 // hintPeerRefused is the hint for a refusal that another node received. Only the error code, a hint
 // code and the backoff are sent between nodes, never the provider's text.
-const hintPeerRefused = "another node asked the identity provider and got no token; that node's log and status say why"
+const hintPeerRefused = "the token request of another instance failed; see that instance's log, or run orthanc-oauth status there"
 
 // addProviderDetails copies the provider's error response and the hint from a refusal.
 func (e *Error) addProviderDetails(r *backend.Refusal) {
 	if r.Err == nil {
-		e.Hint, e.Err = hintPeerRefused, fmt.Errorf("asked by another node: %w", r)
+		e.Hint, e.Err = hintPeerRefused, fmt.Errorf("token request of another instance: %w", r)
 		if hint := provider.HintOf(r.Clue); hint != "" {
-			e.Hint = "another node found: " + hint
+			e.Hint = hint + " (reported by another instance)"
 		}
 		return
 	}

@@ -115,7 +115,7 @@ func (c *activeCredential) prepareToken(resp provider.Response, requestedAt time
 		return g, &backend.Refusal{Code: string(provider.CodeExpired), Reach: backend.Unanswered, Err: errExpiredOnArrival}
 	}
 	if n := c.sealedSize(g.tokenPayload); n > backend.MaxValue {
-		return g, &backend.Refusal{Code: string(provider.CodeValidation), Err: fmt.Errorf("sealed token of %d bytes, want at most %d", n, backend.MaxValue)}
+		return g, &backend.Refusal{Code: string(provider.CodeValidation), Err: fmt.Errorf("the encrypted token has %d bytes, which exceeds the limit of %d bytes", n, backend.MaxValue)}
 	}
 	c.history.recordExpiry(g.id, g.expiresAt)
 	return g, nil

@@ -58,8 +58,8 @@ func (h *tokenHistory) recordAccepted(id backend.ID) (first bool) {
 }
 
 // HintEndsEarly is the advice for an operator if Source.EndsEarly reports true.
-const HintEndsEarly = "the provider seems to allow one valid token per client, and another program requests tokens with this ClientId: " +
-	"let all instances share them (CacheBackend gossip or redis), or give each its own ClientId"
+const HintEndsEarly = "the identity provider seems to allow only one valid token per client, and another program requests tokens with this ClientId: " +
+	"let all instances share tokens (CacheBackend gossip or redis), or give each program its own ClientId"
 
 // earlyExpiryThreshold is how many tokens must expire early, each within half a lifetime of the
 // previous one, before the process warns. An operator or a restarting provider revokes only one or

@@ -76,7 +76,7 @@ func (c Credential) encodeIdentity() []byte {
 // entries would otherwise overwrite them forever.
 func (c Credential) cacheKey() (string, error) {
 	if len(c.Root) < minRootSize {
-		return "", fmt.Errorf("root of %d bytes, want at least %d", len(c.Root), minRootSize)
+		return "", fmt.Errorf("the encryption key has %d bytes, but needs at least %d", len(c.Root), minRootSize)
 	}
 	k, err := c.deriveSubkey("key")
 	if err != nil {
@@ -112,7 +112,7 @@ func (c Credential) LogValue() slog.Value { return slog.StringValue(c.String()) 
 // MarshalText implements encoding.TextMarshaler, and so JSON.
 func (c Credential) MarshalText() ([]byte, error) { return []byte(c.String()), nil }
 
-var errNoProvider = errors.New("no provider")
+var errNoProvider = errors.New("no token provider is configured")
 
 // shortKey abbreviates a cache key for logs and status output.
 func shortKey(key string) string { return key[:8] }

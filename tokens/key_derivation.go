@@ -44,7 +44,7 @@ func (m *Manager) readyCredential(s *Source) *activeCredential {
 	defer m.registerMu.Unlock()
 	if m.started && !c.registered.Load() {
 		if err := m.registerKeysLocked(); err != nil {
-			m.log.Warn("the fleet could not be told of a server; its tokens are acquired by this instance alone", "server", s.name, "error", err)
+			m.log.Warn("cannot share this server's tokens with the fleet, this instance requests its own", "server", s.name, "error", err)
 		}
 	}
 	return c
@@ -66,7 +66,7 @@ func (m *Manager) deriveKeysInBackground(context.Context) {
 	m.registerMu.Lock()
 	defer m.registerMu.Unlock()
 	if err := m.registerKeysLocked(); err != nil {
-		m.log.Warn("the fleet could not be told of all servers", "error", err)
+		m.log.Warn("cannot share the tokens of some servers with the fleet", "error", err)
 	}
 }
 

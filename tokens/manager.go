@@ -69,7 +69,7 @@ type Manager struct {
 // New fails, it closes the backend.
 func New(cfg Config) (*Manager, error) {
 	if cfg.Backend == nil {
-		return nil, errors.New("no backend")
+		return nil, errors.New("no cache backend is configured")
 	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
@@ -127,7 +127,7 @@ func (m *Manager) reindexKeysLocked() {
 // deriveKeys.
 func (m *Manager) newCredential(cfg SourceConfig) (*activeCredential, error) {
 	if cfg.Name == "" {
-		return nil, errors.New("no name")
+		return nil, errors.New("the server has no name")
 	}
 	if cfg.Provider == nil {
 		return nil, errNoProvider
@@ -143,7 +143,7 @@ func (m *Manager) newCredential(cfg SourceConfig) (*activeCredential, error) {
 	if cfg.URL != "" {
 		var err error
 		if c.origin, err = url.Parse(cfg.URL); err != nil || c.origin.Host == "" {
-			return nil, errors.New("url is not a valid URL; write it like https://archive.example.com/dicom-web") // the URL is not quoted, because it could contain a password
+			return nil, errors.New("invalid URL; expected a URL such as https://archive.example.com/dicom-web") // the URL is not quoted, because it could contain a password
 		}
 	}
 	return c, nil
@@ -231,7 +231,7 @@ func (m *Manager) Clear(ctx context.Context) error {
 	if err := m.backend.Clear(ctx); err != nil {
 		return fmt.Errorf("clear tokens: %w", err)
 	}
-	requestid.Logger(ctx, m.log).Info("all tokens deleted by hand", "event", "tokens_cleared")
+	requestid.Logger(ctx, m.log).Info("all tokens deleted on request", "event", "tokens_cleared")
 	return nil
 }
 

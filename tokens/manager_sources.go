@@ -23,7 +23,7 @@ func Open(cfg Config, servers ...Server) (*Manager, error) {
 	sources := make([]*Source, len(servers))
 	for i, s := range servers {
 		if slices.ContainsFunc(servers[:i], func(other Server) bool { return other.Name == s.Name }) {
-			err = fmt.Errorf("server %q is given twice", s.Name)
+			err = fmt.Errorf("server %q is configured twice", s.Name)
 			break
 		}
 		if sources[i], err = m.NewSource(s); err != nil {
@@ -207,5 +207,5 @@ func (name unknownServerTransport) RoundTrip(req *http.Request) (*http.Response,
 	if req.Body != nil {
 		req.Body.Close() // a RoundTripper always closes it
 	}
-	return nil, fmt.Errorf("token: no server %q", string(name))
+	return nil, fmt.Errorf("token: server %q is not configured", string(name))
 }

@@ -27,16 +27,16 @@ type managerMetrics struct {
 func newMetrics(reg prometheus.Registerer, backendName string, extra prometheus.Collector) (m *managerMetrics, err error) {
 	m = &managerMetrics{
 		backend:        backendName,
-		hits:           newCounterVec("orthanc_oauth_cache_hits_total", "Requests served with a held token (source local), and tokens adopted from elsewhere.", "server", "backend", "source"),
-		misses:         newCounterVec("orthanc_oauth_cache_misses_total", "Requests that found no usable token in this process.", "server", "backend"),
-		acquisitions:   newCounterVec("orthanc_oauth_token_acquisitions_total", "Requests for a token that this process made to the identity provider.", "server", "backend", "result"),
-		pyHits:         newCounterVec("dicomweb_oauth_cache_hits_total", "Requests served without asking the identity provider.", "server"),
-		pyMisses:       newCounterVec("dicomweb_oauth_cache_misses_total", "Requests that found no usable token in this process.", "server"),
-		pyAcquisitions: newCounterVec("dicomweb_oauth_token_acquisitions_total", "Requests for a token that this process made to the identity provider.", "server", "status"),
+		hits:           newCounterVec("orthanc_oauth_cache_hits_total", "Requests served with a token cached in this instance (source local), and tokens received from a peer or from Redis.", "server", "backend", "source"),
+		misses:         newCounterVec("orthanc_oauth_cache_misses_total", "Requests that found no usable token in this instance's cache.", "server", "backend"),
+		acquisitions:   newCounterVec("orthanc_oauth_token_acquisitions_total", "Token requests that this instance sent to the identity provider.", "server", "backend", "result"),
+		pyHits:         newCounterVec("dicomweb_oauth_cache_hits_total", "Requests served without a token request to the identity provider.", "server"),
+		pyMisses:       newCounterVec("dicomweb_oauth_cache_misses_total", "Requests that found no usable token in this instance's cache.", "server"),
+		pyAcquisitions: newCounterVec("dicomweb_oauth_token_acquisitions_total", "Token requests that this instance sent to the identity provider.", "server", "status"),
 		pyErrors:       newCounterVec("dicomweb_oauth_errors_total", "Failures by error code.", "server", "error_code", "category"),
 		pyDuration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "dicomweb_oauth_token_acquisition_duration_seconds",
-			Help:    "How long the identity provider took.",
+			Help:    "Duration of token requests to the identity provider, in seconds.",
 			Buckets: []float64{.025, .05, .1, .25, .5, 1, 2.5, 5, 10},
 		}, []string{"server"}),
 	}

@@ -16,7 +16,7 @@ import (
 const maxCooldownCacheTime = time.Second
 
 // errPanicked is returned to callers if a replacement request panicked. The log has the details.
-var errPanicked = errors.New("complaint panicked")
+var errPanicked = errors.New("panic while reporting a rejected token")
 
 // requestReplacement reports a rejected token to the backend and returns its replacement. The
 // rejected token stays in the cache in the meantime, and also if no replacement comes. If the token
@@ -135,6 +135,6 @@ func (s *Source) Confirm(ctx context.Context, t Token) {
 func (s *Source) resetCooldown(ctx context.Context, g *grantedToken) {
 	g.acceptance.cooldown.confirmedGen.Store(g.stamp.Gen) // repeated in the next rejection report, in case this call is lost
 	if err := s.manager.backend.Confirm(ctx, g.cred.key, g.stamp, g.cred.serverID); err != nil {
-		s.manager.log.Debug("confirmation not shared", "server", s.name, "err", err)
+		s.manager.log.Debug("cannot tell the fleet that the archive accepted the token", "server", s.name, "err", err)
 	}
 }

@@ -155,7 +155,7 @@ func (e *exchangeState) handleAcceptance() {
 func (e *exchangeState) recordEarlyExpiry() {
 	m, next := e.source.manager, e.Token.g
 	if !next.assumed && next.cred.history.recordEarlyExpiry(next.stamp, m.clock.Now(), next.usableUntil-next.requestedAt) {
-		m.log.Warn("tokens are repeatedly refused before they expire", "server", e.source.name, "hint", HintEndsEarly)
+		m.log.Warn("archive repeatedly rejects tokens before they expire", "server", e.source.name, "hint", HintEndsEarly)
 	}
 }
 

@@ -43,9 +43,9 @@ const replaySlack = 24 * time.Hour
 var (
 	// errForeign means that a value cannot be opened: it is corrupt, from another version, or not
 	// sealed with this credential.
-	errForeign = errors.New("value does not open")
+	errForeign = errors.New("the cached token cannot be decrypted")
 	// errReplayed means that a value's token expired long ago by this node's wall clock.
-	errReplayed = errors.New("value was issued too long ago")
+	errReplayed = errors.New("the cached token was issued too long ago")
 )
 
 // tokenPayload is the content of a sealed value.

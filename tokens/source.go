@@ -136,7 +136,7 @@ func (s *Source) recordFailure(ctx context.Context, err error, level outageLevel
 	case refreshFailing:
 		log.Warn("token refresh failed, current token still valid", e.logAttrs()...)
 	case tokenRejected:
-		log.Error("server refuses the token, cannot replace it", e.logAttrs()...)
+		log.Error("archive rejected the token, and it cannot be replaced", e.logAttrs()...)
 	default:
 		log.Error("no token", e.logAttrs()...)
 	}

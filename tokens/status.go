@@ -93,12 +93,12 @@ func (s *Source) Invalidate(ctx context.Context) (t Token, repeated bool, err er
 			return Token{}, false, newError(s.name, err)
 		}
 		m.metrics.countCacheError("backend")
-		m.log.Warn("token deleted on this instance only, others not reached", "server", s.name, "err", err)
+		m.log.Warn("token deleted on this instance only, could not reach the others", "server", s.name, "err", err)
 	}
 	// Apply the delete locally too, in case it could not be shared or the backend never held the
 	// token.
 	m.applyChange(c.key, backend.Change{Floor: before.Gen})
-	requestid.Logger(ctx, m.log).Info("token deleted by hand", "event", "token_invalidated", "server", s.name, "key", shortKey(c.key))
+	requestid.Logger(ctx, m.log).Info("token deleted on request", "event", "token_invalidated", "server", s.name, "key", shortKey(c.key))
 	t, err = s.awaitToken(ctx, operatorWant)
 	return t, err == nil && t.ID() == before.ID, err
 }

@@ -119,7 +119,7 @@ func parseRecord(b []byte) (r digestRecord, rest []byte, err error) {
 		return digestRecord{}, nil, nil
 	}
 	if len(b) < n {
-		return digestRecord{}, nil, fmt.Errorf("%w: digest cut off", errMalformed)
+		return digestRecord{}, nil, fmt.Errorf("%w: truncated digest", errMalformed)
 	}
 	r.kind = b[0]
 	copy(r.prefix[:], b[1:9])

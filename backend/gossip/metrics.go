@@ -27,13 +27,13 @@ func newMetrics(reg prometheus.Registerer) (m *metrics, err error) {
 		return prometheus.NewCounterVec(prometheus.CounterOpts{Namespace: "orthanc_oauth", Subsystem: "gossip", Name: name, Help: help}, labels)
 	}
 	m = &metrics{
-		acquired:     vec("acquisitions_led_total", "Acquisitions this node made as a leader, by result.", "result"),
-		peerRequests: vec("peer_requests_total", "Requests to peers, by operation and answer.", "operation", "answer"),
-		lastResort:   counter("last_resort_total", "Times this node led because no leader of the order could."),
-		waits:        counter("waits_total", "Times a leader waited for another that was first."),
-		suspected:    counter("suspects_total", "Times a peer did not answer and the next was asked."),
-		rejected:     counter("messages_rejected_total", "Messages of peers that were malformed, did not open, or did not prove the credential."),
-		pushesLost:   counter("pushes_lost_total", "Copies that a replica did not take in three tries."),
+		acquired:     vec("acquisitions_led_total", "Token requests that this instance made on behalf of the fleet, by result.", "result"),
+		peerRequests: vec("peer_requests_total", "Requests to peers, by operation and response.", "operation", "answer"),
+		lastResort:   counter("last_resort_total", "Times this instance requested a token itself because none of the preferred instances could."),
+		waits:        counter("waits_total", "Times this instance waited for a token request that another instance had already started."),
+		suspected:    counter("suspects_total", "Times a peer did not respond and the next peer was tried."),
+		rejected:     counter("messages_rejected_total", "Messages from peers that were malformed, could not be decrypted, or lacked proof of the client's credential."),
+		pushesLost:   counter("pushes_lost_total", "Token copies that could not be delivered to a peer in three attempts."),
 	}
 	m.unregister, err = backend.Register(reg, m.acquired, m.peerRequests, m.lastResort, m.waits, m.suspected, m.rejected, m.pushesLost)
 	return m, err

@@ -97,7 +97,7 @@ func (g *Gossip) peekPeer(ctx context.Context, m cluster.Member, key string, pur
 	}
 	r, err := g.callForKey(ctx, m, opPeek, key, header, timeout)
 	if err != nil {
-		g.cfg.Log.Debug("peek got no answer", "peer", m.Name, "error", err)
+		g.cfg.Log.Debug("peer did not respond to a token lookup", "peer", m.Name, "error", err)
 		return false, err
 	}
 	if gen, err := parseGen(r.header.Get(hHighest)); err == nil { // nodes of the released build omit this header

@@ -177,7 +177,7 @@ func parseRejection(s string) (*backend.Rejection, error) {
 	server, letters, ok := strings.Cut(s, ":")
 	c := &backend.Rejection{}
 	if n, err := hex.Decode(c.Server[:], []byte(server[:min(len(server), 2*len(c.Server))])); err != nil || !ok || n != len(c.Server) || len(server) != 2*n {
-		return nil, fmt.Errorf("%w: complaint", errMalformed)
+		return nil, fmt.Errorf("%w: rejection report", errMalformed)
 	}
 	for _, l := range []byte(letters) {
 		switch l {

@@ -47,31 +47,31 @@ var reasonTable = []struct {
 	name, hint string
 	errors     []string
 }{
-	{reasonUnreachable, "is Redis running, and do Host, Port and firewalls let this machine reach it? If it hangs up: does this port require SSL, is maxclients reached, is protected-mode on?", nil}, // go-redis discards the error that such a server sends before it hangs up
-	{reasonTimeout, "its host is off or a firewall drops packets; Redis hangs, is overloaded or too far away (DialTimeoutMs, ReadTimeoutMs); or SSL is set for a plain port", nil},
+	{reasonUnreachable, "cannot connect to Redis: check that it is running, and check Host, Port and firewalls. If Redis closes the connection, check whether the port requires SSL, maxclients is reached, or protected-mode is on", nil}, // go-redis discards the error that such a server sends before it hangs up
+	{reasonTimeout, "Redis does not respond in time: check that its host is up, that no firewall drops packets, that Redis is not overloaded, and that SSL is not set for a plain port. For a distant server, raise DialTimeoutMs and ReadTimeoutMs", nil},
 	{reasonName, "DNS has no address for Redis: correct Host or Addrs", nil},
 	{reasonDNS, netutil.SlowDNS, nil},
-	{reasonTLS, "check SSL, CAFile and ServerName against the server's certificate; set CertFile and KeyFile if it requires a client certificate", nil},
-	{"noauth", "Redis requires a password: set Redis.Password", []string{"NOAUTH", "Protocol error: unauthenticated"}}, // Redis sends the second for a long command before AUTH
-	{"wrongpass", "Redis rejects Username or Password: correct them, or the content of PasswordFile", []string{"WRONGPASS", "ERR invalid password", "ERR Client sent AUTH", "ERR AUTH"}},
-	{reasonSentinel, "no Sentinel names a primary: do Addrs name Sentinels (port 26379), do they answer and accept SentinelPassword, and do they watch MasterName?", nil},
+	{reasonTLS, "the TLS connection to Redis failed: check SSL, CAFile and ServerName against the server's certificate. If Redis requires a client certificate, set CertFile and KeyFile", nil},
+	{"noauth", "Redis requires a password: set Redis.Password or Redis.PasswordFile", []string{"NOAUTH", "Protocol error: unauthenticated"}}, // Redis sends the second for a long command before AUTH
+	{"wrongpass", "Redis rejects the user name or password: correct Username, Password, or the content of PasswordFile", []string{"WRONGPASS", "ERR invalid password", "ERR Client sent AUTH", "ERR AUTH"}},
+	{reasonSentinel, "no Sentinel reports a primary: check that Addrs lists the Sentinels (usually port 26379), that they are running and accept SentinelPassword, and that they monitor MasterName", nil},
 	{
-		reasonDenied, "the ACL or rename-command blocks this plugin: allow the keys and channels that begin with Redis.Prefix, and the commands eval, evalsha, get, getrange, set, strlen, del, pexpire, pttl, scan, time, ping, publish, subscribe; in a cluster also cluster slots",
+		reasonDenied, "an ACL or rename-command in Redis blocks a required command: allow the keys and channels that begin with Redis.Prefix, and the commands eval, evalsha, get, getrange, set, strlen, del, pexpire, pttl, scan, time, ping, publish, subscribe; in a cluster also cluster slots",
 		[]string{"NOPERM", "The user executing the script", "ACL failure in script", "ERR unknown command"}, // the last occurs if a managed service has renamed the command
 	},
-	{reasonReadOnly, "this is a replica: point Host at the primary, or set Mode to sentinel or cluster", []string{"READONLY"}},
-	{reasonOOM, "Redis has reached maxmemory and cannot evict keys: raise it, or choose a volatile-* policy", []string{"OOM"}},
-	{reasonMisconf, "Redis cannot write its snapshot and refuses writes: look at its disk and its log", []string{"MISCONF"}},
-	{reasonNoReplicas, "Redis has fewer replicas than min-replicas-to-write and refuses writes: look at its replicas", []string{"NOREPLICAS"}},
-	{"loading", "Redis has just started and loads its data: wait", []string{"LOADING"}},
-	{"clusterdown", "the Redis cluster has no primary for some keys, or is failing over: check its nodes if this lasts", []string{"CLUSTERDOWN", "MASTERDOWN"}},
+	{reasonReadOnly, "this Redis server is a read-only replica: point Host at the primary, or set Mode to sentinel or cluster", []string{"READONLY"}},
+	{reasonOOM, "Redis has reached maxmemory and cannot evict keys: raise maxmemory, or set maxmemory-policy to a volatile-* policy", []string{"OOM"}},
+	{reasonMisconf, "Redis cannot save its snapshot and refuses writes: check its disk and its log", []string{"MISCONF"}},
+	{reasonNoReplicas, "Redis has fewer replicas than min-replicas-to-write and refuses writes: check its replicas", []string{"NOREPLICAS"}},
+	{"loading", "Redis has just started and is loading its data: wait until it has finished", []string{"LOADING"}},
+	{"clusterdown", "the Redis cluster has no primary for some keys, or is failing over: if the error persists, check the cluster's nodes", []string{"CLUSTERDOWN", "MASTERDOWN"}},
 	{"nocluster", "this Redis is not a cluster: set Mode to single", []string{"ERR This instance has cluster support disabled"}},
-	{"moved", "this is one node of a cluster: set Mode to cluster", []string{"MOVED "}},
-	{"wrongdb", "Redis.DB does not exist on this server (a cluster has only 0)", []string{"ERR DB index is out of range", "ERR invalid DB index", "ERR SELECT is not allowed"}},
-	{"maxclients", "Redis has reached maxclients: raise it", []string{"ERR max number of clients"}},
-	{reasonPool, "all connections to Redis are in use: find out why it answers slowly", nil},
-	{reasonForeign, "a value under Redis.Prefix was not this plugin's, and was replaced: nothing to do", nil},
-	{reasonLock, "a lock under Redis.Prefix had no expiry or a wrong type, and was taken over: find the other program that writes there", nil},
+	{"moved", "this Redis server is part of a cluster: set Mode to cluster", []string{"MOVED "}},
+	{"wrongdb", "the database in Redis.DB does not exist on this server: correct Redis.DB (a cluster has only database 0)", []string{"ERR DB index is out of range", "ERR invalid DB index", "ERR SELECT is not allowed"}},
+	{"maxclients", "Redis has reached its connection limit: raise maxclients", []string{"ERR max number of clients"}},
+	{reasonPool, "all connections to Redis are in use: find out why Redis responds slowly", nil},
+	{reasonForeign, "an unreadable value under Redis.Prefix was replaced: no action is needed", nil},
+	{reasonLock, "a lock under Redis.Prefix had no expiry or the wrong type, and was replaced: check whether another program writes to this prefix", nil},
 	{reasonOther, "see the error in the log", nil},
 }
 
@@ -147,7 +147,7 @@ func readsStillWork(reason string) bool {
 }
 
 // errBreakerOpen means that an operation was not attempted, because the circuit breaker is open.
-var errBreakerOpen = errors.New("redis is away")
+var errBreakerOpen = errors.New("redis is unavailable")
 
 // The circuit breaker opens after 3 consecutive failures, and then lets one operation through per
 // second (protocol.md, Redis).

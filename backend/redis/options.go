@@ -100,17 +100,17 @@ func (o Options) withDefaults() (Options, error) {
 	o.idleTimeout = cmp.Or(o.idleTimeout, maxIdle)
 	switch {
 	case !slices.Contains([]string{ModeSingle, ModeSentinel, ModeCluster}, o.Mode):
-		return o, fmt.Errorf("redis mode %q: want single, sentinel or cluster", o.Mode)
+		return o, fmt.Errorf("unknown redis mode %q; use single, sentinel or cluster", o.Mode)
 	case o.Mode == ModeSingle && len(o.Addrs) != 1:
-		return o, fmt.Errorf("redis mode single: %d addresses, want 1", len(o.Addrs))
+		return o, fmt.Errorf("redis mode single requires exactly one address, but %d are set", len(o.Addrs))
 	case o.Mode == ModeSentinel && o.MasterName == "":
-		return o, errors.New("redis mode sentinel: the name of the master is missing")
+		return o, errors.New("redis mode sentinel requires MasterName")
 	case o.Mode == ModeCluster && o.DB != 0:
-		return o, fmt.Errorf("redis mode cluster: database %d, a cluster has only 0", o.DB)
+		return o, fmt.Errorf("redis mode cluster cannot use database %d, because a cluster has only database 0", o.DB)
 	case o.TLS != nil && (o.TLS.CertFile == "") != (o.TLS.KeyFile == ""):
-		return o, errors.New("redis client certificate: certificate and key file go together")
+		return o, errors.New("redis client certificate: set both CertFile and KeyFile")
 	case o.Dial == nil && slices.ContainsFunc(o.Addrs, isInvalidAddr):
-		return o, errors.New("redis address: want host:port, or the path of a socket") // the address is not quoted, because a URL could contain a password
+		return o, errors.New("redis address: expected host:port, or the path of a Unix socket") // the address is not quoted, because a URL could contain a password
 	}
 	return o, nil
 }
@@ -234,7 +234,7 @@ func (t *TLS) clientConfig(addr string) (*tls.Config, error) {
 		}
 		cfg.RootCAs = x509.NewCertPool()
 		if !cfg.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("redis ca file %s holds no certificate", t.CAFile)
+			return nil, fmt.Errorf("redis CA file %s contains no certificate", t.CAFile)
 		}
 	case t.SystemCAs != nil:
 		cfg.RootCAs = t.SystemCAs.Load()

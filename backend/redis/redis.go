@@ -69,7 +69,7 @@ var _ backend.Backend = (*Redis)(nil)
 func New(cfg Config) (*Redis, error) {
 	cfg.Prefix = cmp.Or(cfg.Prefix, DefaultPrefix)
 	if strings.ContainsAny(cfg.Prefix, "{}") || len(cfg.Prefix) > maxPrefixLen {
-		return nil, fmt.Errorf("redis prefix %.128q: at most %d characters and no braces, which choose a cluster's hash slot", cfg.Prefix, maxPrefixLen)
+		return nil, fmt.Errorf("redis prefix %.128q must have at most %d characters and must not contain braces, which select the hash slot in a cluster", cfg.Prefix, maxPrefixLen)
 	}
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	cfg.Clock = cmp.Or(cfg.Clock, backend.NewClock(nil))

@@ -149,7 +149,7 @@ func (r *Redis) subscribeAndReceive(ctx context.Context) error {
 		case !netutil.IsTimeout(err) || ctx.Err() != nil:
 			return err
 		case pinged:
-			return errors.New("subscription: no answer to a ping")
+			return errors.New("subscription: no response to a ping")
 		default:
 			if err := sub.Ping(ctx); err != nil {
 				return fmt.Errorf("subscription: %w", err)

@@ -21,8 +21,8 @@ type Asserter interface {
 var errNoCertificate = errors.New("auth style tls_client_auth: no client certificate is configured")
 
 const (
-	hintAssertion   = "the provider does not accept this client's proof; check ClientId, that the provider has this client's public key or certificate (KeyId names it), and AssertionAudience. A new client or key can take an hour to be known, as at Epic"
-	hintNoAssertion = "this node cannot make its assertion: correct the file or the setting that the cause names; other nodes are asked meanwhile"
+	hintAssertion   = "the identity provider does not accept this client's signed assertion or certificate; check ClientId, KeyId and AssertionAudience, and that the client's public key or certificate is registered at the provider. Some providers, such as Epic, need up to an hour to activate a new client or key"
+	hintNoAssertion = "this instance cannot create its client assertion; correct the file or setting named in the error. Until then, other instances request the token"
 )
 
 // signsAssertion reports whether the style signs a new assertion for each request.

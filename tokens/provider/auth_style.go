@@ -25,7 +25,7 @@ const (
 	AuthTLS             AuthStyle = "tls_client_auth"   // a TLS client certificate (RFC 8705)
 )
 
-var errColon = errors.New("auth style basic_raw: the client id holds a colon, which ends it there; use basic or post")
+var errColon = errors.New("auth style basic_raw cannot send a client id that contains a colon; set AuthStyle to basic or post")
 
 func checkStyle(cfg Config) error {
 	switch cfg.AuthStyle {
@@ -47,7 +47,7 @@ func checkStyle(cfg Config) error {
 		}
 		return nil
 	}
-	return fmt.Errorf("auth style %q: want auto, basic, post, basic_raw, private_key_jwt, client_secret_jwt, assertion_file or tls_client_auth", cfg.AuthStyle)
+	return fmt.Errorf("unknown auth style %q; use auto, basic, post, basic_raw, private_key_jwt, client_secret_jwt, assertion_file or tls_client_auth", cfg.AuthStyle)
 }
 
 // formEncodedCredentials returns the client ID and secret encoded for Basic authentication as RFC

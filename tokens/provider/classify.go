@@ -23,7 +23,7 @@ func errorFromResponse(resp *http.Response, parsed *errorResponse, endpoint *url
 		// Following the redirect would send the client secret to another address.
 		e.Err = errRedirect
 		if to, err := resp.Location(); err == nil {
-			e.Err = fmt.Errorf("%w; it leads to %s", errRedirect, &url.URL{Scheme: to.Scheme, Host: to.Host, Path: to.Path})
+			e.Err = fmt.Errorf("%w; it points to %s", errRedirect, &url.URL{Scheme: to.Scheme, Host: to.Host, Path: to.Path})
 		}
 	}
 	longest := maxUntrustedRetryAfter

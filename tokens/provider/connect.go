@@ -94,7 +94,7 @@ type proxyError struct{ status int }
 
 // Error implements error.
 func (e *proxyError) Error() string {
-	return fmt.Sprintf("the proxy answered CONNECT with status %d", e.status)
+	return fmt.Sprintf("the proxy responded to CONNECT with status %d", e.status)
 }
 
 type connectHook = func(ctx context.Context, proxy *url.URL, req *http.Request, resp *http.Response) error

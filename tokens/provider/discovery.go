@@ -188,7 +188,7 @@ func (d *Discovery) Metadata(ctx context.Context) (*Metadata, error) {
 	select {
 	case <-d.firstPollDone:
 	case <-ctx.Done():
-		return nil, &Error{Code: CodeTimeout, Reach: Unreachable, Err: fmt.Errorf("discovery from %s is under way", d.source.url)}
+		return nil, &Error{Code: CodeTimeout, Reach: Unreachable, Err: fmt.Errorf("discovery from %s is still in progress", d.source.url)}
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -30,7 +30,7 @@ func (m Metadata) Style(style AuthStyle) (AuthStyle, error) {
 	case post:
 		return AuthPost, nil
 	}
-	return "", fmt.Errorf("the provider says that it takes no client secret as such; set AuthStyle to one of what it takes: %s",
+	return "", fmt.Errorf("the identity provider does not accept a plain client secret; set AuthStyle to match one of its methods: %s",
 		strings.Join(m.AuthMethods[:min(len(m.AuthMethods), 8)], ", "))
 }
 
@@ -69,11 +69,11 @@ func newMetadataSource(issuer, fhirBase string) (metadataSource, error) {
 		}
 	}
 	if issuer != "" && fhirBase != "" {
-		return s, errors.New("both Issuer and FhirBase are set; one of them names the provider")
+		return s, errors.New("both Issuer and FhirBase are set; remove one of them")
 	}
 	u, err := parseEndpoint(s.setting, strings.TrimSuffix(strings.TrimSuffix(base, path), "/")+path)
 	if err == nil && u.RawQuery != "" {
-		err = errors.New(s.setting + " holds a query")
+		err = errors.New(s.setting + " must not contain a query string")
 	}
 	s.url = u
 	return s, err
@@ -89,21 +89,21 @@ func (s metadataSource) parseDocument(body []byte, mutualTLS bool) (*Metadata, e
 	// The standard requires an exact match, but a differing trailing slash is harmless.
 	issuer := jsonStringOrEmpty(w.Issuer)
 	if s.issuer != "" && strings.TrimSuffix(issuer, "/") != strings.TrimSuffix(s.issuer, "/") {
-		return nil, fmt.Errorf("the provider there calls itself %.100q, and Issuer is %q; if that is the right provider, set Issuer to its name", issuer, s.issuer)
+		return nil, fmt.Errorf("the discovery document names the issuer %.100q, but Issuer is %q; if this is the right identity provider, set Issuer to the name in the document", issuer, s.issuer)
 	}
 	endpoint := jsonStringOrEmpty(w.TokenEndpoint)
 	if _ = json.Unmarshal(w.Aliases, &alias); mutualTLS && jsonStringOrEmpty(alias.TokenEndpoint) != "" {
 		endpoint = jsonStringOrEmpty(alias.TokenEndpoint)
 	}
 	if endpoint == "" {
-		return nil, errors.New("the document names no token_endpoint")
+		return nil, errors.New("the discovery document contains no token_endpoint")
 	}
-	u, err := parseEndpoint("its token_endpoint", endpoint)
+	u, err := parseEndpoint("the discovered token_endpoint", endpoint)
 	if err != nil {
 		return nil, err
 	}
 	if s.url.Scheme == "https" && u.Scheme != "https" {
-		return nil, errors.New("its token_endpoint is not https")
+		return nil, errors.New("the discovered token_endpoint does not use https")
 	}
 	return &Metadata{TokenEndpoint: endpoint, Issuer: issuer, AuthMethods: parseStringList(w.AuthMethods, maxIdentifiers, isName), Algorithms: parseStringList(w.Algorithms, maxIdentifiers, isName)}, nil
 }

@@ -61,13 +61,13 @@ func parseEndpoint(name, endpoint string) (*url.URL, error) {
 	case err != nil, u.Hostname() == "":
 		return nil, errors.New(name + " is not a valid URL") // the URL is not quoted, because it could contain a secret
 	case u.User != nil:
-		return nil, errors.New(name + " holds user info")
+		return nil, errors.New(name + " must not contain a user name or password")
 	case u.Fragment != "":
-		return nil, errors.New(name + " holds a fragment")
+		return nil, errors.New(name + " must not contain a fragment (#)")
 	case u.Scheme == "https", u.Scheme == "http" && netutil.IsLoopback(u.Hostname()):
 		return u, nil
 	}
-	return nil, errors.New(name + " is not https, which only loopback may go without")
+	return nil, errors.New(name + " must use https; plain http is allowed only for loopback addresses")
 }
 
 // parseMachineURL validates the URL of a machine service. It allows http for addresses that are not
@@ -75,14 +75,14 @@ func parseEndpoint(name, endpoint string) (*url.URL, error) {
 func parseMachineURL(endpoint string) (*url.URL, error) {
 	u, err := url.Parse(endpoint)
 	if err != nil || u.Hostname() == "" || u.User != nil || u.Fragment != "" {
-		return nil, errors.New("address of the machine's own service is not a URL of scheme, host and path")
+		return nil, errors.New("the address of this machine's identity service must be a URL with only a scheme, a host and a path")
 	}
 	addr, _ := netip.ParseAddr(u.Hostname())
 	isLocal := addr.IsLinkLocalUnicast() || addr.IsPrivate() || netutil.IsLoopback(u.Hostname()) || u.Hostname() == "metadata.google.internal"
 	if u.Scheme == "https" || u.Scheme == "http" && isLocal {
 		return u, nil
 	}
-	return nil, errors.New("address of the machine's own service is neither https nor of this machine or its network")
+	return nil, errors.New("the address of this machine's identity service must use https, or be on this machine or its local network")
 }
 
 // Request is a request to an Endpoint.

@@ -2,8 +2,6 @@ package provider
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/base32"
 	"errors"
 	"io"
 	"net/http"
@@ -30,6 +28,7 @@ type hintRule struct {
 	needsHTML     bool     // the body is HTML
 	needsNoReason bool     // the response gives no reason beyond the status text
 
+	clue                string // identifies the hint to other instances, including older builds; it must never change
 	hint                string // the cause, a semicolon, and what to do
 	specific            bool   // the hint names the exact cause, not just things to check
 	credentialsMissing  bool   // the provider did not find the credentials, or did not understand their style
@@ -43,138 +42,142 @@ type hintRule struct {
 // OAuth error codes, and then the responses without an OAuth error.
 var hintRules = []hintRule{
 	// Entra ID.
-	{aadsts: "7000215", specific: true, hint: "Entra ID: the client secret is wrong; configure the secret's Value, not its Secret ID"},
-	{aadsts: "7000222", specific: true, hint: "Entra ID: the client secret has expired; add one under Certificates & secrets and write its Value to ClientSecretFile"},
-	{aadsts: "7000218", credentialsMissing: true, hint: "Entra ID: no client secret arrived; set AuthStyle to post, and check that the secret is not empty"},
-	{aadsts: "700016", specific: true, hint: "Entra ID: the tenant has no application with this ClientId; check ClientId, and TenantId or the tenant in TokenEndpoint"},
-	{aadsts: "7000112", specific: true, clientAuthenticated: true, hint: "Entra ID: the application is disabled; enable it under Enterprise applications"},
-	{aadsts: "7000229", specific: true, hint: "Entra ID: the application has no service principal in this tenant; create it under Enterprise applications, or grant admin consent"},
-	{aadsts: "90002", specific: true, hint: "Entra ID: there is no such tenant; check TenantId or the tenant in TokenEndpoint, and AuthorityHost if it is in another cloud"},
-	{aadsts: "900023 50059 50194 9001023", specific: true, hint: "Entra ID: the tenant in TokenEndpoint is neither an id nor a domain; write one of the two"},
-	{aadsts: "90038 900382 900432", specific: true, hint: "Entra ID: the tenant or Scope belongs to another national cloud; correct AuthorityHost and Scope"},
-	{aadsts: "700025", specific: true, hint: "Entra ID: the application is a public client; switch off Allow public client flows under Authentication"},
-	{aadsts: "901002", specific: true, clientAuthenticated: true, hint: "Entra ID: this endpoint takes no Resource; set Scope instead"},
-	{aadsts: "50196 90055", specific: true, errorCode: CodeUnavailable, hint: hintThrottled},
-	{aadsts: "500011 50001", specific: true, clientAuthenticated: true, hint: "Entra ID: the tenant does not know what Scope asks for; for Azure DICOM set Scope to https://dicom.healthcareapis.azure.com/.default"},
-	{aadsts: "650057 501051", specific: true, clientAuthenticated: true, errorCode: CodeScope, hint: "Entra ID: the application has no permission for what Scope asks for; add it under API permissions, and have an administrator consent"},
-	{aadsts: "1002012", specific: true, clientAuthenticated: true, hint: "Entra ID: Scope is not one for a client secret; it must end in /.default"},
-	{aadsts: "70011 700022", specific: true, clientAuthenticated: true, hint: "Entra ID: Scope is invalid; it is one resource with /.default behind it"},
-	{aadsts: "53003", specific: true, clientAuthenticated: true, hint: "Entra ID: a Conditional Access policy keeps this application out, often by its address; the sign-in logs name the policy"},
-	{aadsts: "1000502", specific: true, hint: hintEntraCertificate},
-	{aadsts: "700027", phrases: []string{"key used is expired"}, specific: true, hint: hintEntraCertificate},
-	{aadsts: "700027", specific: true, hint: "Entra ID: the assertion's signature does not verify; upload the certificate to the application, or configure the key that belongs to it"},
-	{aadsts: "700024", specific: true, hint: "Entra ID: the assertion is not valid at this time; check this machine's clock, and what renews AssertionFile"},
-	{aadsts: "70021 700211 700212 700213 70025", specific: true, errorCode: CodeCredentials, hint: "Entra ID: no federated credential fits; compare the token's issuer, subject and audience with those of the application. A new one takes minutes. AKS identity bindings do not work"},
+	{aadsts: "7000215", specific: true, clue: "MR256ZF", hint: "Entra ID: the client secret is wrong; configure the secret's Value, not its Secret ID"},
+	{aadsts: "7000222", specific: true, clue: "MCJFV55", hint: "Entra ID: the client secret has expired; create a new secret under Certificates & secrets, and save its Value in the file named by ClientSecretFile"},
+	{aadsts: "7000218", credentialsMissing: true, clue: "LEYAFYE", hint: "Entra ID: the request contained no client secret; set AuthStyle to post, and check that the secret is not empty"},
+	{aadsts: "700016", specific: true, clue: "WX26LPI", hint: "Entra ID: the tenant has no application with this ClientId; check ClientId, and TenantId or the tenant in TokenEndpoint"},
+	{aadsts: "7000112", specific: true, clientAuthenticated: true, clue: "VJQ25Q2", hint: "Entra ID: the application is disabled; enable it under Enterprise applications"},
+	{aadsts: "7000229", specific: true, clue: "NDX7SI7", hint: "Entra ID: the application has no service principal in this tenant; create it under Enterprise applications, or grant admin consent"},
+	{aadsts: "90002", specific: true, clue: "QALOBJ2", hint: "Entra ID: the tenant does not exist; check TenantId or the tenant in TokenEndpoint. For a national cloud, also set AuthorityHost"},
+	{aadsts: "900023 50059 50194 9001023", specific: true, clue: "E3ZRRYQ", hint: "Entra ID: the tenant in TokenEndpoint is not valid; use the tenant's ID or its domain name"},
+	{aadsts: "90038 900382 900432", specific: true, clue: "I7JNRKE", hint: "Entra ID: the tenant or Scope belongs to another national cloud; correct AuthorityHost and Scope"},
+	{aadsts: "700025", specific: true, clue: "WJPZULV", hint: "Entra ID: the application is a public client; turn off Allow public client flows under Authentication"},
+	{aadsts: "901002", specific: true, clientAuthenticated: true, clue: "W7N7KR7", hint: "Entra ID: this endpoint does not accept Resource; set Scope instead"},
+	{aadsts: "50196 90055", specific: true, errorCode: CodeUnavailable, clue: "PBPPN4L", hint: hintThrottled},
+	{aadsts: "500011 50001", specific: true, clientAuthenticated: true, clue: "HJA3ATA", hint: "Entra ID: the resource in Scope does not exist in this tenant; for Azure DICOM, set Scope to https://dicom.healthcareapis.azure.com/.default"},
+	{aadsts: "650057 501051", specific: true, clientAuthenticated: true, errorCode: CodeScope, clue: "N74W64E", hint: "Entra ID: the application has no permission for the resource in Scope; add it under API permissions, and ask an administrator to grant consent"},
+	{aadsts: "1002012", specific: true, clientAuthenticated: true, clue: "ORB4ALU", hint: "Entra ID: Scope is not valid for the client credentials grant; it must end in /.default"},
+	{aadsts: "70011 700022", specific: true, clientAuthenticated: true, clue: "BHSJH3O", hint: "Entra ID: Scope is invalid; set it to a single resource followed by /.default"},
+	{aadsts: "53003", specific: true, clientAuthenticated: true, clue: "3YAPDZO", hint: "Entra ID: a Conditional Access policy blocks this application, often because of its IP address; find the policy in the sign-in logs"},
+	{aadsts: "1000502", specific: true, clue: "NHUAUSQ", hint: hintEntraCertificate},
+	{aadsts: "700027", phrases: []string{"key used is expired"}, specific: true, clue: "NHUAUSQ", hint: hintEntraCertificate},
+	{aadsts: "700027", specific: true, clue: "YUQ5BZF", hint: "Entra ID: the assertion's signature is invalid; upload the certificate to the application, or configure the private key that matches the uploaded certificate"},
+	{aadsts: "700024", specific: true, clue: "PRBQEMX", hint: "Entra ID: the assertion has expired or is not valid yet; check this machine's clock, and the program that renews AssertionFile"},
+	{aadsts: "70021 700211 700212 700213 70025", specific: true, errorCode: CodeCredentials, clue: "ZSLJMZ4", hint: "Entra ID: no federated credential matches the token; compare the token's issuer, subject and audience with the application's federated credentials. A new credential needs a few minutes to become active. AKS identity bindings are not supported"},
 
 	// Keycloak.
-	{phrases: []string{"retrieve service account"}, specific: true, clientAuthenticated: true, hint: "Keycloak: the client has no service account; switch on Client authentication and Service accounts roles for this client"},
-	{phrases: []string{"client secret not provided"}, credentialsMissing: true, hint: "Keycloak: no client secret arrived; leave AuthStyle at auto, and check that the secret is not empty"},
-	{phrases: []string{"invalid client or invalid client credentials"}, hint: "Keycloak: the client or its secret is not accepted; check ClientId, the client secret (tab Credentials), and the realm in TokenEndpoint"},
-	{phrases: []string{"signed jwt failed"}, specific: true, hint: "Keycloak: the client's signed JWT is not accepted, for the reason in the cause; check the client's public key (tab Keys) and AssertionAudience"},
-	{phrases: []string{"realm does not exist"}, specific: true, hint: "Keycloak: there is no such realm; check the realm in TokenEndpoint, where its case matters"},
-	{phrases: []string{"unable to find matching target resource method"}, specific: true, hint: hintKeycloakPath},
-	{phrases: []string{"resteasy003210"}, specific: true, hint: hintKeycloakPath},
-	{phrases: []string{"https required"}, specific: true, hint: "Keycloak: the realm demands https; TokenEndpoint must be https as Keycloak sees it, so a proxy before it has to pass X-Forwarded-Proto on"},
+	{phrases: []string{"retrieve service account"}, specific: true, clientAuthenticated: true, clue: "4N7QAYL", hint: "Keycloak: the client has no service account; turn on Client authentication and Service accounts roles for this client"},
+	{phrases: []string{"client secret not provided"}, credentialsMissing: true, clue: "PDXYVS7", hint: "Keycloak: the request contained no client secret; set AuthStyle to auto, and check that the secret is not empty"},
+	{phrases: []string{"invalid client or invalid client credentials"}, clue: "UQNWDTQ", hint: "Keycloak: the client ID or the client secret is wrong; check ClientId, the client secret (Credentials tab), and the realm in TokenEndpoint"},
+	{phrases: []string{"signed jwt failed"}, specific: true, clue: "HNCZNUN", hint: "Keycloak: the client's signed JWT was not accepted; see Keycloak's message for the reason, and check the client's public key (Keys tab) and AssertionAudience"},
+	{phrases: []string{"realm does not exist"}, specific: true, clue: "QNGRTZB", hint: "Keycloak: the realm does not exist; check the realm name in TokenEndpoint, which is case-sensitive"},
+	{phrases: []string{"unable to find matching target resource method"}, specific: true, clue: "BXH64XF", hint: hintKeycloakPath},
+	{phrases: []string{"resteasy003210"}, specific: true, clue: "BXH64XF", hint: hintKeycloakPath},
+	{phrases: []string{"https required"}, specific: true, clue: "OJRUICI", hint: "Keycloak: the realm requires https; use https in TokenEndpoint. A reverse proxy in front of Keycloak must send X-Forwarded-Proto"},
 
 	// Auth0.
-	{phrases: []string{"client is not authorized to access"}, specific: true, clientAuthenticated: true, hint: "Auth0: the application may not use the API of Audience; authorize this application there (Applications > APIs > Machine to Machine)"},
-	{phrases: []string{"client-grant"}, specific: true, clientAuthenticated: true, hint: "Auth0: the application may not use the API of Audience; authorize this application there (Applications > APIs > Machine to Machine)"},
-	{code: "access_denied", phrases: []string{"service not found"}, specific: true, clientAuthenticated: true, hint: hintAuth0Audience},
-	{phrases: []string{"service not enabled within domain"}, specific: true, clientAuthenticated: true, hint: hintAuth0Audience},
-	{phrases: []string{"non-global clients are not allowed"}, specific: true, clientAuthenticated: true, hint: "Auth0: Audience is not set; set it to the API's Identifier"},
-	{phrases: []string{"grant type", "not allowed for the client"}, specific: true, clientAuthenticated: true, hint: "Auth0: the application has no client credentials grant; tick Client Credentials under Advanced Settings > Grant Types of the application"},
-	{code: "access_denied", phrases: []string{"unauthorized"}, hostSuffix: ".auth0.com", specific: true, hint: "Auth0: the client secret is wrong, or the application's authentication method is none; check both under Credentials"},
-	{phrases: []string{"global limit has been reached"}, specific: true, errorCode: CodeUnavailable, hint: hintThrottled},
-	{phrases: []string{"monthly", "quota"}, specific: true, clientAuthenticated: true, hint: "the provider's monthly quota of tokens is used up; let the instances share tokens, and raise the plan"},
+	{phrases: []string{"client is not authorized to access"}, specific: true, clientAuthenticated: true, clue: "MJGPJH4", hint: "Auth0: the application is not authorized for the API in Audience; authorize it under Applications > APIs > Machine to Machine"},
+	{phrases: []string{"client-grant"}, specific: true, clientAuthenticated: true, clue: "MJGPJH4", hint: "Auth0: the application is not authorized for the API in Audience; authorize it under Applications > APIs > Machine to Machine"},
+	{code: "access_denied", phrases: []string{"service not found"}, specific: true, clientAuthenticated: true, clue: "Z2DP52E", hint: hintAuth0Audience},
+	{phrases: []string{"service not enabled within domain"}, specific: true, clientAuthenticated: true, clue: "Z2DP52E", hint: hintAuth0Audience},
+	{phrases: []string{"non-global clients are not allowed"}, specific: true, clientAuthenticated: true, clue: "Z7EZMYF", hint: "Auth0: Audience is not set; set it to the API's Identifier"},
+	{phrases: []string{"grant type", "not allowed for the client"}, specific: true, clientAuthenticated: true, clue: "YI6OGTB", hint: "Auth0: the application may not use the client credentials grant; enable Client Credentials under the application's Advanced Settings > Grant Types"},
+	{code: "access_denied", phrases: []string{"unauthorized"}, hostSuffix: ".auth0.com", specific: true, clue: "WVXMJXD", hint: "Auth0: the client secret is wrong, or the application's authentication method is none; check both under Credentials"},
+	{phrases: []string{"global limit has been reached"}, specific: true, errorCode: CodeUnavailable, clue: "PBPPN4L", hint: hintThrottled},
+	{phrases: []string{"monthly", "quota"}, specific: true, clientAuthenticated: true, clue: "A4NJZ74", hint: "the identity provider's monthly token quota is used up; let the instances share tokens, or upgrade your plan"},
 
 	// Cognito.
-	{code: "invalid_client", hostSuffix: ".amazoncognito.com", hint: "Cognito: the app client or its secret is not accepted; check ClientId and the client secret: the app client must have been created with a secret, and the domain be that of its user pool"},
-	{code: "invalid_scope invalid_grant", hostSuffix: ".amazoncognito.com", clientAuthenticated: true, specific: true, hint: "Cognito: the app client may not have this Scope; it is identifier/scope of a resource server, and must be ticked among the custom scopes of the app client"},
-	{code: "unauthorized_client", hostSuffix: ".amazoncognito.com", clientAuthenticated: true, specific: true, hint: "Cognito: the app client has no client credentials grant; allow Client credentials among the OAuth grant types of the app client"},
+	{code: "invalid_client", hostSuffix: ".amazoncognito.com", clue: "4JQ2H3Z", hint: "Cognito: the app client ID or its secret is wrong; check ClientId and the client secret. The app client must have a secret, and TokenEndpoint must use the domain of its user pool"},
+	{code: "invalid_scope invalid_grant", hostSuffix: ".amazoncognito.com", clientAuthenticated: true, specific: true, clue: "NMM2PYP", hint: "Cognito: this Scope is not allowed for the app client; write it as RESOURCE-SERVER-IDENTIFIER/SCOPE, and enable it under the app client's custom scopes"},
+	{code: "unauthorized_client", hostSuffix: ".amazoncognito.com", clientAuthenticated: true, specific: true, clue: "XS74W6I", hint: "Cognito: the app client may not use the client credentials grant; enable Client credentials under the app client's OAuth grant types"},
 
 	// Okta.
-	{phrases: []string{"org authorization server", "private_key_jwt"}, specific: true, clientAuthenticated: true, hint: "Okta: the org server takes no client secret; use a custom authorization server, https://<domain>/oauth2/<id>/v1/token"},
-	{phrases: []string{"policy evaluation failed"}, specific: true, clientAuthenticated: true, hint: "Okta: no access policy of the authorization server lets this client in; add a rule for Client Credentials"},
-	{phrases: []string{"not configured for the authorization server"}, specific: true, clientAuthenticated: true, hint: "Okta: the authorization server does not know the scope; add the scope there, or correct Scope"},
-	{phrases: []string{"default scopes", "'scope' must be provided"}, specific: true, clientAuthenticated: true, hint: "Okta: Scope is not set, and the authorization server has no default; set Scope"},
-	{phrases: []string{"invalid value for 'client_id'"}, specific: true, hint: "Okta: there is no such client; check ClientId, and the authorization server in TokenEndpoint"},
-	{phrases: []string{"client secret supplied for a confidential client is invalid"}, specific: true, hint: "Okta: the client secret is wrong or has been deactivated; write an active one to ClientSecretFile"},
-	{code: "use_dpop_nonce invalid_dpop_proof", specific: true, clientAuthenticated: true, hint: hintDPoP},
-	{phrases: []string{"dpop proof"}, specific: true, clientAuthenticated: true, hint: hintDPoP},
+	{phrases: []string{"org authorization server", "private_key_jwt"}, specific: true, clientAuthenticated: true, clue: "F4W27RE", hint: "Okta: the org authorization server does not accept client secrets; use a custom authorization server, https://<domain>/oauth2/<id>/v1/token"},
+	{phrases: []string{"policy evaluation failed"}, specific: true, clientAuthenticated: true, clue: "LBWZOKF", hint: "Okta: no access policy of the authorization server allows this client; add a rule for Client Credentials"},
+	{phrases: []string{"not configured for the authorization server"}, specific: true, clientAuthenticated: true, clue: "ZE3TEAH", hint: "Okta: the authorization server does not know the scope; add the scope there, or correct Scope"},
+	{phrases: []string{"default scopes", "'scope' must be provided"}, specific: true, clientAuthenticated: true, clue: "WKS3226", hint: "Okta: Scope is not set, and the authorization server has no default; set Scope"},
+	{phrases: []string{"invalid value for 'client_id'"}, specific: true, clue: "VYT4BVK", hint: "Okta: the client does not exist; check ClientId, and the authorization server in TokenEndpoint"},
+	{phrases: []string{"client secret supplied for a confidential client is invalid"}, specific: true, clue: "KJOUVWT", hint: "Okta: the client secret is wrong or has been deactivated; save an active secret in the file named by ClientSecretFile"},
+	{code: "use_dpop_nonce invalid_dpop_proof", specific: true, clientAuthenticated: true, clue: "JIDW3RI", hint: hintDPoP},
+	{phrases: []string{"dpop proof"}, specific: true, clientAuthenticated: true, clue: "JIDW3RI", hint: hintDPoP},
 
 	// Google.
-	{phrases: []string{"invalid jwt signature"}, specific: true, hint: "Google: the service account's key was deleted or belongs to another account; create a new key file"},
-	{phrases: []string{"reasonable timeframe"}, specific: true, hint: "Google: the assertion is not valid at this time; check this machine's clock"},
-	{phrases: []string{"oauth client was not found"}, specific: true, hint: "Google: there is no such client; check ClientId"},
-	{phrases: []string{"account not found"}, specific: true, hint: "Google: the service account is disabled, deleted or misspelled; enable it, or check the key file"},
-	{phrases: []string{"invalid_rapt"}, specific: true, hint: "Google: the organization has people sign in again every few hours; use a service account"},
-	{phrases: []string{"iam.serviceaccounts.getaccesstoken"}, specific: true, hint: "Google: this identity may not speak for the service account; grant it roles/iam.workloadIdentityUser there"},
-	{phrases: []string{"has not been used in project"}, specific: true, hint: "Google: an API is not enabled in the project; enable the one that the message names, and wait some minutes"},
+	{phrases: []string{"invalid jwt signature"}, specific: true, clue: "HNFJ7BY", hint: "Google: the service account's key was deleted or belongs to another account; create a new key file"},
+	{phrases: []string{"reasonable timeframe"}, specific: true, clue: "V76P64G", hint: "Google: the assertion has expired or is not valid yet; check this machine's clock"},
+	{phrases: []string{"oauth client was not found"}, specific: true, clue: "RYQVXUB", hint: "Google: the client does not exist; check ClientId"},
+	{phrases: []string{"account not found"}, specific: true, clue: "GYV2D7E", hint: "Google: the service account is disabled, deleted or misspelled; enable it, or check the key file"},
+	{phrases: []string{"invalid_rapt"}, specific: true, clue: "JTN2GRP", hint: "Google: your organization requires users to sign in again every few hours; use a service account"},
+	{phrases: []string{"iam.serviceaccounts.getaccesstoken"}, specific: true, clue: "JY7EOKB", hint: "Google: this identity may not impersonate the service account; grant it roles/iam.workloadIdentityUser on the service account"},
+	{phrases: []string{"has not been used in project"}, specific: true, clue: "QLZCX2D", hint: "Google: a required API is not enabled in the project; enable the API named in Google's message, and wait a few minutes"},
 
 	// AD FS.
-	{phrases: []string{"msis9605"}, specific: true, clientAuthenticated: true, errorCode: CodeScope, hint: "AD FS: the client may not use this Resource; permit it there (Application Groups, Web API, Client Permissions)"},
+	{phrases: []string{"msis9605"}, specific: true, clientAuthenticated: true, errorCode: CodeScope, clue: "MEIHNIY", hint: "AD FS: the client may not use this Resource; allow it under Application Groups > Web API > Client Permissions"},
 
 	// Gateways in front of a provider.
-	{phrases: []string{"subscription key"}, specific: true, hint: "Azure API Management answered and requires a subscription key; set TokenEndpoint to the provider itself"},
+	{phrases: []string{"subscription key"}, specific: true, clue: "SWA2VH7", hint: "TokenEndpoint points to Azure API Management, which requires a subscription key; set TokenEndpoint to the identity provider itself"},
 
 	// Audience, resource and expired secrets at any provider.
-	{code: "invalid_request access_denied", phrases: []string{"audience"}, specific: true, clientAuthenticated: true, errorCode: CodeScope, hint: "the provider demands an Audience, or does not know this one; check Audience"},
-	{code: "invalid_request", phrases: []string{"resource"}, specific: true, clientAuthenticated: true, errorCode: CodeScope, hint: "the provider demands a Resource, or does not know this one; check Resource"},
-	{phrases: []string{"secret", "expired"}, specific: true, hint: "the client secret has expired; make a new one at the provider and write it to ClientSecretFile"},
+	{code: "invalid_request access_denied", phrases: []string{"audience"}, specific: true, clientAuthenticated: true, errorCode: CodeScope, clue: "IUIM2WX", hint: "the identity provider requires an Audience, or does not know the configured one; check Audience"},
+	{code: "invalid_request", phrases: []string{"resource"}, specific: true, clientAuthenticated: true, errorCode: CodeScope, clue: "GSCR36C", hint: "the identity provider requires a Resource, or does not know the configured one; check Resource"},
+	{phrases: []string{"secret", "expired"}, specific: true, clue: "B3GRZIU", hint: "the client secret has expired; create a new secret at the identity provider, and save it in the file named by ClientSecretFile"},
 
 	// The standard OAuth error codes. A 429 comes first, because it overrides all of them.
-	{status: http.StatusTooManyRequests, errorCode: CodeUnavailable, fleetWide: true, hint: hintThrottled},
-	{code: "invalid_client", errorCode: CodeCredentials, hint: "the provider does not accept this client; check ClientId and the client secret, whether it has expired, and AuthStyle"},
-	{code: "unauthorized_client", errorCode: CodeCredentials, hint: "this client may not use the client credentials grant; allow it at the provider"},
-	{code: "unsupported_grant_type", hint: "this endpoint gives no token for a client secret (grant client_credentials); check TokenEndpoint, or allow the grant at the provider"},
-	{code: "invalid_scope scope_invalid insufficient_scope", errorCode: CodeScope, hint: "the provider does not know this Scope, or the client may not have it; check Scope"},
-	{code: "invalid_target invalid_resource", errorCode: CodeScope, hint: "the provider does not know the requested resource or audience; check Resource and Audience"},
-	{code: "access_denied", status: http.StatusUnauthorized, errorCode: CodeCredentials, hint: hintNotAccepted}, // Auth0 under a custom domain
-	{code: "access_denied", errorCode: CodeScope, hint: "the provider denies this client access to what it requests; check Audience and Scope, and the client's rights there"},
-	{code: "unauthorized", errorCode: CodeCredentials, hint: hintNotAccepted},
-	{code: "invalid_request", hint: "a parameter of the token request is missing or not accepted; check Scope, Audience, Resource, EndpointParams and AuthStyle"},
-	{code: "invalid_grant", hint: "the provider does not take this grant; check ClientId and TokenEndpoint"},
-	{code: "server_error temporarily_unavailable", errorCode: CodeUnavailable, retryable: true, hint: "the provider has an internal error; see its status page or its log"},
-	{code: "slow_down too_many_requests", errorCode: CodeUnavailable, hint: hintThrottled},
+	{status: http.StatusTooManyRequests, errorCode: CodeUnavailable, fleetWide: true, clue: "PBPPN4L", hint: hintThrottled},
+	{code: "invalid_client", errorCode: CodeCredentials, clue: "WXPHK35", hint: "the identity provider does not accept this client; check ClientId, the client secret and its expiry date, and AuthStyle"},
+	{code: "unauthorized_client", errorCode: CodeCredentials, clue: "EK234UO", hint: "this client may not use the client credentials grant; allow the grant at the identity provider"},
+	{code: "unsupported_grant_type", clue: "MB3GUNL", hint: "this endpoint does not support the client credentials grant; check TokenEndpoint, or enable the grant at the identity provider"},
+	{code: "invalid_scope scope_invalid insufficient_scope", errorCode: CodeScope, clue: "4EGGQF3", hint: "the identity provider does not know this Scope, or does not allow it for this client; check Scope"},
+	{code: "invalid_target invalid_resource", errorCode: CodeScope, clue: "OU4OUTU", hint: "the identity provider does not know the requested resource or audience; check Resource and Audience"},
+	{code: "access_denied", status: http.StatusUnauthorized, errorCode: CodeCredentials, clue: "E3YKTZH", hint: hintNotAccepted}, // Auth0 under a custom domain
+	{code: "access_denied", errorCode: CodeScope, clue: "5UKMIIF", hint: "the identity provider denied this client access; check Audience and Scope, and the client's permissions at the provider"},
+	{code: "unauthorized", errorCode: CodeCredentials, clue: "E3YKTZH", hint: hintNotAccepted},
+	{code: "invalid_request", clue: "VNQ2GAE", hint: "a parameter of the token request is missing or not accepted; check Scope, Audience, Resource, EndpointParams and AuthStyle"},
+	{code: "invalid_grant", clue: "PFB4DIM", hint: "the identity provider does not accept this grant; check ClientId and TokenEndpoint"},
+	{code: "server_error temporarily_unavailable", errorCode: CodeUnavailable, retryable: true, clue: "RVCLRK2", hint: "the identity provider has an internal error; check its status page or its log"},
+	{code: "slow_down too_many_requests", errorCode: CodeUnavailable, clue: "PBPPN4L", hint: hintThrottled},
 
 	// Responses without an OAuth error. Some gateways report by an HTML page what others report by
 	// a status.
-	{status: 3, errorCode: CodeResponse, hint: "TokenEndpoint redirects, which is not followed with a secret; set it to the endpoint's new address"},
-	{status: http.StatusNotFound, pathSuffix: "/protocol/openid-connect/token", hint: hintKeycloakPath},
-	{status: http.StatusNotFound, hint: hintNoEndpoint},
-	{status: http.StatusMethodNotAllowed, hint: hintNoEndpoint},
-	{status: http.StatusNetworkAuthenticationRequired, hint: hintWebPage},
-	{status: 5, errorCode: CodeUnavailable, retryable: true, hint: "the provider, or a gateway in front of it, has an internal error; see its status page or its log"},
+	{status: 3, errorCode: CodeResponse, clue: "LVVJA4M", hint: "TokenEndpoint responds with a redirect, which is not followed in order to protect the secret; set TokenEndpoint to the new address"},
+	{status: http.StatusNotFound, pathSuffix: "/protocol/openid-connect/token", clue: "BXH64XF", hint: hintKeycloakPath},
+	{status: http.StatusNotFound, clue: "KM2U2HM", hint: hintNoEndpoint},
+	{status: http.StatusMethodNotAllowed, clue: "KM2U2HM", hint: hintNoEndpoint},
+	{status: http.StatusNetworkAuthenticationRequired, clue: "VZT4FXP", hint: hintWebPage},
+	{status: 5, errorCode: CodeUnavailable, retryable: true, clue: "LZOELL2", hint: "the identity provider, or a gateway in front of it, has an internal error; check its status page or its log"},
 	{status: http.StatusRequestTimeout, errorCode: CodeTimeout, retryable: true},
-	{needsHTML: true, hint: hintWebPage},
-	{status: http.StatusForbidden, needsNoReason: true, errorCode: CodeCredentials, hint: "the provider refuses without a reason, as some do a wrong secret; check ClientId and the client secret, and then Scope and what stands in front of the provider"},
+	{needsHTML: true, clue: "VZT4FXP", hint: hintWebPage},
+	{status: http.StatusForbidden, needsNoReason: true, errorCode: CodeCredentials, clue: "7AE6GKS", hint: "the identity provider refused the token request without a reason, which often means a wrong secret; check ClientId and the client secret, then Scope and any gateway in front of the provider"},
 	{status: http.StatusForbidden, errorCode: CodeScope},
 	{status: http.StatusUnauthorized, errorCode: CodeCredentials},
 }
 
 const (
 	hintEntraCertificate = "Entra ID: the certificate has expired; renew it, and upload the new one to the application"
-	hintKeycloakPath     = "Keycloak: no such path; since version 17 there is no /auth before /realms unless it is configured, and up to 16 there is"
-	hintAuth0Audience    = "Auth0: there is no API with this Audience in the tenant; it is the API's Identifier, to the letter"
-	hintDPoP             = "the provider demands DPoP, which is not supported; switch it off for this client"
-	hintNotAccepted      = "the provider does not accept this client; check ClientId and the client secret, and AuthStyle"
+	hintKeycloakPath     = "Keycloak: the path in TokenEndpoint does not exist; by default it begins with /realms in Keycloak 17 and later, and with /auth/realms in older versions"
+	hintAuth0Audience    = "Auth0: the tenant has no API with this Audience; set Audience to exactly the API's Identifier"
+	hintDPoP             = "the identity provider requires DPoP, which is not supported; turn off DPoP for this client"
+	hintNotAccepted      = "the identity provider does not accept this client; check ClientId, the client secret and AuthStyle"
 	hintNoEndpoint       = "there is no token endpoint at this address; check the path of TokenEndpoint"
-	hintWebPage          = "an HTML page came in the provider's place: a login page, or a proxy or firewall that inspects TLS; check TokenEndpoint and the way to it"
-	hintThrottled        = "the provider throttles; the whole fleet waits as long as it asks for. Fewer, longer tokens and a shared backend help"
+	hintWebPage          = "the response is an HTML page, probably from a login page, a proxy or a firewall that inspects TLS; check TokenEndpoint, and any proxy or firewall in between"
+	hintThrottled        = "the identity provider is throttling token requests, and the fleet waits as long as the provider asks; to need fewer tokens, increase their lifetime and let the instances share them"
 )
 
-// hintUnanswered is the hint for a request that got no response.
-const hintUnanswered = "the request was sent and no answer came: the provider is overloaded, or a firewall in between drops the request"
+// The hint for a request that got no response, and its code.
+const (
+	hintUnanswered = "the identity provider did not respond to the token request; check whether it is overloaded, or whether a firewall drops the request"
+	clueUnanswered = "56UD2MU"
+)
 
 // Clue returns a code of seven letters and digits that identifies Hint, or "" if the hint is not
 // one of the predefined ones. Nodes send each other this code, because the provider's text never
 // leaves a node. Clue exists for package tokens; programs use Hint.
 func (e *Error) Clue() string {
-	name := hintCode(e.Hint)
-	if hint, known := hintsByCode()[name]; !known || hint != e.Hint {
-		return ""
+	for code, hint := range hintsByCode() {
+		if hint == e.Hint {
+			return code
+		}
 	}
-	return name
+	return ""
 }
 
 // HintOf returns the hint for a code from Error.Clue, or "" if this build does not know the code.
@@ -182,19 +185,14 @@ func (e *Error) Clue() string {
 func HintOf(code string) string { return hintsByCode()[code] }
 
 var hintsByCode = sync.OnceValue(func() map[string]string {
-	all := map[string]string{hintCode(hintUnanswered): hintUnanswered}
+	all := map[string]string{clueUnanswered: hintUnanswered}
 	for _, c := range hintRules {
 		if c.hint != "" {
-			all[hintCode(c.hint)] = c.hint
+			all[c.clue] = c.hint
 		}
 	}
 	return all
 })
-
-func hintCode(hint string) string {
-	sum := sha256.Sum256([]byte(hint))
-	return base32.StdEncoding.EncodeToString(sum[:])[:7]
-}
 
 // matchHintRule returns the first matching rule with a hint, combined with the error code of the
 // first matching rule that has one. It returns the zero hintRule if none matches.
@@ -255,7 +253,7 @@ func networkHint(e *Error) string {
 	case isProxy && refused.status == http.StatusProxyAuthRequired:
 		return "the proxy requires credentials; check user and password in HttpProxy"
 	case isProxy:
-		return "the proxy does not let this host connect to the provider; allow it there, or name the provider in no_proxy"
+		return "the proxy does not allow connections to the identity provider; allow them at the proxy, or add the provider's host to no_proxy"
 	case name != "":
 		return name + "; " + advice
 	case e.Code == CodeTLS:
@@ -263,9 +261,9 @@ func networkHint(e *Error) string {
 	case errors.Is(e.Err, context.Canceled):
 		return ""
 	case errors.Is(e.Err, io.EOF), errors.Is(e.Err, io.ErrUnexpectedEOF), errors.Is(e.Err, syscall.ECONNRESET):
-		return "the connection is closed before TLS is established: by a firewall that inspects TLS, or a proxy that must be set in HttpProxy"
+		return "the connection was closed during the TLS handshake; check for a firewall that inspects TLS, or set HttpProxy if your network requires a proxy"
 	case netutil.IsTimeout(e.Err):
-		return "no connection within 30 s; check routes, firewall and HttpProxy. Where TCP connects and TLS does not, a packet size (MTU) on the way is too small"
+		return "no connection to the identity provider within 30 s; check the network route, the firewall and HttpProxy. If TCP connects but TLS hangs, check the MTU of the route"
 	}
 	return "the identity provider cannot be reached; check the host and port of TokenEndpoint, firewalls, and HttpProxy"
 }
@@ -277,7 +275,7 @@ func certificateHint(err error) string {
 		return hint
 	}
 	if netutil.HasTLSAlert(err, netutil.ClientCertAlerts) {
-		return "the provider demands a client certificate, or does not take this one"
+		return "the identity provider requires a client certificate, or does not accept the configured one"
 	}
-	return "the provider and this host have no TLS version or cipher in common, its certificate does not verify, or it demands a client certificate"
+	return "the TLS handshake with the identity provider failed; check its certificate, its TLS versions and ciphers, and whether it requires a client certificate"
 }

@@ -20,15 +20,15 @@ func NewMetrics(reg prometheus.Registerer) (*Metrics, error) {
 	m := &Metrics{
 		breakerState: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "dicomweb_oauth_circuit_breaker_state",
-			Help: "State of the circuit breaker before the token endpoint: 0 closed, 1 open, 2 half-open.",
+			Help: "State of the token endpoint's circuit breaker: 0 closed, 1 open, 2 half-open.",
 		}, server),
 		rejections: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "dicomweb_oauth_circuit_breaker_rejections_total",
-			Help: "Token requests that an open circuit breaker did not let through.",
+			Help: "Token requests that were not sent because the circuit breaker was open.",
 		}, server),
 		retries: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "dicomweb_oauth_retry_attempts_total",
-			Help: "Token requests repeated within one acquisition.",
+			Help: "Token requests that were retried after a temporary failure.",
 		}, server),
 	}
 	if reg == nil {

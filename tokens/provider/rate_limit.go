@@ -17,7 +17,7 @@ const (
 	shortLifetime = 10 * time.Second
 )
 
-var errBudget = errors.New("this node's budget of token requests is used up")
+var errBudget = errors.New("this instance has reached its own rate limit for token requests")
 
 // rateLimiter enforces the budget.
 type rateLimiter struct{ limiter *rate.Limiter }
@@ -38,7 +38,7 @@ func (l rateLimiter) reserve() *Error {
 	r.Cancel()
 	return &Error{
 		Code: CodeUnavailable, RetryAfter: wait, Err: errBudget, unsent: true,
-		Hint: "this node's own budget of token requests is used up, and nothing is wrong with the provider; it retries automatically",
+		Hint: "this instance has reached its own rate limit for token requests, and the identity provider is not at fault; retrying automatically",
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 	"orthanc-oauth/internal/netx/netutil"
 )
 
-var errImpostor = errors.New("something else answers in the service's place")
+var errImpostor = errors.New("the response did not come from the expected service")
 
 // sendRequest sends a request and passes the body of a 2xx response to parseBody. Other responses
 // become errors. sent is a time just before the request was written.
@@ -92,7 +92,7 @@ func (e *Endpoint) newHTTPRequest(ctx context.Context, r Request) (*http.Request
 	}
 	req, err := http.NewRequestWithContext(ctx, cmp.Or(r.Method, method), e.connector.endpoint.String(), strings.NewReader(body))
 	if err != nil {
-		return nil, fmt.Errorf("%s request cannot be made", method) // the original error contains the URL, which can be secret
+		return nil, fmt.Errorf("cannot create the %s request", method) // the original error contains the URL, which can be secret
 	}
 	req.Close = true
 	req.Header.Set("Accept", "application/json")
@@ -136,13 +136,13 @@ func safeCauseText(e *Error) string {
 	_, network := errors.AsType[*net.OpError](e.Err)
 	switch err := e.Err; {
 	case e.Reach == Unreachable && strings.Contains(err.Error(), "malformed "):
-		return "the proxy's answer is not HTTP"
+		return "the proxy's response is not HTTP"
 	case e.Reach != Unanswered, e.Code != CodeConnection:
 		return err.Error()
 	case network, errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, context.Canceled):
 		return err.Error()
 	}
-	return "the answer is not HTTP"
+	return "the response is not HTTP"
 }
 
 // adaptToMachineService adjusts an error for a service of the local machine. The error affects no
@@ -158,11 +158,11 @@ func adaptToMachineService(refused *Error) *Error {
 	case refused.rule.specific && refused.rule.code == "": // keep a cloud-specific hint, such as for a forwarded Entra ID error
 	case refused.Status >= http.StatusInternalServerError:
 		refused.Retryable = refused.RetryAfter == 0 // the service repeats its token, so a retry loses none
-		refused.Hint = "this machine's identity service is busy or being updated; retrying automatically. If it lasts, check how the identity is set up in the cloud"
+		refused.Hint = "this machine's identity service is busy or being updated; retrying automatically. If the error persists, check the identity's setup in the cloud"
 	case refused.Status == http.StatusTooManyRequests:
-		refused.Hint = "this machine's identity service throttles all programs of the machine together; retrying automatically"
+		refused.Hint = "this machine's identity service is throttling requests, with one limit for all programs on the machine; retrying automatically"
 	case refused.Status == 0 && refused.Reach == Unanswered:
-		refused.Hint = "this machine's identity service took the request and did not answer; retrying automatically. If it lasts, check whether the service reaches its cloud"
+		refused.Hint = "this machine's identity service did not respond to the request; retrying automatically. If the error persists, check that the service can reach its cloud"
 	default:
 		refused.Hint = ""
 	}

@@ -94,7 +94,7 @@ func NewResilient(next Fetcher, cfg ResilienceConfig) (*Resilient, error) {
 		cfg.RetryStrategy = RetryExponential
 	case RetryFixed, RetryLinear, RetryExponential:
 	default:
-		return nil, fmt.Errorf("retry strategy %q: want fixed, linear or exponential", cfg.RetryStrategy)
+		return nil, fmt.Errorf("unknown retry strategy %q; use fixed, linear or exponential", cfg.RetryStrategy)
 	}
 	if cfg.Metrics == nil {
 		cfg.Metrics, _ = NewMetrics(nil) // only registration can fail
@@ -158,7 +158,7 @@ func (r *Resilient) Fetch(ctx context.Context) (Response, error) {
 		r.cfg.Metrics.rejections.WithLabelValues(r.cfg.Server).Inc()
 		return Response{}, r.withLastCause(&Error{
 			Code: CodeUnavailable, RetryAfter: r.breakerRetryAfter(), Err: err, unsent: true,
-			Hint: "the circuit breaker of this server is open after repeated failures; the log has their cause",
+			Hint: "token requests for this server are paused after repeated failures (the circuit breaker is open); see the log for the cause",
 		})
 	}
 	return resp, err

@@ -58,9 +58,9 @@ type wireResponse struct {
 }
 
 var (
-	errTooLarge = fmt.Errorf("body exceeds %d bytes", maxBody)
+	errTooLarge = fmt.Errorf("the response body exceeds the limit of %d bytes", maxBody)
 	errNoJSON   = errors.New("body is not a JSON object")
-	errNoToken  = errors.New("no access_token")
+	errNoToken  = errors.New("the response contains no access_token")
 	errBadToken = fmt.Errorf("access_token is not 1 to %d visible ASCII characters", maxToken)
 )
 
@@ -98,8 +98,8 @@ func decompressedBody(resp *http.Response) io.Reader {
 
 // Warnings about non-standard responses that are accepted anyway.
 const (
-	warnStatus = "a granted token came with another status than 200"
-	warnType   = "token_type means bearer and does not say it; it is used as one"
+	warnStatus = "the token came with an HTTP status other than 200"
+	warnType   = "token_type is a non-standard spelling of Bearer"
 )
 
 // parseTokenResponse parses the body of a successful response. now is the time of the response on

@@ -75,7 +75,7 @@ func (c *Cache) Resolve(ctx context.Context, name string) ([]netip.AddrPort, err
 	if len(last) > 0 {
 		return last, nil
 	}
-	return nil, &net.DNSError{Err: "no answer yet", Name: name, IsTimeout: true}
+	return nil, &net.DNSError{Err: "no response yet", Name: name, IsTimeout: true}
 }
 
 // joinOrStartLookup returns the running lookup for a name, starting one if necessary, and the

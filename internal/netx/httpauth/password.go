@@ -83,7 +83,7 @@ func parseHash(text string) (passwordHash, error) {
 	case len(parts) == 5 && parts[0] == "" && parts[1] == hashScheme:
 		return parsePBKDF2(text, parts)
 	}
-	return passwordHash{}, errors.New("expected a hash, $2y$... (htpasswd -B) or $pbkdf2-sha256$...; passwords in the clear and other hashes are not accepted")
+	return passwordHash{}, errors.New("expected a hash, $2y$... (htpasswd -B) or $pbkdf2-sha256$...; plain-text passwords and other hashes are not accepted")
 }
 
 func parseBcrypt(text string) (passwordHash, error) {

@@ -101,7 +101,7 @@ func (u *Users) Load(file []byte) error {
 		return fmt.Errorf("users file: %w", err)
 	}
 	if len(t.hashes) == 0 {
-		return errors.New("users file: it names no user")
+		return errors.New("users file: it contains no users")
 	}
 	if old := u.table.Load(); old != nil {
 		t.inheritVerified(old)
@@ -123,7 +123,7 @@ func (t *userTable) addLine(line string) error {
 		return fmt.Errorf("more than %d users", maxUsers)
 	}
 	if _, twice := t.hashes[name]; twice {
-		return fmt.Errorf("user %q: named twice", name)
+		return fmt.Errorf("user %q is listed twice", name)
 	}
 	t.hashes[name] = h
 	if h.work > t.slowest.work {

@@ -43,9 +43,9 @@ func newConnTracker(limits Limits, onLimit func(*trackedConn, string)) *connTrac
 
 // The reasons that are logged when a limit is reached.
 const (
-	reasonUnauthenticated = "too many connections without credentials, the oldest is closed"
-	reasonIdle            = "too many idle connections, the oldest is closed"
-	reasonBusy            = "requests take up all connections, new ones wait"
+	reasonUnauthenticated = "too many unauthenticated connections, closing the oldest"
+	reasonIdle            = "too many idle connections, closing the oldest"
+	reasonBusy            = "all connections are busy, new connections must wait"
 )
 
 // tryAdmit adds a new connection and returns 0, evicting another connection if necessary. If no

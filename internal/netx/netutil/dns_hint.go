@@ -14,16 +14,16 @@ func DNSHint(err error, setting string) (problem, fix string) {
 	case !isDNS:
 		return "", ""
 	case IsHostNotFound(err):
-		return "DNS has no address for " + dns.Name, "correct the host in " + setting + ", or this machine's DNS: " + lookupCommand(dns.Name)
+		return "DNS has no address for " + dns.Name, "correct the host in " + setting + ", or check this machine's DNS with: " + lookupCommand(dns.Name)
 	case dns.IsTimeout:
-		return SlowDNS, "correct that list until this answers at once: " + lookupCommand(dns.Name)
+		return SlowDNS, "remove or replace that server, then check that this command responds immediately: " + lookupCommand(dns.Name)
 	}
-	return "DNS fails to look up " + dns.Name, "look at this machine's DNS servers: " + lookupCommand(dns.Name)
+	return "the DNS lookup failed for " + dns.Name, "check this machine's DNS servers with: " + lookupCommand(dns.Name)
 }
 
 // SlowDNS is the message for a lookup that timed out. The likely cause is a DNS server that is
 // down, because resolvers wait 5 s for each server.
-const SlowDNS = "DNS is slow here: a server in /etc/resolv.conf seems to be down"
+const SlowDNS = "DNS lookups are slow: a server in /etc/resolv.conf seems to be down"
 
 // hostNameChars are the characters of DNS names. None of them is special to a shell.
 const hostNameChars = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_."

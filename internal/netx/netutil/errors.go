@@ -76,17 +76,17 @@ func TLSHint(err error, remoteName, urlSetting, caSetting string) string {
 	certificate := "the " + remoteName + "'s certificate "
 	switch {
 	case authority && strings.Contains(err.Error(), "insecure algorithm"):
-		return certificate + "is signed with an algorithm that is no longer safe (SHA-1); renew it, or name a file with this very certificate in " + caSetting
+		return certificate + "is signed with an insecure algorithm (SHA-1); renew it, or trust it directly by naming the certificate's own file in " + caSetting
 	case authority:
 		return certificate + "was issued by a CA that this machine does not trust; for a private CA, or a firewall that inspects TLS, set " + caSetting + " to the CA's file"
 	case isName && len(name.Certificate.DNSNames)+len(name.Certificate.IPAddresses) == 0:
-		return certificate + "has its host's name as Common Name alone, which no longer counts; renew it with a subjectAltName"
+		return certificate + "has the host name only as its Common Name, which is no longer accepted; renew it with a subjectAltName"
 	case isName:
-		return certificate + "is for another name; check the host in " + urlSetting
+		return certificate + "is for a different host name; check the host in " + urlSetting
 	case isInvalid && invalid.Reason == x509.Expired:
 		return certificate + "has expired, or this machine's clock is wrong; renew the certificate, or correct the clock"
 	case plain, errors.Is(err, http.ErrSchemeMismatch):
-		return "no TLS at this port; check the scheme and the port of " + urlSetting
+		return "this port does not use TLS; check the scheme and the port of " + urlSetting
 	case isUntypedTLSError(err) && strings.Contains(err.Error(), "parse certificate"):
 		return certificate + "does not follow the standard (RFC 5280); renew it"
 	}

@@ -14,7 +14,7 @@ import (
 
 // ErrProxy means that a proxy address cannot be parsed. The message omits the address, which may
 // contain a password.
-var ErrProxy = errors.New("cannot be read; expected host:port or http://user:password@host:port")
+var ErrProxy = errors.New("is not a valid proxy address; expected host:port or http://user:password@host:port")
 
 // proxyVariables lists the environment variables that name the proxy for each scheme. The first
 // non-empty variable wins. As in libcurl, HTTP_PROXY is left out, because under CGI a web server's

@@ -64,18 +64,18 @@ func (a *ProxyAmbiguity) advice() (variable, fix string) {
 	case older.proxy == nil:
 		return current.variable, "percent-encode the user and the password in " + current.variable + orSetting
 	}
-	return current.variable, "write the proxy's port into " + current.variable + orSetting
+	return current.variable, "add the proxy's port to " + current.variable + orSetting
 }
 
 // String describes the route without its credentials.
 func (r proxyRoute) String() string {
 	switch {
 	case r.err != nil:
-		return "a proxy whose address cannot be read"
+		return "a proxy with an invalid address"
 	case r.proxy == nil:
 		return "a direct connection"
 	}
-	return "the proxy " + r.proxy.Host + " of " + r.variable
+	return "the proxy " + r.proxy.Host + " from " + r.variable
 }
 
 // firstHop returns the address to which the route makes its TCP connection.

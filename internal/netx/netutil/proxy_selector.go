@@ -102,7 +102,7 @@ func (s *ProxySelector) fallsBack(ctx context.Context, a *ProxyAmbiguity) bool {
 		return false
 	}
 	if _, repeated := s.History.warned.LoadOrStore(Origin(a.target), true); !repeated {
-		s.Log.Warn("cannot connect as the proxy variables say, trying the route of the first release", "host", a.target.Host, "hint", a.String())
+		s.Log.Warn("cannot connect by the route that the proxy variables select, trying the route that the first release used", "host", a.target.Host, "hint", a.String())
 	}
 	return true
 }

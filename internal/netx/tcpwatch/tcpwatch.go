@@ -31,11 +31,11 @@ var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interva
 const ackTimeout = 15 * time.Second
 
 // errAckTimeout wraps the error that the kernel would return too, but only after 15 minutes.
-var errAckTimeout = fmt.Errorf("the remote's host acknowledges nothing: %w", syscall.ETIMEDOUT)
+var errAckTimeout = fmt.Errorf("the remote host stopped acknowledging data: %w", syscall.ETIMEDOUT)
 
 // ErrLocalAddrLost is returned for an idle connection whose local address this host no longer has.
 // Nothing was written to the connection, so net/http retries on another one.
-var ErrLocalAddrLost = fmt.Errorf("this host has lost the connection's address: %w", syscall.EADDRNOTAVAIL)
+var ErrLocalAddrLost = fmt.Errorf("this machine no longer has the connection's local address: %w", syscall.EADDRNOTAVAIL)
 
 // Dialer returns a function that dials like net.Dialer and wraps each TCP connection with Watch.
 func Dialer(timeout time.Duration) func(ctx context.Context, network, addr string) (net.Conn, error) {

@@ -19,9 +19,9 @@ var (
 )
 
 var (
-	errUnsupportedEncryption = errors.New("the key is encrypted in a way that is not read here; " +
+	errUnsupportedEncryption = errors.New("the key's encryption format is not supported; " +
 		"convert it with: openssl pkcs8 -topk8 -v2 aes-256-cbc")
-	errNotAKeyPair = errors.New("this is not a PEM certificate and its key")
+	errNotAKeyPair = errors.New("the files do not contain a PEM certificate and its matching key")
 )
 
 // Parse parses a PEM certificate and its PEM key. If key is empty, the key is expected in the

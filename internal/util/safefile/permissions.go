@@ -163,7 +163,7 @@ func fixCommand(path string, others, group fs.FileMode, owner fileOwner) string 
 	file := sanitize.ShellArgOrPlaceholder(path, "file")
 	switch {
 	case others&canRead != 0 && os.Geteuid() == 0 && owner == fileOwner{}:
-		return fmt.Sprintf("chmod 600 %s (or, if its reader is not root: chgrp GROUP-OF-THE-SERVICE %s && chmod 640 %s)", file, file, file)
+		return fmt.Sprintf("chmod 600 %s (or, if the service does not run as root: chgrp GROUP-OF-THE-SERVICE %s && chmod 640 %s)", file, file, file)
 	case others&canRead != 0 && os.Geteuid() != 0 && !owner.includesThisProcess():
 		return fmt.Sprintf("chgrp %d %s && chmod 640 %s", os.Getegid(), file, file)
 	}

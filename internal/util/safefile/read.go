@@ -22,7 +22,7 @@ import (
 )
 
 // ErrTimeout is returned if reading a file takes too long, usually because its mount hangs.
-var ErrTimeout = errors.New("cannot be read: its file system does not answer")
+var ErrTimeout = errors.New("cannot be read: its file system does not respond")
 
 // defaultReadTimeout is longer than a disk needs to wake up or to finish other writes. A timeout
 // that is too short would keep Orthanc from starting.
@@ -59,7 +59,7 @@ func (r *Reader) readWithTimeout(timeout time.Duration, path string, limit int64
 	read := make(chan readResult)
 	abandoned := make(chan struct{})
 	taskgroup.New(nil).Go("read file", func(context.Context) { // The group is not closed, because the task may hang forever.
-		got := readResult{err: fmt.Errorf("read file %q: it panicked", path)}
+		got := readResult{err: fmt.Errorf("read file %q: internal error (panic)", path)}
 		defer func() {
 			select {
 			case read <- got:

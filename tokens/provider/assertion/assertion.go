@@ -186,9 +186,9 @@ func (s *Signer) Warning(now time.Time) string {
 	switch c := s.certificate; {
 	case c == nil:
 	case now.After(c.NotAfter):
-		return "the certificate of the assertions expired on " + c.NotAfter.Format(time.DateOnly) + "; renew it, here and at the provider"
+		return "the client's signing certificate expired on " + c.NotAfter.Format(time.DateOnly) + "; renew it, and register the new certificate at the identity provider"
 	case now.Before(c.NotBefore):
-		return "the certificate of the assertions is not valid before " + c.NotBefore.Format(time.DateOnly) + "; check this machine's clock"
+		return "the client's signing certificate is not valid before " + c.NotBefore.Format(time.DateOnly) + "; check this machine's clock"
 	}
 	return ""
 }
@@ -222,7 +222,7 @@ func (f File) Assertion(string, time.Time) (secret.Text, error) {
 	case text == "":
 		return secret.Text{}, errors.New("AssertionFile is empty; check the program that writes it")
 	case len(text) > maxAssertion || strings.Count(text, ".") != 2 || strings.ContainsFunc(text, notInJWT):
-		return secret.Text{}, errors.New("AssertionFile holds no JWT, which is three parts of base64 with dots between them")
+		return secret.Text{}, errors.New("AssertionFile does not contain a JWT (three base64 parts separated by dots)")
 	}
 	return secret.New(text), nil
 }

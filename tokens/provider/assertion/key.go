@@ -41,14 +41,14 @@ const (
 // These errors begin with the name of the setting that is wrong.
 var (
 	errNoKey               = errors.New("PrivateKeyFile is empty or not set")
-	errKeyFormat           = errors.New("PrivateKeyFile holds no private key: want PEM, JWK or PFX")
+	errKeyFormat           = errors.New("PrivateKeyFile contains no private key in PEM, JWK or PFX format")
 	errPassword            = errors.New("PrivateKeyFile is encrypted, and PrivateKeyPassword is missing")
 	errWrongPassword       = errors.New("PrivateKeyFile cannot be decrypted with PrivateKeyPassword")
-	errSeveralKeys         = errors.New("PrivateKeyFile holds several private keys; leave the one that the provider knows")
-	errPublicKey           = errors.New("PrivateKeyFile holds a public key; the private one is needed")
-	errPFX                 = errors.New("PrivateKeyFile is a PFX that cannot be read; convert it with: openssl pkcs12 -in OLD -nodes -out NEW.pem")
-	errCertificate         = errors.New("AssertionCertificateFile holds no PEM certificate")
-	errCertificateMismatch = errors.New("AssertionCertificateFile holds another key's certificate than that of PrivateKeyFile")
+	errSeveralKeys         = errors.New("PrivateKeyFile contains several private keys; keep only the key that is registered at the identity provider")
+	errPublicKey           = errors.New("PrivateKeyFile contains a public key, but must contain the private key")
+	errPFX                 = errors.New("PrivateKeyFile is a PFX file that cannot be read; convert it with: openssl pkcs12 -in OLD -nodes -out NEW.pem")
+	errCertificate         = errors.New("AssertionCertificateFile contains no PEM certificate")
+	errCertificateMismatch = errors.New("the certificate in AssertionCertificateFile does not match the key in PrivateKeyFile")
 	errShortSecret         = fmt.Errorf("ClientSecret is shorter than the %d characters that client_secret_jwt needs", minSecretBytes)
 )
 
@@ -104,13 +104,13 @@ func parseKeyFile(content []byte, password string) (k *signingKey, err error) {
 	switch p := k.private.(type) {
 	case *rsa.PrivateKey:
 		if p.N.BitLen() < minRSABits {
-			return nil, fmt.Errorf("PrivateKeyFile holds an RSA key of %d bits; providers take %d or more", p.N.BitLen(), minRSABits)
+			return nil, fmt.Errorf("PrivateKeyFile contains an RSA key of %d bits; identity providers require at least %d", p.N.BitLen(), minRSABits)
 		}
 		return k, nil
 	case *ecdsa.PrivateKey:
 		return k, nil
 	}
-	return nil, fmt.Errorf("PrivateKeyFile holds a key of a kind that is not used here: want RSA, or ECDSA with P-256 or P-384")
+	return nil, fmt.Errorf("PrivateKeyFile contains an unsupported type of key; use RSA, or ECDSA with P-256 or P-384")
 }
 
 func parseJWK(text []byte) (*signingKey, error) {
@@ -206,9 +206,9 @@ func (k *signingKey) chooseAlgorithm(cfg Config) (jose.SignatureAlgorithm, error
 	possible, wanted := k.possibleAlgorithms(cfg), cmp.Or(cfg.Algorithm, k.algorithm)
 	switch {
 	case len(possible) == 0:
-		return "", errors.New("PrivateKeyFile holds an ECDSA key of a curve that is not used here: want P-256 or P-384")
+		return "", errors.New("PrivateKeyFile contains an ECDSA key with an unsupported curve; use P-256 or P-384")
 	case wanted != "" && !slices.Contains(possible, wanted):
-		return "", fmt.Errorf("Algorithm %q does not fit the key, which signs with %s", wanted, strings.Join(possible, ", ")) //nolint:staticcheck // begins with the name of a setting
+		return "", fmt.Errorf("Algorithm %q does not match the key, which supports %s", wanted, strings.Join(possible, ", ")) //nolint:staticcheck // begins with the name of a setting
 	case wanted != "":
 		return jose.SignatureAlgorithm(wanted), nil
 	case len(cfg.Supported) == 0:
@@ -219,7 +219,7 @@ func (k *signingKey) chooseAlgorithm(cfg Config) (jose.SignatureAlgorithm, error
 			return jose.SignatureAlgorithm(algorithm), nil
 		}
 	}
-	return "", fmt.Errorf("the provider says that it takes assertions signed with %s, and the key signs with %s; use another key, or set Algorithm to try all the same", strings.Join(cfg.Supported[:min(len(cfg.Supported), 8)], ", "), strings.Join(possible, ", "))
+	return "", fmt.Errorf("the identity provider accepts assertions signed with %s, but the key supports only %s; use another key, or set Algorithm to try this key anyway", strings.Join(cfg.Supported[:min(len(cfg.Supported), 8)], ", "), strings.Join(possible, ", "))
 }
 
 // possibleAlgorithms returns the algorithms that the key can sign with, the most likely to be

@@ -62,7 +62,7 @@ func NewSource(cfg Config) (*Source, error) {
 		cfg.ReadFile = readFile
 	}
 	if cfg.RoleARN != "" && !roleARNPattern.MatchString(cfg.RoleARN) {
-		return nil, errors.New("RoleArn is not that of a role, as arn:aws:iam::123456789012:role/orthanc is")
+		return nil, errors.New("RoleArn is not the ARN of a role, such as arn:aws:iam::123456789012:role/orthanc")
 	}
 	sources := map[bool]int{}
 	for _, isSet := range []bool{cfg.AccessKeyID != "", cfg.Profile != "", cfg.WebIdentityTokenFile != "", cfg.Platform} {
@@ -87,7 +87,7 @@ func newPlatformSource(cfg Config) (*Source, error) {
 	if file := cfg.Getenv("AWS_WEB_IDENTITY_TOKEN_FILE"); file != "" {
 		role := cfg.Getenv("AWS_ROLE_ARN")
 		if cfg.RoleARN != "" && cfg.RoleARN != role {
-			return nil, fmt.Errorf("RoleArn is not the role of this pod, which is %s", role)
+			return nil, fmt.Errorf("RoleArn differs from this pod's role, which is %s", role)
 		}
 		cfg.WebIdentityTokenFile, cfg.RoleARN = file, role
 		cfg.Region = cmp.Or(cfg.Region, cfg.Getenv("AWS_REGION"))
@@ -115,7 +115,7 @@ func newStaticSource(cfg Config) (*Source, error) {
 		return nil, err
 	}
 	if strings.HasPrefix(s.accessKey, "ASIA") && s.token == "" {
-		return nil, errors.New("AccessKeyId is that of a session, which needs its SessionToken; keys that last begin with AKIA")
+		return nil, errors.New("AccessKeyId is a temporary key, which also requires SessionToken; permanent keys begin with AKIA")
 	}
 	return &Source{kind: "static keys", principal: s.accessKey, fetch: func(context.Context) (provider.Response, error) {
 		return sessionResponse(s, provider.MaxLifetime, false), nil

@@ -25,7 +25,7 @@ type Cache struct {
 func (c Cache) Password(header string, now time.Time) (string, error) {
 	s, ok := unpackSession(header)
 	if !ok {
-		return "", errors.New("no session of AWS's to sign a password with")
+		return "", errors.New("no AWS credentials are available to sign the ElastiCache password")
 	}
 	at := now.UTC().Format(amzTimeLayout)
 	scope := credentialScope(at, c.Region, "elasticache")

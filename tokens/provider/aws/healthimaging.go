@@ -14,8 +14,8 @@ import (
 const MaxUpload = 1 << 30
 
 const (
-	limitUpload   = "AWS HealthImaging takes at most 1 GB in one upload; send fewer instances at a time"
-	limitRetrieve = "AWS HealthImaging gives out no whole study or series, and no metadata of a study; retrieve instances, frames, or the metadata of a series"
+	limitUpload   = "AWS HealthImaging accepts at most 1 GB per upload; send fewer images at a time"
+	limitRetrieve = "AWS HealthImaging cannot return a whole study or series, or a study's metadata; retrieve single instances, frames, or the metadata of a series"
 )
 
 // Limits describes the limitations of HealthImaging, in one sentence each, for display to an
@@ -38,7 +38,7 @@ func LimitOf(method string, u *url.URL, length int64) string {
 // searches, whose paths end in a fixed word such as "series".
 var wholeResourcePattern = regexp.MustCompile(`/studies/[^/]+(/metadata|/series/[^/]+)?$`)
 
-const wantURL = "want https://dicom-medical-imaging.<region>.amazonaws.com/datastore/<id>/"
+const wantURL = "expected https://dicom-medical-imaging.<region>.amazonaws.com/datastore/<id>/"
 
 var (
 	dicomHost     = regexp.MustCompile(`^dicom-medical-imaging(?:-fips)?\.([a-z0-9-]+)\.amazonaws\.com$`)
@@ -52,21 +52,21 @@ var (
 func CheckURL(u *url.URL, region string) (string, error) {
 	host := strings.ToLower(u.Hostname())
 	if region != "" && !regionPattern.MatchString(region) {
-		return "", fmt.Errorf("region %q is not one, as eu-west-1 is", region)
+		return "", fmt.Errorf("%q is not the name of an AWS region, such as eu-west-1", region)
 	}
 	if otherAPIHost.MatchString(host) {
-		return "", errors.New("host is that of another API of HealthImaging, which is not DICOMweb; " + wantURL)
+		return "", errors.New("the host belongs to a HealthImaging API other than DICOMweb; " + wantURL)
 	}
 	match := dicomHost.FindStringSubmatch(host)
 	switch {
 	case match == nil && region == "":
-		return "", errors.New("host names no region, so Region has to; " + wantURL)
+		return "", errors.New("the host name contains no region, and Region is not set; " + wantURL)
 	case match != nil && region != "" && match[1] != region:
-		return "", fmt.Errorf("host is in region %s and Region is %s; remove Region, or correct one of them", match[1], region)
+		return "", fmt.Errorf("the host is in region %s, but Region is %s; remove Region, or correct the host or Region", match[1], region)
 	case match != nil && u.Scheme != "https":
-		return "", errors.New("HealthImaging speaks https only")
+		return "", errors.New("HealthImaging requires https")
 	case match != nil && !datastorePath.MatchString(u.Path):
-		return "", errors.New("path does not name a data store; " + wantURL)
+		return "", errors.New("the path does not name a data store; " + wantURL)
 	case match != nil:
 		return match[1], nil
 	}

@@ -33,7 +33,7 @@ func newContainerSource(cfg Config, address, principal string) (*Source, error) 
 	}
 	addr, _ := netip.ParseAddr(u.Hostname())
 	if u.Scheme != "https" && !netutil.IsLoopback(u.Hostname()) && !containerAgentAddrs[addr] {
-		return nil, fmt.Errorf("AWS_CONTAINER_CREDENTIALS_FULL_URI leads to %s by http; want https, loopback, or the agent of ECS or EKS", u.Hostname())
+		return nil, fmt.Errorf("AWS_CONTAINER_CREDENTIALS_FULL_URI points to %s over plain http; use https, a loopback address, or the address of the ECS or EKS agent", u.Hostname())
 	}
 	e, err := cfg.newMetadataEndpoint(address)
 	if err != nil {
@@ -52,10 +52,10 @@ func newContainerSource(cfg Config, address, principal string) (*Source, error) 
 		}
 		a, err := e.Ask(ctx, r)
 		if e, ok := errors.AsType[*provider.Error](err); ok && e.Way() {
-			return provider.Response{}, withDefaultHint(err, "the agent of this container does not answer; in EKS, install the add-on eks-pod-identity-agent, and let the pod reach its address")
+			return provider.Response{}, withDefaultHint(err, "this container's credential agent does not respond; in EKS, install the add-on eks-pod-identity-agent, and allow the pod to connect to it")
 		}
 		if err != nil {
-			return provider.Response{}, withDefaultHint(err, "the agent of this container refused: check the role of the ECS task, or the pod identity association of the service account")
+			return provider.Response{}, withDefaultHint(err, "this container's credential agent refused the request; check the role of the ECS task, or the pod identity association of the service account")
 		}
 		granted, d, err := parseSessionResponse(a, 0)
 		if err == nil && (!d.matchesRole(cfg.RoleARN) || principal != "" && d.RoleArn == "") {
@@ -69,11 +69,11 @@ func newContainerSource(cfg Config, address, principal string) (*Source, error) 
 func (c Config) readTokenFile(name, setting string) (string, error) {
 	content, err := c.ReadFile(name, maxFileSize)
 	if err != nil {
-		return "", configError("mount the file that "+setting+" names", fmt.Errorf("%s: %w", setting, err))
+		return "", configError("mount the file named in "+setting, fmt.Errorf("%s: %w", setting, err))
 	}
 	token := strings.TrimSpace(string(content))
 	if token == "" || strings.ContainsFunc(token, isNotVisibleASCII) {
-		return "", configError("check what writes the file that "+setting+" names", fmt.Errorf("%s: file holds no token", setting))
+		return "", configError("check the program that writes the file named in "+setting, fmt.Errorf("%s: the file contains no token", setting))
 	}
 	return token, nil
 }
@@ -86,7 +86,7 @@ func (c Config) newMetadataEndpoint(address string) (*provider.Endpoint, error) 
 // because IMDSv1 gives credentials to anyone who can make this machine send a GET request.
 func newInstanceSource(cfg Config) (*Source, error) {
 	if strings.EqualFold(cfg.Getenv("AWS_EC2_METADATA_DISABLED"), "true") {
-		return nil, errors.New("UseInstanceProfile needs EC2's metadata service, and AWS_EC2_METADATA_DISABLED forbids it")
+		return nil, errors.New("UseInstanceProfile requires the EC2 metadata service, but AWS_EC2_METADATA_DISABLED turns it off")
 	}
 	m := &instanceMetadata{cfg: cfg, base: strings.TrimRight(cmp.Or(cfg.Getenv("AWS_EC2_METADATA_SERVICE_ENDPOINT"), "http://169.254.169.254"), "/")}
 	tokenEndpoint, err := cfg.newMetadataEndpoint(m.base + "/latest/api/token")
@@ -140,7 +140,7 @@ func (m *instanceMetadata) requestSession(ctx context.Context) (provider.Answer,
 	imdsToken := strings.TrimSpace(string(token))
 	roles, err := m.getIAMMetadata(ctx, "security-credentials/", imdsToken)
 	if err != nil {
-		return provider.Answer{}, withDefaultHint(err, "this instance has no role: attach an instance profile")
+		return provider.Answer{}, withDefaultHint(err, "this EC2 instance has no role; attach an instance profile")
 	}
 	name, _, _ := strings.Cut(strings.TrimSpace(string(roles.Body)), "\n")
 	if want := m.cfg.RoleARN; want != "" {
@@ -155,7 +155,7 @@ func (m *instanceMetadata) requestSession(ctx context.Context) (provider.Answer,
 		}
 	}
 	a, err := m.getIAMMetadata(ctx, "security-credentials/"+url.PathEscape(name), imdsToken)
-	return a, withDefaultHint(err, "the role of this instance gives no session: check its trust policy")
+	return a, withDefaultHint(err, "AWS issues no credentials for this EC2 instance's role; check the role's trust policy")
 }
 
 // getIAMMetadata requests a path below /latest/meta-data/iam/.
@@ -174,9 +174,9 @@ func (m *instanceMetadata) getIAMMetadata(ctx context.Context, path, imdsToken s
 // limit would give every pod the role of its node.
 func explainIMDSTokenError(err error) error {
 	if e, ok := errors.AsType[*provider.Error](err); ok && e.Status == 0 && e.Reach == provider.Unanswered {
-		e.Hint = "EC2's metadata service does not answer; in EKS, give the pod's service account a role and restart the pod. In another container, set the hop limit of the instance's metadata options to 2"
+		e.Hint = "the EC2 metadata service does not respond; in EKS, give the pod's service account a role and restart the pod. In other containers, set the hop limit in the EC2 instance's metadata options to 2"
 	}
-	return withDefaultHint(err, "EC2's metadata service gives no token: is this an EC2 instance, and is the service enabled there?")
+	return withDefaultHint(err, "the EC2 metadata service returned no token; check that this machine is an EC2 instance and that its metadata service is enabled")
 }
 
 // withDefaultHint adds advice for the operator to a *provider.Error that has none yet.

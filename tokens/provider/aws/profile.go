@@ -27,7 +27,7 @@ func newProfileSource(cfg Config) (*Source, error) {
 		cmp.Or(cfg.ProfileFile, cfg.Getenv("AWS_CONFIG_FILE"), filepath.Join(home, ".aws", "config")),
 	}
 	if err != nil && !filepath.IsAbs(files[0]) {
-		return nil, errors.New("no file for Profile, as this user has no home folder; set AWS_SHARED_CREDENTIALS_FILE")
+		return nil, errors.New("cannot find the credentials file for Profile, because this user has no home folder; set AWS_SHARED_CREDENTIALS_FILE")
 	}
 	return &Source{kind: "profile", fetch: func(context.Context) (provider.Response, error) {
 		var problems []string
@@ -41,7 +41,7 @@ func newProfileSource(cfg Config) (*Source, error) {
 			}
 			problems = append(problems, fmt.Sprintf("%s: %v", name, err))
 		}
-		return provider.Response{}, configError("correct Profile, or let this process read its file", fmt.Errorf("profile %q: %s", cfg.Profile, strings.Join(problems, "; ")))
+		return provider.Response{}, configError("correct Profile, or make the AWS credentials file readable for this process", fmt.Errorf("profile %q: %s", cfg.Profile, strings.Join(problems, "; ")))
 	}}, nil
 }
 
@@ -78,9 +78,9 @@ func parseProfile(content []byte, name string) (awsSession, error) {
 	}
 	switch {
 	case !found:
-		return awsSession{}, errors.New("there is no such profile")
+		return awsSession{}, errors.New("the profile does not exist")
 	case s.accessKey == "" && unsupportedKey != "":
-		return awsSession{}, fmt.Errorf("it has %s and no keys, which only AWS's own tools can use; use WebIdentityTokenFile, UseInstanceProfile or keys", unsupportedKey)
+		return awsSession{}, fmt.Errorf("the profile uses %s instead of access keys, which only AWS's own tools support; use WebIdentityTokenFile, UseInstanceProfile or access keys", unsupportedKey)
 	}
 	return s, s.validate()
 }

@@ -34,12 +34,12 @@ func (d sessionDocument) matchesRole(role string) bool {
 }
 
 func wrongRoleError() error {
-	return configError("correct RoleArn, or remove it: the sessions are then not shared", errors.New("RoleArn is not the role that this machine has"))
+	return configError("correct RoleArn, or remove it; without RoleArn, instances do not share their AWS credentials", errors.New("RoleArn differs from this machine's role"))
 }
 
 var (
-	errNoDocument     = errors.New("answer is not a session's JSON")
-	errSessionExpired = errors.New("session expired before it arrived")
+	errNoDocument     = errors.New("the response is not a JSON document with AWS credentials")
+	errSessionExpired = errors.New("the AWS credentials expired before they arrived")
 )
 
 // parseSessionResponse converts the response of a credential service into a token response whose
@@ -63,7 +63,7 @@ func parseSessionResponse(a provider.Answer, minLifetime time.Duration) (r provi
 	if err != nil {
 		return r, d, &provider.Error{
 			Code: provider.CodeResponse, Reach: provider.Unanswered, RetryAfter: 5 * time.Second, Err: err,
-			Hint: "AWS returned no usable session; check that the role exists and trusts this service",
+			Hint: "AWS returned no usable credentials; check that the role exists and trusts this service",
 		}
 	}
 	r.Sent = a.Sent

@@ -36,13 +36,13 @@ type spooledUpload struct {
 func (s *uploadSpool) storeUpload(body io.Reader) (*spooledUpload, error) {
 	file, err := os.CreateTemp(s.dir, "orthanc-oauth-*.upload")
 	if err != nil {
-		return nil, fmt.Errorf("keep upload on disk: %w", err)
+		return nil, fmt.Errorf("buffer upload on disk: %w", err)
 	}
 	h := &spooledUpload{spool: s, file: file, needsRemove: os.Remove(file.Name()) != nil}
 	sum := sha256.New()
 	if _, err := io.Copy(io.MultiWriter(h, sum), body); err != nil {
 		h.release()
-		return nil, fmt.Errorf("keep upload on disk: %w", err)
+		return nil, fmt.Errorf("buffer upload on disk: %w", err)
 	}
 	h.hash = hex.EncodeToString(sum.Sum(nil))
 	return h, nil

@@ -19,10 +19,10 @@ var roleARNPattern = regexp.MustCompile(`^arn:aws[a-z-]*:iam::[0-9]{12}:role/[A-
 // session at STS.
 func newWebIdentitySource(cfg Config) (*Source, error) {
 	if cfg.RoleARN == "" {
-		return nil, errors.New("WebIdentityTokenFile needs RoleArn, the role to take on")
+		return nil, errors.New("WebIdentityTokenFile requires RoleArn, the role to assume")
 	}
 	if cfg.STS == "" && !regionPattern.MatchString(cfg.Region) {
-		return nil, errors.New("WebIdentityTokenFile needs Region, whose STS is asked")
+		return nil, errors.New("WebIdentityTokenFile requires Region, which selects the STS endpoint")
 	}
 	e, err := provider.NewEndpoint(provider.EndpointConfig{
 		URL: cmp.Or(cfg.STS, "https://sts."+cfg.Region+"."+domainOf(cfg.Region)+"/"), Transport: cfg.Transport,
@@ -88,14 +88,14 @@ func explainSTSError(err error) error {
 		retryable bool
 		hint      string
 	}{
-		"AccessDenied":          {provider.CodeScope, false, "the trust policy of RoleArn does not let this identity in: compare its provider, aud and sub with the token's"},
-		"InvalidIdentityToken":  {provider.CodeCredentials, true, "AWS does not take the token in WebIdentityTokenFile: its issuer must be an identity provider of the account, and its audience one that is allowed there"},
-		"IDPRejectedClaim":      {provider.CodeCredentials, false, "the issuer of the token in WebIdentityTokenFile rejects it; what writes the file has to renew it"},
-		"ExpiredToken":          {provider.CodeCredentials, false, "the token in WebIdentityTokenFile has expired; what writes the file has to renew it"},
-		"IDPCommunicationError": {provider.CodeUnavailable, true, "AWS cannot reach the issuer of the token in WebIdentityTokenFile; its keys must be readable from the internet"},
-		"Throttling":            {provider.CodeUnavailable, false, "STS throttles the requests of this account; retrying automatically"},
-		"ValidationError":       {provider.CodeCredentials, false, "STS cannot use RoleArn or the token in WebIdentityTokenFile, for the reason that it names; correct that one"},
-		"RegionDisabled":        {provider.CodeScope, false, "STS is switched off for Region in this account; enable it under IAM, Account settings"},
+		"AccessDenied":          {provider.CodeScope, false, "the trust policy of RoleArn does not allow this identity; compare the policy's provider, aud and sub with the claims of the token"},
+		"InvalidIdentityToken":  {provider.CodeCredentials, true, "AWS does not accept the token in WebIdentityTokenFile; register its issuer as an identity provider of the AWS account, and allow its audience there"},
+		"IDPRejectedClaim":      {provider.CodeCredentials, false, "the token in WebIdentityTokenFile was rejected by its issuer; check that the program that writes the file renews the token"},
+		"ExpiredToken":          {provider.CodeCredentials, false, "the token in WebIdentityTokenFile has expired; check that the program that writes the file renews the token"},
+		"IDPCommunicationError": {provider.CodeUnavailable, true, "AWS cannot reach the issuer of the token in WebIdentityTokenFile; make the issuer's public keys reachable from the internet"},
+		"Throttling":            {provider.CodeUnavailable, false, "STS is throttling this account's requests; retrying automatically"},
+		"ValidationError":       {provider.CodeCredentials, false, "STS reports that RoleArn or the token in WebIdentityTokenFile is invalid; correct the value named in its error message"},
+		"RegionDisabled":        {provider.CodeScope, false, "STS is disabled for Region in this account; enable it under IAM > Account settings"},
 	}[strings.TrimSuffix(e.Words.Code, "Exception")]
 	switch {
 	case isKnown:
@@ -104,9 +104,9 @@ func explainSTSError(err error) error {
 			e.RetryAfter = 0
 		}
 	case e.Words.Code != "" && e.Status < 500:
-		e.Hint = "STS refuses the request, for the reason that it names"
+		e.Hint = "STS refused the request; see its error message for the reason"
 	case e.Hint == "" || strings.Contains(e.Hint, "TokenEndpoint"): // an AWS configuration has no such setting
-		e.Hint = "STS does not answer at this address; check Region, DNS, firewalls and HttpProxy"
+		e.Hint = "STS does not respond at this address; check Region, DNS, firewalls and HttpProxy"
 	}
 	return e
 }

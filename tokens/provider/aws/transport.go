@@ -52,7 +52,7 @@ const (
 // NewTransport validates cfg and returns a Transport. It sends no request.
 func NewTransport(cfg TransportConfig) (*Transport, error) {
 	if cfg.Region == "" {
-		return nil, errors.New("no region to sign for")
+		return nil, errors.New("cannot sign requests without an AWS region")
 	}
 	if cfg.Base == nil {
 		cfg.Base = http.DefaultTransport
@@ -85,7 +85,7 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	spooled, err := t.spoolIfNeeded(req)
 	if disk, isDisk := errors.AsType[*fs.PathError](err); isDisk {
-		text, _ := json.Marshal(map[string]string{"message": "upload cannot be kept on disk: " + disk.Err.Error()}) // strings always encode
+		text, _ := json.Marshal(map[string]string{"message": "cannot buffer the upload on disk: " + disk.Err.Error()}) // strings always encode
 		return &http.Response{
 			StatusCode: http.StatusServiceUnavailable, ProtoMajor: 1, ProtoMinor: 1, Header: http.Header{"Content-Type": {"application/json"}},
 			ContentLength: int64(len(text)), Body: io.NopCloser(bytes.NewReader(text)), Request: req,

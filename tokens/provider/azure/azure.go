@@ -61,7 +61,7 @@ type ManagedIdentity struct {
 func New(cfg Config) (*ManagedIdentity, error) {
 	resource := strings.TrimSuffix(cfg.Resource, "/.default")
 	if resource == "" || strings.Contains(resource, " ") {
-		return nil, errors.New("managed identity: want one resource to ask for, such as https://dicom.healthcareapis.azure.com")
+		return nil, errors.New("managed identity: exactly one resource is required, such as https://dicom.healthcareapis.azure.com")
 	}
 	if cfg.Getenv == nil {
 		cfg.Getenv = os.Getenv
@@ -80,9 +80,9 @@ func New(cfg Config) (*ManagedIdentity, error) {
 	}
 	switch {
 	case idCount > 1:
-		return nil, errors.New("managed identity: ClientId, ObjectId and ResourceId name one identity in three ways; set one of them")
+		return nil, errors.New("managed identity: set only one of ClientId, ObjectId and ResourceId")
 	case s.kind == arc && cfg.ReadFile == nil:
-		return nil, errors.New("managed identity: the Azure Arc agent wants a file read, and Config has no ReadFile")
+		return nil, errors.New("managed identity: the Azure Arc agent requires reading a key file, but Config.ReadFile is not set")
 	}
 	address, err := url.Parse(s.address)
 	if err != nil {
@@ -142,17 +142,17 @@ func (m *ManagedIdentity) addHint(err error) error {
 		e.Hint = "update the agent, or remove ClientId, ObjectId and ResourceId to use the machine's own identity"
 	case e.Hint != "":
 	case m.hasWorkloadIdentity:
-		e.Hint = "this pod has a workload identity and no managed one; set UseWorkloadIdentity in place of ManagedIdentity"
+		e.Hint = "this pod has a workload identity, not a managed identity; set UseWorkloadIdentity instead of ManagedIdentity"
 	case e.Reach == provider.Unreachable:
 		e.Hint = m.service.unreachableHint
 	case strings.Contains(description, "multiple user assigned"):
-		e.Code, e.Hint = provider.CodeCredentials, "several identities are assigned to this machine; name one by ClientId, ObjectId or ResourceId"
+		e.Code, e.Hint = provider.CodeCredentials, "several identities are assigned to this machine; select one with ClientId, ObjectId or ResourceId"
 	case e.Status == http.StatusBadRequest:
-		e.Code, e.Hint = provider.CodeCredentials, "the identity is not assigned to this machine; assign it (Azure portal, Identity), check ClientId, ObjectId or ResourceId, and the resource of Scope"
+		e.Code, e.Hint = provider.CodeCredentials, "the identity is not assigned to this machine; assign it in the Azure portal under Identity, and check ClientId, ObjectId or ResourceId, and the resource in Scope"
 	case m.service.kind == appService && (e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden):
-		e.Hint = m.service.kind + " does not recognize this process; restart the app, so that it gets a new environment"
+		e.Hint = m.service.kind + " does not recognize this process; restart the app to refresh its environment variables"
 	case e.Status != 0:
-		e.Hint = "something else answers in the place of " + m.service.kind + "; nothing may redirect or intercept its address"
+		e.Hint = "the response did not come from " + m.service.kind + "; make sure that no proxy or firewall redirects or intercepts its address"
 	}
 	return e
 }

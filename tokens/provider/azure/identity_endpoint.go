@@ -38,11 +38,11 @@ func detectService(getenv func(string) string) (identityService, error) {
 	endpoint, secret := getenv("IDENTITY_ENDPOINT"), getenv("IDENTITY_HEADER")
 	switch {
 	case getenv("IDENTITY_SERVER_THUMBPRINT") != "":
-		return identityService{}, errors.New("managed identity: that of Service Fabric is not supported; use a certificate")
+		return identityService{}, errors.New("managed identity: Service Fabric is not supported; use a certificate")
 	case endpoint != "" && secret != "":
 		return identityService{
 			kind: appService, address: endpoint, version: "2019-08-01", resourceIDParam: "mi_res_id", secret: provider.NewSecret(secret),
-			unreachableHint: "the address of IDENTITY_ENDPOINT does not answer; after a start it needs some seconds, and an init container may have none. If it lasts, restart the app, so that it gets a new environment",
+			unreachableHint: "the service at IDENTITY_ENDPOINT does not respond; it needs a few seconds after a start, and may be unavailable in an init container. If the error persists, restart the app to refresh its environment variables",
 		}, nil
 	case endpoint == "" && getenv("MSI_ENDPOINT") != "":
 		return identityService{}, errors.New("managed identity: MSI_ENDPOINT without IDENTITY_ENDPOINT means Azure ML or Cloud Shell, which are not supported")
@@ -52,12 +52,12 @@ func detectService(getenv func(string) string) (identityService, error) {
 		}
 		return identityService{
 			kind: arc, address: endpoint, version: "2020-06-01", resourceIDParam: "msi_res_id", keyDir: arcKeyDir(getenv),
-			unreachableHint: "the Azure Arc agent does not answer; see azcmagent show, and from a container use the host's network",
+			unreachableHint: "the Azure Arc agent does not respond; run azcmagent show to check it. A container must use the host's network",
 		}, nil
 	}
 	return identityService{
 		kind: imds, address: "http://169.254.169.254/metadata/identity/oauth2/token", version: "2018-02-01", resourceIDParam: "msi_res_id",
-		unreachableHint: "this machine has no managed identity that this process can reach: it is not a machine of Azure's, or 169.254.169.254 is closed to it (a firewall, the network of a container); elsewhere use a certificate or a client secret",
+		unreachableHint: "cannot reach Azure's managed identity service at 169.254.169.254; on an Azure machine, check the firewall and the container's network. Outside Azure, use a certificate or a client secret",
 	}, nil
 }
 
@@ -87,7 +87,7 @@ const maxArcKeySize = 4 << 10
 func (m *ManagedIdentity) answerArcChallenge(ctx context.Context, request provider.Request, challenge string) (provider.Response, error) {
 	name, err := m.service.parseArcChallenge(challenge)
 	if err != nil {
-		return provider.Response{}, localCredentialError(err, "something else answers in the place of "+arc)
+		return provider.Response{}, localCredentialError(err, "the response did not come from "+arc)
 	}
 	key, err := m.readFile(name, maxArcKeySize)
 	if err != nil {
@@ -98,7 +98,7 @@ func (m *ManagedIdentity) answerArcChallenge(ctx context.Context, request provid
 	return m.endpoint.Fetch(ctx, request)
 }
 
-var errIdentityUnconfirmed = errors.New("the Azure Arc agent does not confirm that the token is of the identity that was named")
+var errIdentityUnconfirmed = errors.New("the Azure Arc agent does not confirm that the token belongs to the configured identity")
 
 // verifyArcIdentity checks, as MSAL does, that the Arc agent's response names the requested
 // identity. Older agents know only the system-assigned identity, and return its token for any
@@ -131,7 +131,7 @@ func (s identityService) parseArcChallenge(challenge string) (string, error) {
 	scheme, realm, _ := strings.Cut(challenge, "realm=")
 	name, inside := strings.CutPrefix(strings.Trim(realm, `"`), s.keyDir)
 	if !strings.EqualFold(strings.TrimSpace(scheme), "basic") || !inside || strings.ContainsAny(name, `/\`) || path.Ext(name) != ".key" {
-		return "", fmt.Errorf("the challenge names no .key file in %s", s.keyDir)
+		return "", fmt.Errorf("the agent's challenge does not name a .key file in %s", s.keyDir)
 	}
 	return s.keyDir + name, nil
 }

@@ -71,7 +71,7 @@ func newServiceAccountProvider(cfg Config, f credentialFile) (*Provider, error) 
 			"iat": now.Unix(), "exp": now.Add(assertionLifetime).Unix(),
 		}).Serialize()
 		if err != nil {
-			return provider.Response{}, &provider.Error{Code: provider.CodeInternal, Err: errors.New("the private key signs nothing")}
+			return provider.Response{}, &provider.Error{Code: provider.CodeInternal, Err: errors.New("cannot sign with the private key")}
 		}
 		return e.Fetch(ctx, provider.Request{
 			Form:    url.Values{"grant_type": {"urn:ietf:params:oauth:grant-type:jwt-bearer"}, "assertion": {assertion}},
@@ -92,27 +92,27 @@ func newServiceAccountProvider(cfg Config, f credentialFile) (*Provider, error) 
 		return r, err
 	}
 	return &Provider{fetch: fetch, probe: e.Probe, principal: f.Email, hints: hintTable{
-		"invalid_grant":  "Google: the service account or its key is gone or disabled, or this machine's clock is wrong; make a new key file",
-		"invalid_client": "Google: there is no such service account; make a new key file",
-		"invalid_scope":  "Google: check Scope; for the Cloud Healthcare API leave it out",
+		"invalid_grant":  "Google: the service account or its key was deleted or disabled, or this machine's clock is wrong; check the clock, or create a new key file",
+		"invalid_client": "Google: the service account does not exist; create a new key file",
+		"invalid_scope":  "Google: the scope is invalid; check Scope, or remove it for the Cloud Healthcare API",
 	}}, nil
 }
 
 func parsePrivateKey(text string) (*rsa.PrivateKey, error) {
 	block, _ := pem.Decode([]byte(text))
 	if block == nil {
-		return nil, errors.New("is missing, or not PEM")
+		return nil, errors.New("is missing, or not in PEM format")
 	}
 	if key, err := x509.ParsePKCS1PrivateKey(block.Bytes); err == nil {
 		return key, nil
 	}
 	parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
-		return nil, errors.New("cannot be read; take the file as Google's console wrote it")
+		return nil, errors.New("cannot be parsed; use the unmodified file from the Google Cloud console")
 	}
 	key, ok := parsed.(*rsa.PrivateKey)
 	if !ok {
-		return nil, fmt.Errorf("is %T, want an RSA key, which is what Google makes", parsed)
+		return nil, fmt.Errorf("is a %T, but must be an RSA key", parsed)
 	}
 	return key, nil
 }
@@ -121,7 +121,7 @@ func parsePrivateKey(text string) (*rsa.PrivateKey, error) {
 // gcloud.
 func newAuthorizedUserProvider(cfg Config, f credentialFile) (*Provider, error) {
 	if f.ClientID == "" || f.ClientSecret == "" || f.RefreshToken == "" {
-		return nil, errors.New("google credentials: an authorized user has client_id, client_secret and refresh_token; one is missing")
+		return nil, errors.New("google credentials: an authorized user requires client_id, client_secret and refresh_token, and one of them is missing")
 	}
 	e, err := provider.NewEndpoint(provider.EndpointConfig{URL: f.tokenURI(), Transport: cfg.Transport})
 	if err != nil {
@@ -141,8 +141,8 @@ func newAuthorizedUserProvider(cfg Config, f credentialFile) (*Provider, error) 
 		probe:     e.Probe,
 		principal: qualifiedPrincipal(f.ClientID, f.RefreshToken), // all gcloud users share one client ID
 		hints: hintTable{
-			"invalid_grant":  "Google: the refresh token was revoked or has expired (after a week while the consent screen is in testing); sign in again with gcloud auth application-default login, or use a service account",
-			"invalid_client": "Google: client_id and client_secret of the authorized user do not belong together",
+			"invalid_grant":  "Google: the refresh token was revoked or has expired (it lasts one week while the consent screen is in testing); sign in again with gcloud auth application-default login, or use a service account",
+			"invalid_client": "Google: the authorized user's client_secret does not match its client_id; sign in again with gcloud auth application-default login",
 		},
 	}, nil
 }

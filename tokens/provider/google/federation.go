@@ -42,17 +42,17 @@ func (f federationConfig) validate() error {
 	case f.Audience == "" || f.SubjectTokenType == "":
 		return errors.New("audience and subject_token_type are required")
 	case f.Project != "":
-		return errors.New("workforce pools are for people; use a workload identity pool")
+		return errors.New("workforce pools are not supported; use a workload identity pool")
 	case s.Environment != "":
-		return errors.New("a pool that trusts AWS's signed requests is not supported; let it trust a token of OpenID Connect, from a file or a URL")
+		return errors.New("pools with an AWS provider are not supported; use an OpenID Connect provider, with a token from a file or a URL")
 	case len(s.Executable) > 0:
-		return errors.New("a program is not run for a token; have it write a file, and name that in credential_source")
+		return errors.New("running a program to get a token is not supported; let the program write the token to a file, and name that file in credential_source")
 	case len(s.Certificate) > 0:
-		return errors.New("a pool that trusts certificates is not supported; let it trust a token of OpenID Connect")
+		return errors.New("pools with a certificate provider are not supported; use an OpenID Connect provider")
 	case (s.File == "") == (s.URL == ""):
-		return errors.New("credential_source wants either file or url")
+		return errors.New("credential_source requires either file or url")
 	case s.Format.Type != "" && s.Format.Type != "text" && (s.Format.Type != "json" || s.Format.Field == ""):
-		return errors.New("credential_source.format is text, or json with subject_token_field_name")
+		return errors.New("credential_source.format must be text, or json with subject_token_field_name")
 	}
 	return nil
 }
@@ -78,7 +78,7 @@ func newFederatedProvider(cfg Config, f credentialFile) (*Provider, error) {
 	if err != nil {
 		return nil, fmt.Errorf("google credentials: token_url: %w", err)
 	}
-	const hint = "Google: the workload identity pool does not take this machine's token; compare its issuer, audience and attributes with the pool's provider"
+	const hint = "Google: the workload identity pool does not accept this machine's token; compare the token's issuer, audience and attributes with the pool's provider"
 	return &Provider{fetch: x.fetch, probe: x.sts.Probe, principal: qualifiedPrincipal(f.Audience, f.Source.File+f.Source.URL), hints: hintTable{
 		"invalid_grant": hint, "invalid_request": hint, "invalid_target": hint, "unauthorized_client": hint, "access_denied": hint,
 	}}, nil
@@ -91,7 +91,7 @@ const maxSubjectTokenSize = 64 << 10
 // because the platform rotates the token before it expires.
 func newSubjectReader(cfg Config, s subjectSource) (func(context.Context) ([]byte, error), error) {
 	if s.File != "" && cfg.ReadFile == nil {
-		return nil, errors.New("a file has to be read, and Config has no ReadFile")
+		return nil, errors.New("credential_source names a file, but Config.ReadFile is not set")
 	}
 	if s.File != "" {
 		return func(context.Context) ([]byte, error) { return cfg.ReadFile(s.File, maxSubjectTokenSize) }, nil
@@ -116,7 +116,7 @@ func (s subjectSource) extractToken(content []byte) (string, error) {
 	if s.Format.Type == "json" {
 		var fields map[string]json.RawMessage
 		if json.Unmarshal(content, &fields) != nil || json.Unmarshal(fields[s.Format.Field], &token) != nil {
-			return "", fmt.Errorf("no JSON with a text in %q", s.Format.Field)
+			return "", fmt.Errorf("expected JSON with a string in the field %q", s.Format.Field)
 		}
 	}
 	if token = strings.TrimSpace(token); token == "" || len(token) > maxSubjectTokenSize {
@@ -136,8 +136,8 @@ func (e *federatedExchanger) fetch(ctx context.Context) (provider.Response, erro
 	}
 	if err != nil {
 		return provider.Response{}, &provider.Error{
-			Code: provider.CodeCredentials, Reach: provider.Unanswered, Err: fmt.Errorf("this machine's own token: %w", err),
-			Hint: "the platform has to provide the token that credential_source names; check that it does, and that this process may read it",
+			Code: provider.CodeCredentials, Reach: provider.Unanswered, Err: fmt.Errorf("read this machine's token from credential_source: %w", err),
+			Hint: "cannot read the token named in credential_source; check that the platform provides it, and that this process may read it",
 		}
 	}
 	return e.sts.Fetch(ctx, provider.Request{

@@ -77,7 +77,7 @@ func New(cfg Config) (*Provider, error) {
 	}
 	var f credentialFile
 	if json.Unmarshal([]byte(cfg.Credentials.Reveal()), &f) != nil { // the error is dropped, because its text could contain a secret
-		return nil, errors.New("google credentials: not the JSON that Google's console or gcloud writes")
+		return nil, errors.New("google credentials: the file is not a JSON credential file from the Google Cloud console or gcloud")
 	}
 	if f.Type == "" && f.RefreshToken != "" {
 		f.Type = "authorized_user" // as gcloud auth print-access-token writes it
@@ -112,9 +112,9 @@ func newFromFile(cfg Config, f credentialFile) (*Provider, error) {
 	case "impersonated_service_account":
 		return nil, errors.New("google credentials: source_credentials or service_account_impersonation_url is missing")
 	case "":
-		return nil, errors.New(`google credentials: "type" is missing; take the file as Google's console or gcloud wrote it`)
+		return nil, errors.New(`google credentials: "type" is missing; use the unmodified file from the Google Cloud console or gcloud`)
 	}
-	return nil, fmt.Errorf("google credentials: type %.40q is not supported; want service_account, authorized_user, external_account or impersonated_service_account", f.Type)
+	return nil, fmt.Errorf("google credentials: type %.40q is not supported; use service_account, authorized_user, external_account or impersonated_service_account", f.Type)
 }
 
 // Principal identifies the account, as far as the configuration determines it. Instances with the
@@ -185,8 +185,8 @@ func newMetadataProvider(cfg Config) (*Provider, error) {
 		principal:    cfg.Account,
 		repeatWindow: 225 * time.Second, // the same as x/oauth2/google; the server issues a new token only in the last 4 min
 		hints: hintTable{
-			"":                 "no service account of this machine answers: it has none, not this one, or it is not a machine of Google's; elsewhere set the file of a service account or of a workload identity pool",
-			hintKeyUnreachable: "the metadata server does not answer; in GKE it needs some seconds after a pod's start, and a NetworkPolicy that lets the pod reach it. Outside of Google Cloud set the file of a service account or of a workload identity pool",
+			"":                 "this machine has no service account, has a different one, or is not in Google Cloud; attach the service account, or set ServiceAccountFile or ExternalAccountFile",
+			hintKeyUnreachable: "Google's metadata server does not respond; in GKE, wait a few seconds after the pod starts, and check that the NetworkPolicy allows the connection. Outside Google Cloud, set ServiceAccountFile or ExternalAccountFile",
 		},
 	}, nil
 }
