@@ -174,7 +174,7 @@ func TestRejection_OneLiveTokenPerClientIsDiagnosedWithoutSharing(t *testing.T) 
 	})
 	tr.stop()
 	for _, n := range nodes {
-		if count := strings.Count(n.Log(1<<20), "tokens are repeatedly refused before they expire"); count != 1 {
+		if count := strings.Count(n.Log(1<<20), "archive repeatedly rejects tokens before they expire"); count != 1 {
 			t.Errorf("%s logged the warning %d times, want 1", n.Name, count)
 		}
 	}

@@ -92,8 +92,8 @@ func TestAddress_ThatIsWrongIsNoticed(t *testing.T) {
 		// is wrong.
 		"all at the bridge": {[]string{docker0, docker0, docker0}, [3]string{docker0 + ":7946", docker0 + ":7946", docker0 + ":7946"}},
 		"two at one":        {[]string{"", publicIP(1), ""}, [3]string{"", "", ""}},
-		"one at another's":  {[]string{"", "", publicIP(1)}, [3]string{`"node-2" says it is at 141.14.1.2:7946`, "own address", `cannot call this node at 141.14.1.2:7946`}},
-		"one nowhere":       {[]string{"", "", "192.0.2.9"}, [3]string{"192.0.2.9:7946", "192.0.2.9:7946", "cannot call this node at 192.0.2.9:7946"}},
+		"one at another's":  {[]string{"", "", publicIP(1)}, [3]string{`"node-2" advertises the address 141.14.1.2:7946`, "own address", `cannot connect to this instance at 141.14.1.2:7946`}},
+		"one nowhere":       {[]string{"", "", "192.0.2.9"}, [3]string{"192.0.2.9:7946", "192.0.2.9:7946", "cannot connect to this instance at 192.0.2.9:7946"}},
 	} {
 		// Over a slow link, a member is contacted before gossip has delivered its advertised
 		// address.

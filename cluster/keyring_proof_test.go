@@ -116,7 +116,7 @@ func TestProof_ClientWithOnlyACertificateGetsNoResponse(t *testing.T) {
 		if s := nodes[0].Status().Refused; s["refused server key"] != 6 || s["refused server timeout"] != 1 {
 			t.Errorf("counted %v", s)
 		}
-		if n := log.count("different secret key"); n != 1 {
+		if n := log.count("different gossip secret"); n != 1 {
 			t.Errorf("%d lines of log:\n%s", n, log.String())
 		}
 	})
@@ -212,7 +212,7 @@ func TestProof_AnotherSecretUnderTheSameCAIsCountedOnBothSides(t *testing.T) {
 		if s := nodes[0].Status(); s.Refused["refused server key"] == 0 {
 			t.Errorf("the member: %+v", s.Refused)
 		}
-		if n := log.count("different secret key"); n == 0 || n > 2*len(nodes) {
+		if n := log.count("different gossip secret"); n == 0 || n > 2*len(nodes) {
 			t.Errorf("%d lines of log:\n%s", n, log.String())
 		}
 		if err := postAndCheck(t.Context(), wrong, nodes[0], "x"); !errors.Is(err, errWrongKey) {

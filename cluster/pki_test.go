@@ -224,7 +224,7 @@ func TestPKI_CertificateCarriesTheNameDemanded(t *testing.T) {
 		if s["refused server certificate"] == 0 || s["refused client certificate"] == 0 || s["refused server key"] > 0 {
 			t.Errorf("counted %v", s)
 		}
-		if n := log.count("rejected the other's certificate"); n != 2 || log.count("PeerName demands") < 2 {
+		if n := log.count("rejected the other's certificate"); n != 2 || log.count("PeerName requires") < 2 {
 			t.Errorf("%d lines:\n%s", n, log.String())
 		}
 	})

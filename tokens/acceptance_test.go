@@ -53,7 +53,7 @@ func TestFallback_IsSentUntilTheServerAcceptsTheNewToken(t *testing.T) {
 		if wants := w.backend.drainWants(); len(wants) != 0 || p.requestCount() != 2 || len(w.backend.confirms) != 0 || x.isMarkedRejected() {
 			t.Errorf("requested a replacement: %+v, %d acquisitions, %d confirmations", wants, p.requestCount(), len(w.backend.confirms))
 		}
-		if n := strings.Count(w.log.String(), "does not take the new token yet"); n != 1 {
+		if n := strings.Count(w.log.String(), "does not accept the new token yet"); n != 1 {
 			t.Errorf("logged %d times", n)
 		}
 	})

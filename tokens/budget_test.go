@@ -116,7 +116,7 @@ func TestAsked_AfterARestart(t *testing.T) {
 		all := newTestProcess(t, p)
 		all.expectToken("tok-2")
 		all.checkCounts(1, 1, 1, 1)
-		if text := all.source.Status().Asked.String(); text != "1 tokens asked for this month, counted since 2000-01-01 00:30:00 UTC" {
+		if text := all.source.Status().Asked.String(); text != "1 tokens requested this month, counted since 2000-01-01 00:30:00 UTC" {
 			t.Errorf("all of them: %s", text)
 		}
 	})
@@ -162,13 +162,13 @@ func TestAsked_StringNamesThePeriodNearestItsLimit(t *testing.T) {
 		nearLimit bool
 		want      string
 	}{
-		{Budget{}, false, "8 tokens asked for this month"},
-		{Budget{PerMonth: 10}, true, "8 of 10 tokens asked for this month"},
-		{Budget{PerMonth: 11}, false, "8 of 11 tokens asked for this month"},
-		{Budget{PerMonth: 10, WarnAt: 81}, false, "8 of 10 tokens asked for this month"},
-		{Budget{PerDay: 5, PerMonth: 10}, true, "8 of 10 tokens asked for this month"},
-		{Budget{PerDay: 3, PerMonth: 20}, false, "2 of 3 tokens asked for today"},
-		{Budget{PerDay: 2}, true, "2 of 2 tokens asked for today"},
+		{Budget{}, false, "8 tokens requested this month"},
+		{Budget{PerMonth: 10}, true, "8 of 10 tokens requested this month"},
+		{Budget{PerMonth: 11}, false, "8 of 11 tokens requested this month"},
+		{Budget{PerMonth: 10, WarnAt: 81}, false, "8 of 10 tokens requested this month"},
+		{Budget{PerDay: 5, PerMonth: 10}, true, "8 of 10 tokens requested this month"},
+		{Budget{PerDay: 3, PerMonth: 20}, false, "2 of 3 tokens requested today"},
+		{Budget{PerDay: 2}, true, "2 of 2 tokens requested today"},
 	} {
 		a := Asked{Budget: c.budget}
 		a.Day, a.Month = 2, 8
@@ -183,10 +183,10 @@ func TestAsked_IsExportedAsMetrics(t *testing.T) {
 	w.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("s"), Provider: w.idp, Budget: Budget{PerMonth: 1000}})
 	w.mustToken()
 	err := testutil.GatherAndCompare(w.reg, strings.NewReader(`
-# HELP orthanc_oauth_token_budget Tokens that TokenBudget allows for, by period.
+# HELP orthanc_oauth_token_budget Number of token requests that TokenBudget allows, by period.
 # TYPE orthanc_oauth_token_budget gauge
 orthanc_oauth_token_budget{period="month",server="pacs"} 1000
-# HELP orthanc_oauth_tokens_without_sharing How many it would be this month, at the least, if each instance asked for itself.
+# HELP orthanc_oauth_tokens_without_sharing Minimum number of token requests that the fleet would have made this month without sharing tokens.
 # TYPE orthanc_oauth_tokens_without_sharing gauge
 orthanc_oauth_tokens_without_sharing{server="pacs"} 1
 `), "orthanc_oauth_token_budget", "orthanc_oauth_tokens_without_sharing")

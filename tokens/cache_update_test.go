@@ -278,7 +278,7 @@ func TestInvalidate_AppliesLocallyIfTheBackendFails(t *testing.T) {
 		}
 		w.expectToken("tok-2")
 		twin.expectSuccess("tok-2")
-		if !strings.Contains(w.log.String(), "token deleted on this instance only, others not reached") {
+		if !strings.Contains(w.log.String(), "token deleted on this instance only, could not reach the others") {
 			t.Error("not logged")
 		}
 	})

@@ -54,7 +54,7 @@ func TestNewError_IncludesProviderMessageOnTheRequestingNode(t *testing.T) {
 	}
 	// Only the error code of a peer's refusal reaches this node.
 	e := newError("pacs", &backend.Refusal{Code: "AUTH-001", RetryAfter: time.Minute})
-	if !e.Words.IsZero() || e.Hint != hintPeerRefused || !strings.Contains(e.Error(), "asked by another node") {
+	if !e.Words.IsZero() || e.Hint != hintPeerRefused || !strings.Contains(e.Error(), "token request of another instance") {
 		t.Errorf("of a peer: %+v", e)
 	}
 	if !errors.As(e, new(*backend.Refusal)) {
@@ -64,7 +64,7 @@ func TestNewError_IncludesProviderMessageOnTheRequestingNode(t *testing.T) {
 
 // Every node can show the hint, whichever node made the token request.
 func TestNewError_IncludesTheHintFromAnotherNode(t *testing.T) {
-	const hint = "Google: there is no such client; check ClientId"
+	const hint = "Google: the client does not exist; check ClientId"
 	inner := &provider.Error{Code: provider.CodeCredentials, Hint: hint, Words: provider.Words{Description: "canary"}}
 	for _, err := range []error{inner, &provider.Error{Code: provider.CodeCredentials, Err: fmt.Errorf("breaker: %w", inner)}} {
 		crossed, _ := errors.AsType[*backend.Refusal](toRefusal(err, nil))
@@ -72,7 +72,7 @@ func TestNewError_IncludesTheHintFromAnotherNode(t *testing.T) {
 			t.Fatalf("%q with %q", crossed.Code, crossed.Clue)
 		}
 		e := newError("pacs", &backend.Refusal{Code: crossed.Code, Clue: crossed.Clue, RetryAfter: time.Minute})
-		if e.Code != provider.CodeCredentials || e.Hint != "another node found: "+hint || !strings.Contains(e.Error(), "(AUTH-001)") {
+		if e.Code != provider.CodeCredentials || e.Hint != hint+" (reported by another instance)" || !strings.Contains(e.Error(), "(AUTH-001)") {
 			t.Errorf("%s, %v; hint %q", e.Code, e, e.Hint)
 		}
 	}

@@ -17,7 +17,7 @@ import (
 // want is false.
 func (p *testProcess) checkEarlyExpiryWarning(want bool) {
 	p.t.Helper()
-	n := strings.Count(p.log.String(), "tokens are repeatedly refused before they expire")
+	n := strings.Count(p.log.String(), "archive repeatedly rejects tokens before they expire")
 	if want && n != 1 || !want && n != 0 {
 		p.t.Errorf("logged %d times, want %v", n, want)
 	}

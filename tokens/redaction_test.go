@@ -115,7 +115,7 @@ func TestCanary_NoSinkShowsTokensOrSecrets(t *testing.T) {
 	if tok.Header() != "Bearer "+canary {
 		t.Error("the token is lost")
 	}
-	if !strings.Contains(w.log.String(), "cannot replace it") {
+	if !strings.Contains(w.log.String(), "cannot be replaced") {
 		t.Error("the log has not seen the refusal")
 	}
 }

@@ -46,7 +46,7 @@ func TestRejection_FiftyRejectedRequestsCostOneAcquisition(t *testing.T) {
 		if p.requestCount() != 2 {
 			t.Errorf("%d acquisitions", p.requestCount())
 		}
-		if n := strings.Count(w.log.String(), "refused token replaced"); n != 1 {
+		if n := strings.Count(w.log.String(), "rejected token replaced"); n != 1 {
 			t.Errorf("logged %d times", n)
 		}
 	})

@@ -174,7 +174,7 @@ func networkCases() []networkCase {
 		{
 			name: "behind NAT", nat: true, peers: []string{"141.14.1.1", "141.14.1.2"},
 			extraGossip: sameForAll(map[string]any{"AllowedCIDRs": []string{"0.0.0.0/0"}}),
-			hosts:       withProblems(threeHosts(behind), `member "n2" says it is at 192.168.1.2:7946`, `member "n2" says it is at 192.168.1.2:7946`, "cannot call this node at 192.168.1.2:7946 and sees it come from 141.14.1.99"),
+			hosts:       withProblems(threeHosts(behind), `peer "n2" advertises the address 192.168.1.2:7946`, `peer "n2" advertises the address 192.168.1.2:7946`, "cannot connect to this instance at 192.168.1.2:7946 and sees it come from 141.14.1.99"),
 		},
 		{
 			name: "behind NAT, with AdvertiseAddr", nat: true, grants: 1, peers: []string{"141.14.1.1", "141.14.1.2"},
@@ -211,15 +211,15 @@ func networkCases() []networkCase {
 		{
 			name: "TCP shut by a firewall", peers: threeAddresses("10.20.0.%d"),
 			hosts: withProblems(threeHosts(func(i int) hostConfig { return lanHost(fmt.Sprintf("10.20.0.%d/16", i)) }),
-				`"n2" says it is at 10.20.0.3:7946`, `"n2" says it is at 10.20.0.3:7946`, "cannot call this node at 10.20.0.3:7946"),
+				`"n2" advertises the address 10.20.0.3:7946`, `"n2" advertises the address 10.20.0.3:7946`, "cannot connect to this instance at 10.20.0.3:7946"),
 			extraGossip: func(i int) map[string]any { return map[string]any{"Name": "n" + strconv.Itoa(i)} },
 			change: func(t *testing.T, f *networkFixture) {
 				must(t, f.places[2].setFilter([]string{"-A INPUT -p tcp --syn --dport 7946 -j DROP"}))
 			},
 		},
 		{
-			name: "only the node's own addresses as peers", peers: []string{"10.20.0.1", "127.0.0.1"},
-			hosts: withProblems([]hostConfig{lanHost("10.20.0.1/16")}, "every address of Peers is this node's own"),
+			name: "peers that are one's own", peers: []string{"10.20.0.1", "127.0.0.1"},
+			hosts: withProblems([]hostConfig{lanHost("10.20.0.1/16")}, "every address in Peers belongs to this instance"),
 		},
 	}
 }

@@ -236,7 +236,7 @@ func TestInstanceClient_ExplainsFailedRequests(t *testing.T) {
 	}{
 		{[]string{gone.URL}, "check that Orthanc is running"},
 		{[]string{silent, "--timeout", "100ms"}, "timeout after 100ms"},
-		{[]string{strings.Replace(guarded, "http:", "https:", 1)}, "no TLS at this port"},
+		{[]string{strings.Replace(guarded, "http:", "https:", 1)}, "this port does not use TLS"},
 		{[]string{strings.Replace(secure.URL, "https:", "http:", 1)}, "start the address with https://"},
 		{[]string{rude}, "start the address with https://"},
 		{[]string{guarded}, "requires a login; add --user and --password-file"},

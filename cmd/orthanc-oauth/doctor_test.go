@@ -45,7 +45,7 @@ func TestDoctor_ReportsOnASidecarAndWritesARedactedBundle(t *testing.T) {
 	must(t, p.get(t.Context()))
 	token, bundle := filepath.Join(p.dir, "admin.token"), filepath.Join(t.TempDir(), "bundle.tar.gz")
 	got := runCommand(t, "", "doctor", "--token-file", token, "--bundle", bundle, "http://"+p.admin)
-	for _, want := range []string{"✓  token ", "✓  archive ", "✗  redis  cannot be used: unreachable", "fix: is Redis running", "1 problem to fix."} {
+	for _, want := range []string{"✓  token ", "✓  archive ", "✗  redis  cannot be used: unreachable", "fix: cannot connect to Redis", "1 problem to fix."} {
 		if got.code != exitFailed || !strings.Contains(got.out, want) {
 			t.Errorf("code %d, want %q in\n%s%s", got.code, want, got.out, got.errOut)
 		}

@@ -88,7 +88,7 @@ func renewGossipSecret(t *testing.T, fleet sidecarFleet, blocks []string) {
 		for _, p := range fleet {
 			fleet.mustRunBlock(t, p, "", names.Replace(step))
 		}
-		fleet.waitForLog(t, "secret ring changed", i+1)
+		fleet.waitForLog(t, "gossip key ring changed", i+1)
 		must(t, fleet[0].get(t.Context()))
 	}
 	fleet.waitForOutput(t, blocks[1], next+"  in use\nINSTANCE", "gossip   3  ")

@@ -98,7 +98,7 @@ func TestCheck_NamesTheLimitsOfHealthImaging(t *testing.T) {
 		"Url": "https://dicom-medical-imaging.eu-west-1.amazonaws.com/datastore/0123456789abcdef0123456789abcdef/",
 		"TokenEndpoint": "https://idp.example/token", "ClientId": "id", "ClientSecret": "a-secret-of-more-than-20-characters"}}}}`
 	got := runCommand(t, conf, "check", "-")
-	if got.code != 0 || !strings.Contains(got.errOut, `note: DicomWebOAuth.Servers "aws": AWS HealthImaging takes at most 1 GB`) || !strings.Contains(got.errOut, "ok, 1 server, 0 warnings") {
+	if got.code != 0 || !strings.Contains(got.errOut, `note: DicomWebOAuth.Servers "aws": AWS HealthImaging accepts at most 1 GB`) || !strings.Contains(got.errOut, "ok, 1 server, 0 warnings") {
 		t.Errorf("%+v", got)
 	}
 	var report checkReport

@@ -175,7 +175,7 @@ func TestFetch_AutoReportsTheMostInformativeRefusal(t *testing.T) {
 		{"a page, then the client", jsonResponse(403, htmlPage), jsonResponse(401, client), CodeCredentials, 401, "check ClientId"},
 		{"the client, then no answer", jsonResponse(401, client), nil, CodeCredentials, 401, "check ClientId"},
 		{"the client, then a gateway's fault", jsonResponse(401, client), jsonResponse(502, bare), CodeCredentials, 401, "check ClientId"},
-		{"denied, then the client", jsonResponse(403, denied), jsonResponse(401, client), CodeScope, 403, "denies this client"},
+		{"denied, then the client", jsonResponse(403, denied), jsonResponse(401, client), CodeScope, 403, "denied this client"},
 		{"twice the client", jsonResponse(401, client), jsonResponse(400, client), CodeCredentials, 401, "check ClientId"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -154,11 +154,11 @@ func TestDiscovery_RefusesWhatItCannotTrust(t *testing.T) {
 		status     int
 		text, hint string
 	}{
-		{"another issuer", `{"issuer":"https://evil.example","token_endpoint":"https://evil.example/t"}`, 200, `calls itself \"https://evil.example\"`, ""},
-		{"no issuer", `{"token_endpoint":"https://idp.example/t"}`, 200, "calls itself", ""},
-		{"no endpoint", `{"issuer":"` + issuer + `"}`, 200, "names no token_endpoint", ""},
-		{"http", `{"issuer":"` + issuer + `","token_endpoint":"http://idp.example/t"}`, 200, "is not https", ""},
-		{"http on loopback", `{"issuer":"` + issuer + `","token_endpoint":"http://127.0.0.1/t"}`, 200, "is not https", ""},
+		{"another issuer", `{"issuer":"https://evil.example","token_endpoint":"https://evil.example/t"}`, 200, `names the issuer \"https://evil.example\"`, ""},
+		{"no issuer", `{"token_endpoint":"https://idp.example/t"}`, 200, "names the issuer", ""},
+		{"no endpoint", `{"issuer":"` + issuer + `"}`, 200, "contains no token_endpoint", ""},
+		{"http", `{"issuer":"` + issuer + `","token_endpoint":"http://idp.example/t"}`, 200, "must use https", ""},
+		{"http on loopback", `{"issuer":"` + issuer + `","token_endpoint":"http://127.0.0.1/t"}`, 200, "does not use https", ""},
 		{"a page", `<html>Sign in</html>`, 200, "not a JSON object", "HTML page"},
 		{"too much", `{"issuer":"` + strings.Repeat("x", maxBody), 200, "exceeds", ""},
 		{"nothing there", ``, 404, "status 404", "check the path of Issuer"},

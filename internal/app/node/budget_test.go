@@ -40,7 +40,7 @@ func TestBudget_IsFleetWideAndReportedInStatus(t *testing.T) {
 	for name, n := range map[string]*Node{"a": a, "b": b, "later": later} {
 		eventually(t, func() error {
 			st := n.status(t.Context())
-			if st.Status != "degraded" || !strings.Contains(fmt.Sprint(st.Reasons), "2 of 2 tokens asked for this month") {
+			if st.Status != "degraded" || !strings.Contains(fmt.Sprint(st.Reasons), "2 of 2 tokens requested this month") {
 				return errors.New(name + ": " + fmt.Sprint(st.Status, st.Reasons))
 			}
 			return nil

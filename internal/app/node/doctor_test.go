@@ -113,7 +113,7 @@ var brokenSetUps = []struct {
 	}, "token", "check ClientId and the client secret"},
 	{"the client secret has expired (Entra ID)", envFault{}, func(_ *testing.T, env *doctorEnv) map[string]any {
 		return env.sectionWithRefusal(http.StatusUnauthorized, "invalid_client", "AADSTS7000222: The provided client secret keys for app 'radiology' are expired.")
-	}, "token", "its Value to ClientSecretFile"},
+	}, "token", "its Value in the file named by ClientSecretFile"},
 	{"the tenant in `TokenEndpoint` is wrong (Entra ID)", envFault{}, func(_ *testing.T, env *doctorEnv) map[string]any {
 		return env.sectionWithRefusal(http.StatusBadRequest, "invalid_request", "AADSTS90002: Tenant 'hospital.example.com' not found.")
 	}, "token", "check TenantId"},
@@ -181,10 +181,10 @@ var brokenSetUps = []struct {
 	}, "configuration", "the same TokenEndpoint, ClientId, client secret"},
 	{"Redis is down", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
 		return env.configSection(env.secret, redisSettings(redistest.Prepare(t), nil))
-	}, "redis", "is Redis running"},
+	}, "redis", "cannot connect to Redis"},
 	{"the password of Redis is wrong", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
 		return env.configSection(env.secret, redisSettings(redistest.Start(t, "requirepass canary-redis"), map[string]any{"PasswordFile": secretFile(t, "wrong")}))
-	}, "redis", "Redis rejects Username or Password"},
+	}, "redis", "Redis rejects the user name or password"},
 	{"Redis evicts keys", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
 		s := redistest.Start(t, "maxmemory 4mb", "maxmemory-policy allkeys-lru")
 		for i := range 64 {

@@ -50,10 +50,10 @@ var failureCases = map[string]failureCase{
 	},
 	"wrong tenant": {
 		provider: providerResponse(400, `{"error":"invalid_request","error_description":"AADSTS90002: Tenant 'x' not found.","error_codes":[90002]}`),
-		side:     "token", cause: "Entra ID: there is no such tenant",
+		side:     "token", cause: "Entra ID: the tenant does not exist",
 	},
-	"client secret wrong":          {provider: providerResponse(401, `{"error":"invalid_client"}`), side: "token", cause: "the provider does not accept this client"},
-	"provider throttles":           {provider: &idptest.Response{Kind: idptest.Throttle, RetryAfter: "60"}, side: "token", cause: "the provider throttles"},
+	"client secret wrong":          {provider: providerResponse(401, `{"error":"invalid_client"}`), side: "token", cause: "the identity provider does not accept this client"},
+	"provider throttles":           {provider: &idptest.Response{Kind: idptest.Throttle, RetryAfter: "60"}, side: "token", cause: "the identity provider is throttling"},
 	"provider's CA unknown":        {unknownCA: true, side: "token", cause: "the provider's certificate was issued by a CA that this machine does not trust"},
 	"role missing":                 {gate: idptest.GateScript{Forbid: true}, side: "archive", cause: "the client lacks a permission at the archive, usually a role"},
 	"token not taken":              {gate: idptest.GateScript{RejectStatus: 401}, side: "archive", cause: "the archive does not accept the token"},

@@ -27,7 +27,7 @@ func TestNode_AGigabyteReachesHealthImaging(t *testing.T) {
 	if runtime.ReadMemStats(&memory); memory.Sys > 200<<20 {
 		t.Errorf("took %d MiB of memory", memory.Sys>>20)
 	}
-	if got := d.sendStudy(t, 1_000_000_001); got != http.StatusRequestEntityTooLarge || !strings.Contains(d.logs.String(), "AWS HealthImaging takes at most 1 GB") {
+	if got := d.sendStudy(t, 1_000_000_001); got != http.StatusRequestEntityTooLarge || !strings.Contains(d.logs.String(), "AWS HealthImaging accepts at most 1 GB") {
 		t.Errorf("above the limit: %d\n%s", got, d.logs)
 	}
 	if sizes, _ := d.Uploads(); len(sizes) != 1 || sizes[0] != 999_999_999 {

@@ -174,7 +174,7 @@ func TestNode_HealthImagingAcceptsABearerToken(t *testing.T) {
 	if got := d.sendStudy(t, 4_000_000); got != http.StatusOK {
 		t.Errorf("upload: %d\n%s", got, d.logs)
 	}
-	if res := get(d.node, "/aws/studies/1.2.3"); res.Code != http.StatusNotFound || !strings.Contains(d.logs.String(), "gives out no whole study") {
+	if res := get(d.node, "/aws/studies/1.2.3"); res.Code != http.StatusNotFound || !strings.Contains(d.logs.String(), "cannot return a whole study") {
 		t.Errorf("retrieval of a study: %d\n%s", res.Code, d.logs)
 	}
 }

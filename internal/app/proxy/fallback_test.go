@@ -28,7 +28,7 @@ const (
 	proxyAt        = "10.0.0.3:3128"
 )
 
-const fallbackWarning = "trying the route of the first release"
+const fallbackWarning = "trying the route that the first release used"
 
 // proxiedNetwork is a client whose environment has proxy variables, and the hosts around it.
 type proxiedNetwork struct {

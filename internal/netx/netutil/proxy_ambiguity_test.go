@@ -30,11 +30,11 @@ func mustParse(t *testing.T, text string) *url.URL {
 func TestFindProxyAmbiguity_NamesTheVariableAndTheFix(t *testing.T) {
 	for _, c := range []struct{ url, env, variable, fix string }{
 		{"http://pacs", "HTTP_PROXY=http://svc:canary@proxy:3128", "HTTP_PROXY", "set http_proxy"},
-		{"https://pacs", "https_proxy=http://svc:canary@proxy", "https_proxy", "port into https_proxy"},
-		{"https://pacs", "HTTPS_PROXY=proxy", "HTTPS_PROXY", "port into HTTPS_PROXY"},
+		{"https://pacs", "https_proxy=http://svc:canary@proxy", "https_proxy", "port to https_proxy"},
+		{"https://pacs", "HTTPS_PROXY=proxy", "HTTPS_PROXY", "port to HTTPS_PROXY"},
 		{"https://pacs", "ALL_PROXY=socks5://svc:canary@proxy:9", "ALL_PROXY", "add pacs to no_proxy"},
 		{"https://pacs", "all_proxy=socks://svc:canary@proxy:9", "all_proxy", "set https_proxy"},
-		{"http://pacs", "ALL_PROXY=other:1\nHTTP_PROXY=proxy:3128", "ALL_PROXY", "proxy:3128 of HTTP_PROXY"},
+		{"http://pacs", "ALL_PROXY=other:1\nHTTP_PROXY=proxy:3128", "ALL_PROXY", "proxy:3128 from HTTP_PROXY"},
 		{"https://pacs.lan", "https_proxy=proxy:3128\nno_proxy=.pacs.lan", "no_proxy", "list exactly pacs.lan"},
 		{"https://pacs", "https_proxy=[svc]:canary@proxy:3128", "https_proxy", "percent-encode"},
 

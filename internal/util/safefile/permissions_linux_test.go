@@ -44,7 +44,7 @@ func TestFindExposures_ChecksModes(t *testing.T) {
 		{0o640, nobody, mail, "", "its group can read it: chmod g-r f"},
 		{0o644, nobody, mail, "", "every user of this machine can read it: chmod g-r,o-r f"},
 		{0o664, nobody, mail, "its group can write it: chmod g-w f", "every user of this machine can read it, and its group can write it: chmod g-rw,o-r f"},
-		{0o644, 0, 0, "", "every user of this machine can read it: chmod 600 f (or, if its reader is not root: chgrp GROUP-OF-THE-SERVICE f && chmod 640 f)"},
+		{0o644, 0, 0, "", "every user of this machine can read it: chmod 600 f (or, if the service does not run as root: chgrp GROUP-OF-THE-SERVICE f && chmod 640 f)"},
 		{0o646, nobody, mail, "every user of this machine can write it: chmod o-w f", "every user of this machine can read and write it: chmod g-r,o-rw f"},
 	} {
 		must(t, os.Chown(path, c.user, c.group))

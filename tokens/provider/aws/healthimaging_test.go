@@ -12,13 +12,13 @@ func TestCheckURL(t *testing.T) {
 		{"https://dicom-medical-imaging.eu-west-1.amazonaws.com" + id + "/", "", "eu-west-1"},
 		{"https://dicom-medical-imaging.us-east-1.amazonaws.com" + id, "us-east-1", "us-east-1"},
 		{"https://vpce-1.example.com" + id, "us-east-1", "us-east-1"},
-		{"https://vpce-1.example.com" + id, "", "names no region"},
+		{"https://vpce-1.example.com" + id, "", "contains no region"},
 		{"https://dicom-medical-imaging.eu-west-1.amazonaws.com" + id, "us-east-1", "remove Region"},
-		{"https://dicom-medical-imaging.eu-west-1.amazonaws.com" + id, "Ireland", "as eu-west-1 is"},
-		{"https://medical-imaging.eu-west-1.amazonaws.com" + id, "", "another API"},
-		{"https://runtime-medical-imaging.eu-west-1.amazonaws.com" + id, "", "another API"},
+		{"https://dicom-medical-imaging.eu-west-1.amazonaws.com" + id, "Ireland", "such as eu-west-1"},
+		{"https://medical-imaging.eu-west-1.amazonaws.com" + id, "", "API other than DICOMweb"},
+		{"https://runtime-medical-imaging.eu-west-1.amazonaws.com" + id, "", "API other than DICOMweb"},
 		{"https://dicom-medical-imaging.eu-west-1.amazonaws.com/", "", "name a data store"},
-		{"http://dicom-medical-imaging.eu-west-1.amazonaws.com" + id, "", "https only"},
+		{"http://dicom-medical-imaging.eu-west-1.amazonaws.com" + id, "", "requires https"},
 	} {
 		u, _ := url.Parse(c.url)
 		got, err := CheckURL(u, c.region)

@@ -180,7 +180,7 @@ func TestSource_STSSaysWhatIsWrong(t *testing.T) {
 	}
 	cfg.WebIdentityTokenFile = writeTempFile(t, " \n")
 	before := len(cloud.Calls())
-	if _, err := newSource(t, cfg).Fetch(t.Context()); err == nil || !strings.Contains(err.Error(), "holds no token") || len(cloud.Calls()) != before {
+	if _, err := newSource(t, cfg).Fetch(t.Context()); err == nil || !strings.Contains(err.Error(), "contains no token") || len(cloud.Calls()) != before {
 		t.Errorf("empty token file: %v after %d requests", err, len(cloud.Calls())-before)
 	}
 }
@@ -200,11 +200,11 @@ func TestSource_ErrorsCarryHints(t *testing.T) {
 		{"EKS", nil, provider.CodeConnection, "eks-pod-identity-agent", "connection refused"},
 		{"EKS", awstest.Respond(400, "(AccessDeniedException): Unauthorized Exception! EKS does not have permissions to assume the associated role."), provider.CodeAcquisition, "pod identity association", "permissions to assume the associated role"},
 		{"ECS", awstest.Respond(400, `{"code":"InvalidIdInRequest","message":"CredentialsV2Request: ID not found","HTTPErrorCode":400}`), provider.CodeAcquisition, "role of the ECS task", "ID not found"},
-		{"STS", cloud.Refuse("Throttling", "Rate exceeded"), provider.CodeUnavailable, "throttles", "Rate exceeded"},
-		{"STS", cloud.Refuse("ValidationError", "Request ARN is invalid"), provider.CodeCredentials, "correct that one", "Request ARN is invalid"},
+		{"STS", cloud.Refuse("Throttling", "Rate exceeded"), provider.CodeUnavailable, "is throttling", "Rate exceeded"},
+		{"STS", cloud.Refuse("ValidationError", "Request ARN is invalid"), provider.CodeCredentials, "correct the value named", "Request ARN is invalid"},
 		{"STS", cloud.Refuse("AccessDenied", "Not authorized to perform sts:AssumeRoleWithWebIdentity"), provider.CodeScope, "trust policy", "Not authorized"},
-		{"STS", cloud.Refuse("IDPRejectedClaim", "The claim was revoked"), provider.CodeCredentials, "issuer of the token", "claim was revoked"},
-		{"STS", cloud.Refuse("PackedPolicyTooLarge", "Too large"), provider.CodeAcquisition, "refuses the request", "Too large"},
+		{"STS", cloud.Refuse("IDPRejectedClaim", "The claim was revoked"), provider.CodeCredentials, "rejected by its issuer", "claim was revoked"},
+		{"STS", cloud.Refuse("PackedPolicyTooLarge", "Too large"), provider.CodeAcquisition, "refused the request", "Too large"},
 	} {
 		cfg := configs[c.platform]
 		if c.fault == nil {
@@ -270,7 +270,7 @@ func TestSource_RoleOfAnotherAccountIsAnError(t *testing.T) {
 	for _, platform := range []string{"ECS", "EC2", "EKS"} {
 		cfg := configs[platform]
 		cfg.RoleARN = "arn:aws:iam::999999999999:role/123456789012/orthanc"
-		if _, err := newSource(t, cfg).Fetch(t.Context()); err == nil || !strings.Contains(err.Error(), "RoleArn is not the role") {
+		if _, err := newSource(t, cfg).Fetch(t.Context()); err == nil || !strings.Contains(err.Error(), "RoleArn differs from") {
 			t.Errorf("%s: %v", platform, err)
 		}
 	}
@@ -296,7 +296,7 @@ func TestSource_ConfiguredRoleMustMatchTheMachine(t *testing.T) {
 			t.Errorf("%s: principal %q, %v", platform, s.Principal(), err)
 		}
 		cfg.RoleARN = role + "-admin"
-		if _, err := newSource(t, cfg).Fetch(t.Context()); err == nil || !strings.Contains(err.Error(), "RoleArn is not the role") {
+		if _, err := newSource(t, cfg).Fetch(t.Context()); err == nil || !strings.Contains(err.Error(), "RoleArn differs from") {
 			t.Errorf("%s: another role than configured: %v", platform, err)
 		}
 	}
@@ -309,7 +309,7 @@ func TestSource_Profile(t *testing.T) {
 	name := writeTempFile(t, content)
 	for profile, want := range map[string]string{
 		"default": "AKIADEFAULT\none\n", "orthanc": "AKIAORTHANC\na=b/c+d\n",
-		"sso": "it has sso_session and no keys", "half": "is missing", "other": "no such profile",
+		"sso": "uses sso_session instead of access keys", "half": "is missing", "other": "the profile does not exist",
 	} {
 		r, err := newSource(t, aws.Config{Profile: profile, ProfileFile: name}).Fetch(t.Context())
 		if got := r.AccessToken.Reveal(); got != want && (err == nil || !strings.Contains(err.Error(), want)) {
@@ -345,14 +345,14 @@ func TestNewSource_SaysWhatIsWrong(t *testing.T) {
 		"exactly one of":     {},
 		"set exactly one":    {AccessKeyID: "AKIA", SecretAccessKey: secret, Platform: true},
 		"is missing":         {AccessKeyID: "AKIA"},
-		"needs its Session":  {AccessKeyID: "ASIA", SecretAccessKey: secret},
-		"needs RoleArn":      {WebIdentityTokenFile: "f", Region: "eu-west-1"},
-		"needs Region":       {WebIdentityTokenFile: "f", RoleARN: role},
-		"not that of a role": {Platform: true, RoleARN: "orthanc"},
-		"forbids it": {Platform: true, Getenv: func(name string) string {
+		"requires SessionToken":  {AccessKeyID: "ASIA", SecretAccessKey: secret},
+		"requires RoleArn":      {WebIdentityTokenFile: "f", Region: "eu-west-1"},
+		"requires Region":       {WebIdentityTokenFile: "f", RoleARN: role},
+		"not the ARN of a role": {Platform: true, RoleARN: "orthanc"},
+		"turns it off": {Platform: true, Getenv: func(name string) string {
 			return map[string]string{"AWS_EC2_METADATA_DISABLED": "true"}[name]
 		}},
-		"by http": {Platform: true, Getenv: func(name string) string {
+		"over plain http": {Platform: true, Getenv: func(name string) string {
 			return map[string]string{"AWS_CONTAINER_CREDENTIALS_FULL_URI": "http://169.254.170.99/"}[name]
 		}},
 	} {

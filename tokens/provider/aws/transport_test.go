@@ -184,7 +184,7 @@ func TestTransport_AFleetSharesASession(t *testing.T) {
 
 func TestLimitOf(t *testing.T) {
 	for request, want := range map[string]string{
-		"GET /studies/1.2.3": "retrieve instances", "GET /studies/1.2.3/series/4": "retrieve instances", "GET /studies/1.2.3/series": "",
+		"GET /studies/1.2.3": "retrieve single instances", "GET /studies/1.2.3/series/4": "retrieve single instances", "GET /studies/1.2.3/series": "",
 		"POST /studies": "at most 1 GB",
 	} {
 		method, path, _ := strings.Cut(request, " ")

@@ -172,20 +172,20 @@ func TestFetch_SaysWhatIsWrong(t *testing.T) {
 		hint      string
 	}{
 		{"not assigned", vm, azure.Config{ClientID: "c2"}, nil, provider.CodeCredentials, false, "not assigned to this machine"},
-		{"several", vm, azure.Config{}, cloudtest.Respond(400, `{"error":"invalid_request","error_description":"Multiple user assigned identities exist, please specify the clientId / resourceId of the identity in the token request"}`), provider.CodeCredentials, false, "name one by"},
+		{"several", vm, azure.Config{}, cloudtest.Respond(400, `{"error":"invalid_request","error_description":"Multiple user assigned identities exist, please specify the clientId / resourceId of the identity in the token request"}`), provider.CodeCredentials, false, "select one with"},
 		{"404", vm, azure.Config{}, cloudtest.Refuse(404), provider.CodeUnavailable, true, "being updated"},
 		{"410", vm, azure.Config{}, cloudtest.Refuse(410), provider.CodeUnavailable, true, "being updated"},
-		{"429", vm, azure.Config{}, cloudtest.Throttle(0), provider.CodeUnavailable, false, "throttles"},
-		{"429 with a time", vm, azure.Config{}, cloudtest.Throttle(time.Minute), provider.CodeUnavailable, false, "throttles"},
+		{"429", vm, azure.Config{}, cloudtest.Throttle(0), provider.CodeUnavailable, false, "is throttling"},
+		{"429 with a time", vm, azure.Config{}, cloudtest.Throttle(time.Minute), provider.CodeUnavailable, false, "is throttling"},
 		{"500", vm, azure.Config{}, cloudtest.Refuse(500), provider.CodeUnavailable, true, "busy"},
-		{"redirect", vm, azure.Config{}, cloudtest.Redirect("https://login.example/"), provider.CodeResponse, false, "something else answers"},
-		{"page", vm, azure.Config{}, cloudtest.Respond(200, "<html>"+canary), provider.CodeResponse, false, "something else answers"},
+		{"redirect", vm, azure.Config{}, cloudtest.Redirect("https://login.example/"), provider.CodeResponse, false, "the response did not come from"},
+		{"page", vm, azure.Config{}, cloudtest.Respond(200, "<html>"+canary), provider.CodeResponse, false, "the response did not come from"},
 		{"old environment", map[string]string{"IDENTITY_ENDPOINT": appService["IDENTITY_ENDPOINT"], "IDENTITY_HEADER": "old"}, azure.Config{}, nil, provider.CodeCredentials, false, "restart the app"},
 		{"a pod's workload identity", aks, azure.Config{ClientID: "c2"}, nil, provider.CodeAcquisition, false, "set UseWorkloadIdentity"},
-		{"intercepted", vm, azure.Config{}, cloudtest.Respond(403, "failed to refresh token"), provider.CodeScope, false, "something else answers"},
+		{"intercepted", vm, azure.Config{}, cloudtest.Respond(403, "failed to refresh token"), provider.CodeScope, false, "the response did not come from"},
 		{"App Service, not assigned", appService, azure.Config{}, cloudtest.Respond(400, `{"statusCode":400,"message":"No User Assigned or Delegated Managed Identity found for specified ClientId/ResourceId/PrincipalId."}`), provider.CodeCredentials, false, "not assigned to this machine"},
-		{"App Service, set up wrong", appService, azure.Config{}, cloudtest.Respond(500, `{"statusCode":500,"message":"An unexpected error occured while fetching the AAD Token."}`), provider.CodeUnavailable, true, "If it lasts, check how the identity is set up"},
-		{"Entra ID's words", vm, azure.Config{}, cloudtest.Respond(400, `{"error":"invalid_resource","error_description":"AADSTS500011: The resource principal was not found"}`), provider.CodeScope, false, "the tenant does not know"},
+		{"App Service, set up wrong", appService, azure.Config{}, cloudtest.Respond(500, `{"statusCode":500,"message":"An unexpected error occured while fetching the AAD Token."}`), provider.CodeUnavailable, true, "If the error persists, check the identity's setup"},
+		{"Entra ID's words", vm, azure.Config{}, cloudtest.Respond(400, `{"error":"invalid_resource","error_description":"AADSTS500011: The resource principal was not found"}`), provider.CodeScope, false, "does not exist in this tenant"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cloud := &cloudtest.Cloud{Assigned: []string{"c1"}, IdentityHeader: canary}
@@ -210,7 +210,7 @@ func TestFetch_UnreachableServiceGetsAHint(t *testing.T) {
 	for _, c := range []struct {
 		env  map[string]string
 		hint string
-	}{{vm, "not a machine of Azure's"}, {aks, "set UseWorkloadIdentity"}, {containers, "after a start it needs some seconds"}, {arc, "azcmagent show"}} {
+	}{{vm, "Outside Azure, use a certificate"}, {aks, "set UseWorkloadIdentity"}, {containers, "it needs a few seconds after a start"}, {arc, "azcmagent show"}} {
 		cfg := machineConfig(azure.Config{}, c.env)
 		cfg.Transport = transport
 		m, err := azure.New(cfg)
@@ -238,7 +238,7 @@ func TestFetch_SlowServiceEndsWithinAFlight(t *testing.T) {
 			t.Fatal(err)
 		}
 		began := time.Now()
-		if e := mustFailFetch(t, m); e.Code != provider.CodeTimeout || !strings.Contains(e.Hint, "did not answer") {
+		if e := mustFailFetch(t, m); e.Code != provider.CodeTimeout || !strings.Contains(e.Hint, "did not respond") {
 			t.Errorf("%v, hint %q", e, e.Hint)
 		}
 		if took := time.Since(began); took > provider.DefaultTimeout {
@@ -274,10 +274,10 @@ func TestNew_RejectsInvalidConfigurations(t *testing.T) {
 		cfg azure.Config
 		env map[string]string
 	}{
-		"set one of them":   {azure.Config{ClientID: "a", ObjectID: "b"}, vm},
+		"set only one of":   {azure.Config{ClientID: "a", ObjectID: "b"}, vm},
 		"Service Fabric":    {azure.Config{}, map[string]string{"IDENTITY_SERVER_THUMBPRINT": "x", "IDENTITY_ENDPOINT": "https://localhost", "IDENTITY_HEADER": "x"}},
 		"Cloud Shell":       {azure.Config{}, map[string]string{"MSI_ENDPOINT": "http://localhost"}},
-		"neither https nor": {azure.Config{}, map[string]string{"IDENTITY_ENDPOINT": "http://evil.example/msi/token", "IDENTITY_HEADER": canary}},
+		"must use https, or be on this machine": {azure.Config{}, map[string]string{"IDENTITY_ENDPOINT": "http://evil.example/msi/token", "IDENTITY_HEADER": canary}},
 	} {
 		_, err := azure.New(machineConfig(c.cfg, c.env))
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), canary) {

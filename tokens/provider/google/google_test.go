@@ -224,12 +224,12 @@ func TestFetch_MetadataServer(t *testing.T) {
 		code      provider.Code
 		hint      string
 	}{
-		{cloudtest.Refuse(404), false, provider.CodeAcquisition, "not a machine of Google's"},
+		{cloudtest.Refuse(404), false, provider.CodeAcquisition, "is not in Google Cloud"},
 		{cloudtest.Refuse(503), true, provider.CodeUnavailable, "busy"},
 		{cloudtest.Respond(403, "Unable to generate access token; IAM returned 403 Forbidden: Permission 'iam.serviceAccounts.getAccessToken' denied on resource (or it may not exist)."), false, provider.CodeScope, "roles/iam.workloadIdentityUser"}, // GKE
-		{cloudtest.Throttle(0), false, provider.CodeUnavailable, "throttles"},
-		{cloudtest.Respond(200, `{"access_token":"`+canary+`","expires_in":3600}`), false, provider.CodeResponse, "not a machine of Google's"},
-		{cloudtest.Redirect("/elsewhere"), false, provider.CodeResponse, "not a machine of Google's"},
+		{cloudtest.Throttle(0), false, provider.CodeUnavailable, "is throttling"},
+		{cloudtest.Respond(200, `{"access_token":"`+canary+`","expires_in":3600}`), false, provider.CodeResponse, "is not in Google Cloud"},
+		{cloudtest.Redirect("/elsewhere"), false, provider.CodeResponse, "is not in Google Cloud"},
 	} {
 		c.QueueFaults(f.fault)
 		e := mustFailFetch(t, newProvider(t, google.Config{Transport: transport}))
@@ -247,7 +247,7 @@ func TestFetch_GKEsMetadataServerIsNotUpYet(t *testing.T) {
 	if e := mustFailFetch(t, newProvider(t, google.Config{Credentials: gone.text(t)})); !strings.Contains(e.Hint, "token_uri in the credential file") {
 		t.Errorf("no Google either: %v, hint %q", e, e.Hint)
 	}
-	if e := mustFailFetch(t, newProvider(t, google.Config{Transport: transport})); e.Reach != provider.Unreachable || !strings.Contains(e.Hint, "some seconds after a pod's start") {
+	if e := mustFailFetch(t, newProvider(t, google.Config{Transport: transport})); e.Reach != provider.Unreachable || !strings.Contains(e.Hint, "a few seconds after the pod starts") {
 		t.Errorf("%v %v, hint %q", e.Reach, e, e.Hint)
 	}
 }
@@ -265,8 +265,8 @@ func TestFetch_SaysWhatIsWrong(t *testing.T) {
 		{"service account", "client_email", "gone@x", 400, "disabled, deleted or misspelled"},
 		{"service account", "private_key_id", "old", 400, "create a new key file"},
 		{"user", "refresh_token", "revoked-" + canary, 400, "sign in again"},
-		{"pool, file", "credential_source", map[string]any{"file": "/missing"}, 0, "the platform has to provide"},
-		{"pool, file", "audience", "pool", 400, "workload identity pool does not take"},
+		{"pool, file", "credential_source", map[string]any{"file": "/missing"}, 0, "check that the platform provides it"},
+		{"pool, file", "audience", "pool", 400, "workload identity pool does not accept"},
 		{"pool, file", "service_account_impersonation_url", srv.URL + "/v1/projects/-/serviceAccounts/x:generateAccessToken", 403, "roles/iam.workloadIdentityUser"},
 	} {
 		t.Run(w.file+" "+w.field, func(t *testing.T) {
@@ -358,21 +358,21 @@ func TestNew_RejectsInvalidFiles(t *testing.T) {
 		value       any
 		want        string
 	}{
-		{"service account", "private_key", "", "missing, or not PEM"},
-		{"service account", "private_key", "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n", "cannot be read"},
-		{"service account", "private_key", pkcs8(t, ec), "want an RSA key"},
+		{"service account", "private_key", "", "missing, or not in PEM format"},
+		{"service account", "private_key", "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n", "cannot be parsed"},
+		{"service account", "private_key", pkcs8(t, ec), "must be an RSA key"},
 		{"service account", "client_email", "", "client_email"},
-		{"service account", "token_uri", "http://google.example/", "not https"},
-		{"user", "refresh_token", "", "one is missing"},
+		{"service account", "token_uri", "http://google.example/", "must use https"},
+		{"user", "refresh_token", "", "one of them is missing"},
 		{"service account", "type", "gdch_service_account", "not supported"},
 		{"service account", "type", "", `"type" is missing`},
-		{"service account", "type", 1, "not the JSON"},
+		{"service account", "type", 1, "not a JSON credential file"},
 		{"pool, file", "credential_source", map[string]any{}, "either file or url"},
 		{"pool, file", "credential_source", map[string]any{"environment_id": "aws1"}, "AWS"},
-		{"pool, file", "credential_source", map[string]any{"executable": map[string]any{"command": "x"}}, "not run"},
-		{"pool, file", "credential_source", map[string]any{"url": "http://evil.example/"}, "neither https nor"},
+		{"pool, file", "credential_source", map[string]any{"executable": map[string]any{"command": "x"}}, "running a program"},
+		{"pool, file", "credential_source", map[string]any{"url": "http://evil.example/"}, "must use https, or be on this machine"},
 		{"pool, file", "credential_source", map[string]any{"file": "x", "format": map[string]any{"type": "json"}}, "subject_token_field_name"},
-		{"pool, file", "workforce_pool_user_project", "1", "for people"},
+		{"pool, file", "workforce_pool_user_project", "1", "workforce pools are not supported"},
 		{"pool, file", "audience", "", "audience"},
 		{"impersonated by a user", "source_credentials", nil, "source_credentials"},
 		{"impersonated by a user", "source_credentials", credentialFile{"type": "x"}, "not supported"},

@@ -159,7 +159,7 @@ func failingScene() *nodeScene {
 	azure, night := &s.servers[0], &s.servers[1]
 	azure.TokenValid, azure.HasCachedToken, azure.ExpiresIn, azure.LastErrorCode = false, false, 0, "AUTH-001"
 	azure.LastError = "invalid_client: AADSTS7000222: The provided client secret keys for app '5a1c' are expired. Trace ID: 6f1e"
-	azure.Hint = "Entra ID: the client secret has expired; add one under Certificates & secrets and write its Value to ClientSecretFile"
+	azure.Hint = "Entra ID: the client secret has expired; create a new secret under Certificates & secrets, and save its Value in the file named by ClientSecretFile"
 	azure.TokenProblem = problem.FromTokenStatus(tokens.SourceStatus{LastError: "AUTH-001", Hint: azure.Hint})
 	azure.LastSent, azure.LastDay.Failed[23] = ago(26*time.Minute), 8
 	night.Archive = transfers.ArchiveStatus{
@@ -174,7 +174,7 @@ func failingScene() *nodeScene {
 	s.failures = append([]transfers.Failure{
 		{
 			Time: time.Now().Add(-40 * time.Second), Server: "azure", Operation: "STOW", RequestID: "a3c1f09be2d47715", Side: "token", ErrorCode: "AUTH-001",
-			Cause: "Entra ID: the client secret has expired", Advice: "add one under Certificates & secrets and write its Value to ClientSecretFile", Size: 3_000_000,
+			Cause: "Entra ID: the client secret has expired", Advice: "create a new secret under Certificates & secrets, and save its Value in the file named by ClientSecretFile", Size: 3_000_000,
 		},
 		{
 			Time: time.Now().Add(-4 * time.Minute), Server: "teleradiology", Operation: "STOW", RequestID: "b3c1f09be2d47715", Side: "archive", ErrorCode: "NET-002",
@@ -182,7 +182,7 @@ func failingScene() *nodeScene {
 		},
 	}, s.failures...)
 	s.status.OtherReasons = []string{
-		"gossip: unreachable; member orthanc-3 says it is at 172.17.0.1:7946, and nobody answers there; set Gossip.AdvertiseAddr there",
+		"gossip: unreachable; member orthanc-3 advertises the address 172.17.0.1:7946, and nobody answers there; set Gossip.AdvertiseAddr there",
 	}
 	return s
 }
