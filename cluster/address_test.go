@@ -241,7 +241,7 @@ func TestPeers_ListOfOnlyOwnAddressesIsReported(t *testing.T) {
 		l.net.SetDNS("me.example", nodeIP(0))
 		c := l.startNode(0, func(c *Config) { c.Peers = []string{nodeIP(0), "me.example", "127.0.0.1"} })
 		waitFor(t, 5*time.Second, func() error {
-			if s := c.Status(); !strings.Contains(s.JoinError, "own") || !strings.Contains(s.JoinError, "Peers") {
+			if s := c.Status(); !strings.Contains(s.JoinError, "belongs to this instance") || !strings.Contains(s.JoinError, "Peers") {
 				return fmt.Errorf("join error %q", s.JoinError)
 			}
 			return nil
@@ -272,7 +272,7 @@ func TestTrouble_DistinguishesAWrongSecretFromNoResponse(t *testing.T) {
 			c := l.startNode(1, func(c *Config) { c.Peers, c.Secrets = []string{nodeIP(0), nodeIP(2)}, [][]byte{[]byte(own)} })
 			waitFor(t, 10*time.Second, func() error {
 				state, reason := c.Trouble()
-				if state != StateAlone || !strings.Contains(reason, "another secret key") || !strings.Contains(reason, advice) || strings.Contains(c.Status().JoinError, "x509") {
+				if state != StateAlone || !strings.Contains(reason, "different gossip secret") || !strings.Contains(reason, advice) || strings.Contains(c.Status().JoinError, "x509") {
 					return fmt.Errorf("%s: %s, join error %s", state, reason, c.Status().JoinError)
 				}
 				return nil

@@ -88,9 +88,12 @@ func newEndpointConnector(endpoint *url.URL, rt http.RoundTripper) *endpointConn
 	return &endpointConnector{endpoint: endpoint, transport: t}
 }
 
-// proxyError means that the proxy refused a CONNECT. It keeps only the status, which says nothing
-// about the provider, because the proxy's text could repeat its credentials.
-type proxyError struct{ status int }
+// proxyError means that the proxy refused a CONNECT. It keeps none of the proxy's text, which could
+// repeat its credentials. The status says nothing about the provider.
+type proxyError struct {
+	status int
+	auth   netutil.ProxyAuth
+}
 
 // Error implements error.
 func (e *proxyError) Error() string {
@@ -107,7 +110,7 @@ func checkProxyConnect(previous connectHook) connectHook {
 			}
 		}
 		if resp.StatusCode != http.StatusOK {
-			return &proxyError{resp.StatusCode}
+			return &proxyError{status: resp.StatusCode, auth: netutil.ParseProxyAuth(resp.Header)}
 		}
 		return nil
 	}

@@ -432,7 +432,7 @@ func TestFetch_NamesTheFailingStepAndAHint(t *testing.T) {
 		"our certificate is required, TLS 1.3": {"certificate required", "client certificate"},
 		"no common version":                    {"protocol version", "its TLS versions and ciphers"},
 		"the proxy is away":                    {"proxyconnect", "HttpProxy"},
-		"CONNECT 407":                          {"the proxy responded to CONNECT with status 407", "user and password in HttpProxy"},
+		"CONNECT 407":                          {"the proxy responded to CONNECT with status 407", "user name and password in HttpProxy"},
 		"CONNECT 502":                          {"status 502", "allow them at the proxy"},
 		"CONNECT reset":                        {"reset", "HttpProxy"},
 		"reset":                                {"reset", "did not respond to the token request"},

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"orthanc-oauth/internal/netx/netutil"
 )
 
 // Limits, in characters, on how much of a provider's error response is kept.
@@ -96,6 +98,7 @@ type errorResponse struct {
 
 	challenge                           string // the whole WWW-Authenticate header; its parameters follow
 	challengeCode, challengeDescription string
+	proxyAuth                           netutil.ProxyAuth
 
 	body       string // empty if the body must not be shown
 	html, json bool
@@ -121,7 +124,7 @@ type wireError struct {
 
 // parseErrorResponse extracts the error details from a response's header and body.
 func parseErrorResponse(h http.Header, body []byte) errorResponse {
-	var s errorResponse
+	s := errorResponse{proxyAuth: netutil.ParseProxyAuth(h)}
 	s.challenge = strings.Join(h.Values("WWW-Authenticate"), ", ")
 	s.challengeCode, s.challengeDescription = parseChallenge(s.challenge)
 	body = bytes.TrimPrefix(body, []byte("\xef\xbb\xbf"))

@@ -3,6 +3,7 @@ package provider
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/url"
@@ -200,6 +201,12 @@ func matchHintRule(e *Error, parsed *errorResponse, endpoint *url.URL) (found hi
 	if e.Status == 0 {
 		return hintRule{hint: networkHint(e)}
 	}
+	if e.Status == http.StatusProxyAuthRequired {
+		return hintRule{hint: proxyAuthHint(parsed.proxyAuth)}
+	}
+	if _, tooLarge := errors.AsType[*tokenSizeError](e.Err); tooLarge {
+		return hintRule{hint: fmt.Sprintf("the token is larger than the limit of %d KiB; at the identity provider, remove claims such as groups or roles from this client's tokens", maxToken>>10)}
+	}
 	codes, text := parsed.entraCodes(), parsed.searchText()
 	var codeRule hintRule
 	fleetWide := false
@@ -251,7 +258,7 @@ func networkHint(e *Error) string {
 	name, advice := netutil.DNSHint(e.Err, "TokenEndpoint")
 	switch {
 	case isProxy && refused.status == http.StatusProxyAuthRequired:
-		return "the proxy requires credentials; check user and password in HttpProxy"
+		return proxyAuthHint(refused.auth)
 	case isProxy:
 		return "the proxy does not allow connections to the identity provider; allow them at the proxy, or add the provider's host to no_proxy"
 	case name != "":
@@ -266,6 +273,12 @@ func networkHint(e *Error) string {
 		return "no connection to the identity provider within 30 s; check the network route, the firewall and HttpProxy. If TCP connects but TLS hangs, check the MTU of the route"
 	}
 	return "the identity provider cannot be reached; check the host and port of TokenEndpoint, firewalls, and HttpProxy"
+}
+
+// proxyAuthHint returns the hint for a proxy that responded with status 407.
+func proxyAuthHint(auth netutil.ProxyAuth) string {
+	cause, advice := auth.Hint()
+	return cause + "; " + advice
 }
 
 // certificateHint returns the hint for a TLS handshake that failed because of a certificate,

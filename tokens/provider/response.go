@@ -61,8 +61,16 @@ var (
 	errTooLarge = fmt.Errorf("the response body exceeds the limit of %d bytes", maxBody)
 	errNoJSON   = errors.New("body is not a JSON object")
 	errNoToken  = errors.New("the response contains no access_token")
-	errBadToken = fmt.Errorf("access_token is not 1 to %d visible ASCII characters", maxToken)
+	errBadToken = errors.New("access_token contains spaces, control characters or non-ASCII characters")
 )
+
+// tokenSizeError means that the provider granted a token that is larger than maxToken.
+type tokenSizeError struct{ size int }
+
+// Error implements error.
+func (e *tokenSizeError) Error() string {
+	return fmt.Sprintf("access_token has %d bytes, which exceeds the limit of %d bytes", e.size, maxToken)
+}
 
 // readBody reads a whole body, and fails if it exceeds maxBody.
 func readBody(r io.Reader) ([]byte, error) {
@@ -118,6 +126,9 @@ func parseTokenResponse(body []byte, now time.Time, assumed time.Duration) (Resp
 	if !ok || token == "" {
 		return Response{}, missingTokenError(w)
 	}
+	if len(token) > maxToken {
+		return Response{}, &Error{Code: CodeValidation, RetryAfter: badResponseBackoff, Err: &tokenSizeError{len(token)}}
+	}
 	if !isValidInHeader(token) {
 		return Response{}, &Error{Code: CodeValidation, RetryAfter: badResponseBackoff, Err: errBadToken}
 	}
@@ -153,7 +164,7 @@ func missingTokenError(w wireResponse) *Error {
 // isValidInHeader reports whether a token can be sent in a header. Only visible ASCII is allowed,
 // so that a provider cannot inject header lines into a request.
 func isValidInHeader(token string) bool {
-	return len(token) <= maxToken && !strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' })
+	return !strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' })
 }
 
 // checkTokenType accepts a token_type of "bearer" in any case, or none. It accepts spellings that

@@ -239,7 +239,7 @@ func FuzzParse(f *testing.F) {
 			}
 			return
 		}
-		if token := r.AccessToken.Reveal(); token == "" || !isValidInHeader(token) {
+		if token := r.AccessToken.Reveal(); token == "" || len(token) > maxToken || !isValidInHeader(token) {
 			t.Fatalf("token %q", token)
 		}
 		if r.Lifetime < time.Second || r.Lifetime > MaxLifetime || r.Lifetime%time.Second != 0 {
@@ -396,5 +396,13 @@ func TestFetch_ReadsAbsoluteExpiryTimes(t *testing.T) {
 	r, err := newTestClient(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: fixedResponder(200, nil, body)}).Fetch(t.Context())
 	if err != nil || r.Assumed || r.Lifetime < 59*time.Minute || r.Lifetime > time.Hour {
 		t.Errorf("%+v, %v", r, err)
+	}
+}
+
+func TestFetch_NamesTheTokenSizeLimit(t *testing.T) {
+	body := `{"access_token":"` + strings.Repeat("x", maxToken+1) + `"}`
+	e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: fixedResponder(200, nil, body)}))
+	if !strings.Contains(e.Error(), "has 65537 bytes, which exceeds the limit of 65536 bytes") || !strings.Contains(e.Hint, "claims") {
+		t.Errorf("%v, hint %q", e, e.Hint)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/net/proxy"
 
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/netx/netutil"
 )
 
 const (
@@ -158,7 +159,7 @@ func checkConnectResponse(_ context.Context, _ *url.URL, _ *http.Request, resp *
 	case http.StatusOK:
 		return nil
 	case http.StatusProxyAuthRequired:
-		f.Hints = []string{"check the user and the password in Orthanc's HttpProxy"}
+		f.SetCause(netutil.ParseProxyAuth(resp.Header).Hint())
 	default:
 		f.Hints = []string{"allow this host to reach the server through the proxy, or add the server to no_proxy"}
 	}

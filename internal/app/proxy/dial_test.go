@@ -97,6 +97,7 @@ func TestDial_FailureIncludesAdvice(t *testing.T) {
 		"the proxy is away":        {"https://pacs.invalid", gone.Addr().String(), "NET-002", "proxy could not be reached", "HttpProxy"},
 		"the proxy is unreadable":  {"https://pacs.invalid", "http://user@", "NET-002", "proxy cannot be used", "HttpProxy"},
 		"the proxy wants a word":   {"https://pacs.invalid", respondingWith("HTTP/1.1 407 No\r\n\r\n"), "NET-002", "status 407", "password"},
+		"the proxy wants NTLM":     {"https://pacs.invalid", respondingWith("HTTP/1.1 407 No\r\nProxy-Authenticate: NTLM\r\n\r\n"), "NET-002", "status 407", "Cntlm"},
 		"the proxy hangs up":       {"https://pacs.invalid", respondingWith(""), "NET-002", "proxy could not be reached", "HttpProxy"},
 		"the proxy is silent":      {"https://pacs.invalid", silent, "NET-002", "proxy could not be reached", "HttpProxy"},
 		"a SOCKS proxy is silent":  {"http://pacs.invalid", "socks5h://" + silent, "NET-002", "proxy could not be reached", "HttpProxy"},

@@ -152,7 +152,7 @@ func (u *upstreamRequest) explainRejection(resp *http.Response) *problem.Problem
 		return u.explainForeignRedirect(resp, f)
 	case resp.StatusCode == http.StatusProxyAuthRequired:
 		f.Code = problem.CodeConnection
-		f.SetCause("an HTTP proxy on the way to the archive requires credentials", "check Orthanc's HttpProxy")
+		f.SetCause(netutil.ParseProxyAuth(resp.Header).Hint())
 	case lacksSubscriptionKey(remoteErr):
 		f.SetCause("Azure API Management in front of the archive got no valid subscription key",
 			`ask the API's owner for the key, and set it for this server: "HttpHeaders": {"Ocp-Apim-Subscription-Key": "..."}`)

@@ -221,7 +221,9 @@ func (f File) Assertion(string, time.Time) (secret.Text, error) {
 	switch {
 	case text == "":
 		return secret.Text{}, errors.New("AssertionFile is empty; check the program that writes it")
-	case len(text) > maxAssertion || strings.Count(text, ".") != 2 || strings.ContainsFunc(text, notInJWT):
+	case len(text) > maxAssertion:
+		return secret.Text{}, fmt.Errorf("AssertionFile has %d bytes, which exceeds the limit of %d bytes", len(text), maxAssertion)
+	case strings.Count(text, ".") != 2 || strings.ContainsFunc(text, notInJWT):
 		return secret.Text{}, errors.New("AssertionFile does not contain a JWT (three base64 parts separated by dots)")
 	}
 	return secret.New(text), nil

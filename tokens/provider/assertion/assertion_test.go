@@ -333,7 +333,7 @@ func TestFile_ReturnsTheCurrentContent(t *testing.T) {
 		{"eyJh.eyJi", "does not contain a JWT"},
 		{"<canary/>", "does not contain a JWT"},
 		{"a.b.c\x00", "does not contain a JWT"},
-		{"a.b." + strings.Repeat("c", maxAssertion), "does not contain a JWT"},
+		{"a.b." + strings.Repeat("c", maxAssertion), "exceeds the limit of 65536 bytes"},
 	} {
 		content = c.content
 		got, err := f.Assertion("", time.Time{})

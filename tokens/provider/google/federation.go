@@ -119,8 +119,11 @@ func (s subjectSource) extractToken(content []byte) (string, error) {
 			return "", fmt.Errorf("expected JSON with a string in the field %q", s.Format.Field)
 		}
 	}
-	if token = strings.TrimSpace(token); token == "" || len(token) > maxSubjectTokenSize {
-		return "", errors.New("empty, or larger than a token is")
+	switch token = strings.TrimSpace(token); {
+	case token == "":
+		return "", errors.New("the token is empty")
+	case len(token) > maxSubjectTokenSize:
+		return "", fmt.Errorf("the token has %d bytes, which exceeds the limit of %d bytes", len(token), maxSubjectTokenSize)
 	}
 	return token, nil
 }
