@@ -73,15 +73,19 @@ func (r *Redis) runOperation(ctx context.Context, key string, op func(ctx contex
 		bounded, cancel := context.WithTimeout(ctx, r.timeout)
 		defer cancel()
 		err := op(bounded)
-		if err != nil && ctx.Err() != nil {
+		if err == nil {
+			r.diagnosis.forgetUnreached()
+			return nil
+		}
+		if ctx.Err() != nil {
 			return context.Canceled // the caller gave up, which is not a failure of Redis
 		}
-		if cluster, ok := r.client.(*goredis.ClusterClient); ok && err != nil {
+		if cluster, ok := r.client.(*goredis.ClusterClient); ok {
 			// go-redis keeps using a dead master for up to a minute before it checks which node has
 			// taken over its slots. ReloadState starts that check, at most five times a second.
 			cluster.ReloadState(ctx)
 		}
-		return err
+		return r.explainUnknownCommand(bounded, err)
 	})
 }
 

@@ -23,22 +23,23 @@ import (
 // The failure reasons that the code refers to. State and the error metric can report further
 // reasons, which appear only in reasonTable.
 const (
-	reasonOK          = "ok"
-	reasonUnreachable = "unreachable"
-	reasonTimeout     = "timeout"
-	reasonName        = "noname"
-	reasonDNS         = "dns"
-	reasonTLS         = "tls"
-	reasonDenied      = "denied"
-	reasonReadOnly    = "readonly"
-	reasonOOM         = "oom"
-	reasonMisconf     = "misconf"
-	reasonNoReplicas  = "noreplicas"
-	reasonSentinel    = "sentinel"
-	reasonPool        = "pool"
-	reasonForeign     = "foreign" // this and reasonLock are only counted, because Redis itself works
-	reasonLock        = "lock"
-	reasonOther       = "other"
+	reasonOK           = "ok"
+	reasonUnreachable  = "unreachable"
+	reasonTimeout      = "timeout"
+	reasonName         = "noname"
+	reasonDNS          = "dns"
+	reasonTLS          = "tls"
+	reasonDenied       = "denied"
+	reasonReadOnly     = "readonly"
+	reasonOOM          = "oom"
+	reasonMisconf      = "misconf"
+	reasonNoReplicas   = "noreplicas"
+	reasonSentinel     = "sentinel"
+	reasonSentinelPort = "sentinelport"
+	reasonPool         = "pool"
+	reasonForeign      = "foreign" // this and reasonLock are only counted, because Redis itself works
+	reasonLock         = "lock"
+	reasonOther        = "other"
 )
 
 // reasonTable lists each failure reason with advice for the operator, and with the texts by which
@@ -55,9 +56,10 @@ var reasonTable = []struct {
 	{"noauth", "Redis requires a password: set Redis.Password or Redis.PasswordFile", []string{"NOAUTH", "Protocol error: unauthenticated"}}, // Redis sends the second for a long command before AUTH
 	{"wrongpass", "Redis rejects the user name or password: correct Username, Password, or the content of PasswordFile", []string{"WRONGPASS", "ERR invalid password", "ERR Client sent AUTH", "ERR AUTH"}},
 	{reasonSentinel, "no Sentinel reports a primary: check that Addrs lists the Sentinels (usually port 26379), that they are running and accept SentinelPassword, and that they monitor MasterName", nil},
+	{reasonSentinelPort, "this address belongs to a Sentinel, not to a Redis server: set Mode to sentinel, list the Sentinels in Addrs instead of Host and Port, and set MasterName. Or use the address of the Redis server itself (usually port 6379)", nil},
 	{
 		reasonDenied, "an ACL or rename-command in Redis blocks a required command: allow the keys and channels that begin with Redis.Prefix, and the commands eval, evalsha, get, getrange, set, strlen, del, pexpire, pttl, scan, time, ping, publish, subscribe; in a cluster also cluster slots",
-		[]string{"NOPERM", "The user executing the script", "ACL failure in script", "ERR unknown command"}, // the last occurs if a managed service has renamed the command
+		[]string{"NOPERM", "The user executing the script", "ACL failure in script", unknownCommand}, // the last occurs if a managed service has renamed the command
 	},
 	{reasonReadOnly, "this Redis server is a read-only replica: point Host at the primary, or set Mode to sentinel or cluster", []string{"READONLY"}},
 	{reasonOOM, "Redis has reached maxmemory and cannot evict keys: raise maxmemory, or set maxmemory-policy to a volatile-* policy", []string{"OOM"}},
@@ -101,6 +103,9 @@ const noSentinel = "all sentinels specified in configuration are unreachable"
 
 // classifyError returns the failure reason for an error of the Redis client.
 func classifyError(err error) string {
+	if errors.Is(err, errSentinelPort) {
+		return reasonSentinelPort
+	}
 	if strings.Contains(err.Error(), noSentinel) {
 		return reasonSentinel // checked first, because the Sentinels' own errors look like errors of Redis
 	}
@@ -212,14 +217,16 @@ func (h *healthTracker) runThroughBreaker(key string, op func() error) error {
 	return err
 }
 
-// countError counts an error without changing the health state. DNS errors are counted under the
-// labels that they have always had, because existing alerts depend on them.
+// countError counts an error without changing the health state. DNS errors and a Sentinel's port
+// are counted under the labels that they have always had, because existing alerts depend on them.
 func (h *healthTracker) countError(reason string) {
 	switch reason {
 	case reasonName:
 		reason = reasonUnreachable
 	case reasonDNS:
 		reason = reasonTimeout
+	case reasonSentinelPort:
+		reason = reasonDenied
 	}
 	h.errors.WithLabelValues("redis", reason).Inc()
 }

@@ -54,6 +54,7 @@ type Redis struct {
 	flights      *backend.Flights
 	wakeups      *sync.Map // key -> chan struct{} that wakes the key's flight
 	reachability *backend.Ways
+	diagnosis    *diagnosis
 
 	tasks      *taskgroup.Group // all background goroutines
 	started    sync.Once
@@ -91,6 +92,8 @@ func New(cfg Config) (*Redis, error) {
 	if opts.Dial == nil {
 		opts.Dial = newCachingDialer(r.tasks, opts.DialTimeout)
 	}
+	r.diagnosis = &diagnosis{opts: opts}
+	opts.Dial = r.diagnosis.dial
 	r.client, r.credRefresher = opts.newClient(cfg.Log)
 	r.SetKeys(nil)
 	return r, nil
@@ -134,7 +137,7 @@ func (r *Redis) Clock() *backend.Clock { return r.clock }
 func (r *Redis) Watch(changed func(key string, c backend.Change)) { r.local.Watch(changed) }
 
 // State reports whether Redis is working, the reason if it is not, and how long it has been in this
-// state. Pass the reason to [Hint] for advice.
+// state. Pass the reason to [Redis.Advice].
 func (r *Redis) State() (ok bool, reason string, since time.Duration) { return r.health.currentState() }
 
 // Get implements backend.Backend. If Redis is unavailable or has lost its data, Get returns the

@@ -152,7 +152,7 @@ func (b *redisBackend) doctorChecks(*Node) []doctor.Check {
 func (b *redisBackend) checkRedis(ctx context.Context) []doctor.Finding {
 	info := b.Inspect(ctx)
 	if !info.Usable {
-		return []doctor.Finding{{Name: "redis", State: doctor.StateFailed, Observed: "cannot be used: " + info.Reason, Fix: redis.Hint(info.Reason)}}
+		return []doctor.Finding{{Name: "redis", State: doctor.StateFailed, Observed: "cannot be used: " + info.Reason, Fix: b.Advice(info.Reason)}}
 	}
 	findings := []doctor.Finding{{Name: "redis", State: doctor.StateOK, Observed: "reads and writes work" + b.transportSuffix + "; version " + cmp.Or(info.Version, "unknown")}}
 	if info.Hidden {

@@ -69,7 +69,7 @@ func (b *redisBackend) status() admin.BackendStatus {
 	ok, reason, since := b.State()
 	st := admin.BackendStatus{Name: config.BackendRedis, State: "ok"}
 	if !ok {
-		st.State, st.Reason = reason, redis.Hint(reason)
+		st.State, st.Reason = reason, b.Advice(reason)
 		st.Since = time.Now().Add(-since).UTC().Format(time.RFC3339)
 	}
 	return st
