@@ -64,6 +64,11 @@ func (c *checker) resolvePath(at keyPath, name string) string {
 	if safefile.IsMissing(name) || c.opts.OtherWorkingDir && !safefile.IsMissing(inConfigFolder) {
 		return inConfigFolder
 	}
+	// An inaccessible name is kept only if it is the sole candidate, so that the error gives the real
+	// cause. A working directory that the user may not enter, such as /root, offers no candidate.
+	if safefile.IsInaccessible(name) && (c.opts.OtherWorkingDir || !safefile.IsMissing(inConfigFolder) || safefile.IsInaccessible(".")) {
+		return inConfigFolder
+	}
 	if c.opts.OtherWorkingDir {
 		c.warn(at, "file %q exists only in the current directory, but Orthanc will look for %q; use an absolute path", name, inConfigFolder)
 	}

@@ -2,11 +2,13 @@ package safefile
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"time"
 
 	"orthanc-oauth/internal/util/sanitize"
@@ -40,13 +42,27 @@ func FindExposures(files []File) []Exposure {
 	})
 }
 
-// IsMissing reports whether os.Stat fails for a path. A path on a hung mount does not count as
-// missing, so that a Reader can report the real problem.
-func IsMissing(path string) bool {
-	return runWithStatTimeout(func() bool {
+// IsMissing reports whether a path is known not to exist. A path that is inaccessible or on a hung
+// mount does not count as missing, so that a Reader can report the real problem.
+func IsMissing(path string) bool { return isNotExist(statError(path)) }
+
+// IsInaccessible reports whether a path may exist but cannot be examined, usually because the
+// process may not enter its folder.
+func IsInaccessible(path string) bool {
+	err := statError(path)
+	return err != nil && !isNotExist(err)
+}
+
+// statError returns the error of os.Stat, or nil if the call hangs.
+func statError(path string) error {
+	return runWithStatTimeout(func() error {
 		_, err := os.Stat(path)
-		return err != nil
+		return err
 	})
+}
+
+func isNotExist(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }
 
 // runWithStatTimeout returns the result of inspect, or the zero value if inspect takes longer than
