@@ -180,7 +180,7 @@ func TestApplyChange_IgnoresAnUndecryptableEntry(t *testing.T) {
 		Stamp: backend.Stamp{Gen: 9, ID: backend.NewID()}, Value: make([]byte, 100), TTL: time.Hour,
 	}})
 	w.expectToken("tok-1")
-	if n := w.sumCounter("orthanc_oauth_cache_errors_total", "foreign"); n != 0 || strings.Contains(w.log.String(), "not usable") {
+	if n := w.sumCounter("orthanc_oauth_cache_errors_total", "foreign"); n != 0 || strings.Contains(w.log.String(), "cached token unusable") {
 		t.Error("counted or logged")
 	}
 }

@@ -251,7 +251,7 @@ func TestFetch_KeepsTheProvidersErrorMessage(t *testing.T) {
 			"RFC 9457", 403,
 			http.Header{"Content-Type": {"application/problem+json"}},
 			`{"type":"about:blank","title":"Forbidden","detail":"not from there"}`,
-			Words{Description: "not from there"},
+			Words{Description: "not from there", Body: `{"type":"about:blank","title":"Forbidden","detail":"not from there"}`},
 			"status 403: not from there (AUTH-002)",
 		},
 		{
@@ -292,7 +292,7 @@ func TestFetch_KeepsTheProvidersErrorMessage(t *testing.T) {
 			if c.want.Body == "" && strings.Contains(c.body, "error") && !strings.Contains(c.name, "HTML") {
 				got.Body = ""
 			}
-			if fmt.Sprintf("%#v", got) != fmt.Sprintf("%#v", c.want) && c.name != "RFC 9457" {
+			if fmt.Sprintf("%#v", got) != fmt.Sprintf("%#v", c.want) {
 				t.Errorf("got %#v\nwant %#v", got, c.want)
 			}
 			if !strings.HasSuffix(e.Error(), c.log) {
