@@ -51,10 +51,12 @@ func TestDo_EveryMemberAnswersEveryOther(t *testing.T) {
 func TestHandler_PanicIsAnErrorOfOneRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestFleet(t)
+		var log logBuffer
 		nodes := l.startNodes(2, func(c *Config) {
+			c.Log = log.logger()
 			c.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if r.URL.Path == "/x" {
-					panic("a bug")
+					panic("token-canary")
 				}
 				panic(http.ErrAbortHandler)
 			})
@@ -74,6 +76,9 @@ func TestHandler_PanicIsAnErrorOfOneRequest(t *testing.T) {
 		}
 		if code, err := status("/x"); code != http.StatusInternalServerError || err != nil {
 			t.Errorf("a panic: %d, %v", code, err)
+		}
+		if log.count("panic while answering a peer") != 1 || log.count("token-canary") != 0 {
+			t.Errorf("want the panic in the log, but not its value:\n%s", log.String())
 		}
 		if code, err := status("/abort"); err == nil {
 			t.Errorf("an answer broken off: %d", code)

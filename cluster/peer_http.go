@@ -132,7 +132,7 @@ func (c *Cluster) recoverHandler(w http.ResponseWriter, r *http.Request) {
 	case http.ErrAbortHandler:
 		panic(p)
 	default:
-		c.log.Error("panic while answering a peer", "path", r.URL.Path, "panic", p, "stack", string(debug.Stack()))
+		c.log.Error("panic while answering a peer", "path", r.URL.Path, "panic", taskgroup.DescribePanic(p), "stack", string(debug.Stack()))
 		w.WriteHeader(http.StatusInternalServerError)
 	}
 }

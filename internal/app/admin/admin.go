@@ -9,7 +9,6 @@ package admin
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net/http"
 	"runtime/debug"
@@ -28,6 +27,7 @@ import (
 	"orthanc-oauth/internal/netx/httpauth"
 	"orthanc-oauth/internal/netx/httpserver"
 	"orthanc-oauth/internal/util/requestid"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // ErrUnknownServer is returned by the functions of Config for a server that is not configured.
@@ -126,7 +126,7 @@ func (a *adminHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	start, endpoint := time.Now(), "other"
 	defer func() {
 		if v := recover(); v != nil {
-			a.cfg.Log.Error("panic in an admin route", "endpoint", endpoint, "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
+			a.cfg.Log.Error("panic in an admin route", "endpoint", endpoint, "panic", taskgroup.DescribePanic(v), "stack", string(debug.Stack()))
 			if rec.Status == 0 {
 				a.respondWithProblem(rec, "", &problem.Problem{Code: problem.CodeInternal})
 			}

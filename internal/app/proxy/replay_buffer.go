@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"sync"
+
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // errAttemptAbandoned is returned by the body of an attempt after the next attempt has started.
@@ -214,7 +216,7 @@ func (b *replayBuffer) readSource(attempt int, p []byte) (n int, err error) {
 	// the process.
 	defer func() {
 		if v := recover(); v != nil {
-			n, err = 0, fmt.Errorf("reading the request body: panic: %v", v)
+			n, err = 0, fmt.Errorf("reading the request body: panic: %s", taskgroup.DescribePanic(v))
 		}
 	}()
 	n, err = b.source.Read(p)

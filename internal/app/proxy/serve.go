@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"runtime/debug"
 	"strconv"
@@ -42,7 +41,7 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // handlePanic logs a recovered panic and fails the request, so that the panic does not reach the
 // host process.
 func (p *Proxy) handlePanic(rec *reply.Recorder, t *transfer, v any) {
-	p.cfg.Log.Error("panic on the data path", "request", t.id.String(), "server", t.server, "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
+	p.cfg.Log.Error("panic on the data path", "request", t.id.String(), "server", t.server, "panic", taskgroup.DescribePanic(v), "stack", string(debug.Stack()))
 	if rec.Status != 0 {
 		t.result = "aborted"
 		return

@@ -362,8 +362,8 @@ func TestForward_PanicBecomesAnError(t *testing.T) {
 	resp, body := r.get("/pacs/studies")
 	wantEqual(t, "status", resp.StatusCode, http.StatusInternalServerError)
 	wantEqual(t, "code", parseErrorBody(t, body).ErrorCode, "INT-001")
-	if strings.Contains(body, "planted") || !strings.Contains(r.log.String(), "planted") {
-		t.Error("the panic belongs in the log, not in the answer")
+	if strings.Contains(body+r.log.String(), "planted") || !strings.Contains(r.log.String(), "panickingTransport") {
+		t.Error("the log must show where the panic occurred, and its value must appear nowhere")
 	}
 }
 
