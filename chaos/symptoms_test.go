@@ -200,7 +200,7 @@ func symptomProvokers() map[string]func(t *testing.T, w *testWorld, tools procte
 		"The instances have different secrets":     provokeDifferentSecrets,
 		"The instances are configured differently": provokeDifferentScopes,
 		"Redis does not answer":                    provokeRedisDown,
-		"Tokens are refused before their end":      provokeEarlyRevocation,
+		"Tokens are rejected before they expire":      provokeEarlyRevocation,
 		"The provider's quota is nearly used up":   provokeQuotaWarning,
 		"Orthanc does not start":                   provokeInvalidConfiguration,
 		"Orthanc starts slowly":                    provokeSlowStart,
@@ -353,7 +353,7 @@ func provokeRedisDown(t *testing.T, w *testWorld, tools proctest.Tools) string {
 func provokeEarlyRevocation(t *testing.T, w *testWorld, tools proctest.Tools) string {
 	w.idp.SetSingleToken(true)
 	o := w.startOrthanc(t, tools, "orthanc", w.oauthSection("memory"), nil)
-	const warning = "repeatedly refused"
+	const warning = "repeatedly rejects"
 	must(t, proctest.Eventually(t.Context(), 2*waitTimeout, func(ctx context.Context) error {
 		w.idp.RevokeAll()         // as a grant to another instance would
 		_ = searchStudies(ctx, o) // some of these fail

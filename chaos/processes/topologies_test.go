@@ -174,7 +174,7 @@ func networkCases() []networkCase {
 		{
 			name: "behind NAT", nat: true, peers: []string{"141.14.1.1", "141.14.1.2"},
 			extraGossip: sameForAll(map[string]any{"AllowedCIDRs": []string{"0.0.0.0/0"}}),
-			hosts:       withProblems(threeHosts(behind), `peer "n2" advertises the address 192.168.1.2:7946`, `peer "n2" advertises the address 192.168.1.2:7946`, "cannot connect to this instance at 192.168.1.2:7946 and sees it come from 141.14.1.99"),
+			hosts:       withProblems(threeHosts(behind), `peer "n2" advertises the address 192.168.1.2:7946`, `peer "n2" advertises the address 192.168.1.2:7946`, "cannot connect to this instance at 192.168.1.2:7946, and sees its traffic come from 141.14.1.99"),
 		},
 		{
 			name: "behind NAT, with AdvertiseAddr", nat: true, grants: 1, peers: []string{"141.14.1.1", "141.14.1.2"},

@@ -134,7 +134,7 @@ var refusalCases = []struct {
 	{"a gateway", "", 502, `upstream connect error`, CodeUnavailable, Unanswered, "gateway"},
 	{"a gateway, by a page", "", 502, htmlPage, CodeUnavailable, Unanswered, "gateway"},
 	{"a network to sign in to", "", 511, htmlPage, CodeUnavailable, Unanswered, "login page"},
-	{"moved", "", 308, ``, CodeResponse, Unanswered, "responds with a redirect"},
+	{"moved", "", 308, ``, CodeResponse, Unanswered, "redirects"},
 }
 
 func entraErrorBody(code string, number int, text string) string {

@@ -139,7 +139,7 @@ var hintRules = []hintRule{
 
 	// Responses without an OAuth error. Some gateways report by an HTML page what others report by
 	// a status.
-	{status: 3, errorCode: CodeResponse, clue: "LVVJA4M", hint: "TokenEndpoint responds with a redirect, which is not followed in order to protect the secret; set TokenEndpoint to the new address"},
+	{status: 3, errorCode: CodeResponse, clue: "LVVJA4M", hint: "TokenEndpoint redirects to another address, and redirects are not followed for security reasons; set TokenEndpoint to the new address"},
 	{status: http.StatusNotFound, pathSuffix: "/protocol/openid-connect/token", clue: "BXH64XF", hint: hintKeycloakPath},
 	{status: http.StatusNotFound, clue: "KM2U2HM", hint: hintNoEndpoint},
 	{status: http.StatusMethodNotAllowed, clue: "KM2U2HM", hint: hintNoEndpoint},

@@ -74,7 +74,7 @@ var releasedHintCodes = map[string]string{
 	"VNQ2GAE": "a parameter of the token request is missing or not accepted",
 	"PFB4DIM": "the identity provider does not accept this grant",
 	"RVCLRK2": "the identity provider has an internal error",
-	"LVVJA4M": "TokenEndpoint responds with a redirect, which is not followed in order to",
+	"LVVJA4M": "TokenEndpoint redirects to another address",
 	"KM2U2HM": "there is no token endpoint at this address",
 	"VZT4FXP": "the response is an HTML page, probably from a login page, a",
 	"LZOELL2": "the identity provider, or a gateway in front of it, has an",

@@ -43,8 +43,8 @@ func TestPage_ShowsWhetherImagesAreSent(t *testing.T) {
 		rows, bad            int
 	}{
 		"healthy":          {healthyScene(), desktop, "Uploads are working.", "", 4, 0},
-		"provider refuses": {failingScene(), desktop, "Cannot send to azure. Entra ID: the client secret has expired. 1 more server fails", "Add one under Certificates", 4, 2},
-		"at night":         {failingScene(), darkDesktop, "Cannot send to azure.", "Add one under Certificates", 4, 2},
+		"provider refuses": {failingScene(), desktop, "Cannot send to azure. Entra ID: the client secret has expired. 1 more server fails", "Create a new secret under Certificates", 4, 2},
+		"at night":         {failingScene(), darkDesktop, "Cannot send to azure.", "Create a new secret under Certificates", 4, 2},
 		"archives refuse":  {refusing, phone, "Cannot send to azure, teleradiology, research, second-opinion. The archive does not accept the token.", "Check Scope", 4, 4},
 		"200 servers":      {largeScene(), desktop, "Cannot send to clinic-006, clinic-036, clinic-066, clinic-096, clinic-126 and 2 more.", "Check Scope", 200, 7},
 		"no server":        {&nodeScene{}, phone, "No server is configured.", "Add an archive", 0, 0},
