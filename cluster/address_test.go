@@ -246,7 +246,7 @@ func TestPeers_ListOfOnlyOwnAddressesIsReported(t *testing.T) {
 			}
 			return nil
 		})
-		if state, reason := c.Trouble(); state != StateAlone || !strings.Contains(reason, "own") {
+		if state, reason := c.Trouble(); state != StateAlone || !strings.Contains(reason, "belongs to this instance") {
 			t.Errorf("%s: %s", state, reason)
 		}
 		l.startNode(1) // Its peer list names the first node.
