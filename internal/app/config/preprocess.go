@@ -66,7 +66,7 @@ func (t *sourceText) replaceMatches(pattern *regexp.Regexp, replacement func(par
 }
 
 // maxListed limits how many mistakes of one kind are reported. Finding the line of a mistake takes
-// time in proportion to the size of the file, and nobody reads thousands of messages.
+// time in proportion to the size of the file, and thousands of messages would not help.
 const maxListed = 20
 
 // messageList holds the first maxListed messages about a file, and counts the others.
