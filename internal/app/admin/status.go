@@ -29,7 +29,7 @@ const (
 type Status struct {
 	Status            Health          `json:"status"`
 	Reasons           []string        `json:"reasons,omitempty"`       // why the instance is not healthy
-	OtherReasons      []string        `json:"other_reasons,omitempty"` // the Reasons that do not appear as a server's Problem
+	OtherReasons      []string        `json:"other_reasons,omitempty"` // the Reasons that appear neither as a server's Problem nor in Backlog
 	TokenManagers     int             `json:"token_managers"`          // servers with a token source
 	ServersConfigured int             `json:"servers_configured"`
 	KeysPending       int             `json:"keys_pending,omitempty"` // servers whose keys are still being derived after the start

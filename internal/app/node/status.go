@@ -55,7 +55,7 @@ func (n *Node) statusWithServers(ctx context.Context) (s admin.Status, servers [
 	if cause, fix := n.cfg.HostProblem(); cause != "" {
 		degrade(admin.Degraded, cause+"; "+fix)
 	}
-	for _, reason := range slices.Concat(state.conf.Degraded, n.watcher.unusableFiles(), backlogReasons(backlog)) {
+	for _, reason := range slices.Concat(state.conf.Degraded, n.watcher.unusableFiles()) {
 		degrade(admin.Degraded, reason)
 	}
 	if s.Backend.State != "ok" {
@@ -84,6 +84,9 @@ func (n *Node) statusWithServers(ctx context.Context) (s admin.Status, servers [
 	servers = n.serverStatus(ctx)
 	s.Sending = n.transferStatus(servers)
 	s.OtherReasons = slices.Clone(s.Reasons)
+	for _, reason := range backlogReasons(backlog) { // s.Backlog already shows these, so they are not other reasons
+		degrade(admin.Degraded, reason)
+	}
 	for _, server := range servers {
 		for _, expiry := range server.CredentialExpiries {
 			if expiry.Soon {

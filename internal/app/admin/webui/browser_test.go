@@ -151,6 +151,27 @@ func (b *browserTab) text(selector string) string {
 	return eval[string](b, "document.querySelector("+jsString(selector)+").textContent")
 }
 
+func (b *browserTab) wantText(selector, want string) {
+	b.t.Helper()
+	if got := b.text(selector); got != want {
+		b.t.Errorf("%s says %q, want %q", selector, got, want)
+	}
+}
+
+// visible returns the texts of the visible elements that match a selector, separated by "|".
+func (b *browserTab) visible(selector string) string {
+	b.t.Helper()
+	return eval[string](b, "Array.from(document.querySelectorAll("+jsString(selector)+")).filter((e) => e.checkVisibility()).map((e) => e.textContent).join('|')")
+}
+
+// click presses the first element that matches a selector, and fails the test if it is hidden.
+func (b *browserTab) click(selector string) {
+	b.t.Helper()
+	if !eval[bool](b, "((e) => e.checkVisibility() && (e.click(), true))(document.querySelector("+jsString(selector)+"))") {
+		b.t.Fatalf("%s is hidden", selector)
+	}
+}
+
 func jsString(text string) string {
 	raw, _ := json.Marshal(text)
 	return string(raw)

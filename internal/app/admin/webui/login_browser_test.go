@@ -62,7 +62,7 @@ func TestPage_WorksByPlainHTTPBehindAProxy(t *testing.T) {
 	b, at := openTab(t), "http://pacs.example:"+portOf(server.URL)
 	b.loadPage(at+"/dicomweb-oauth/ui/"+response.Data.Link, desktop)
 	run(b, chromedp.Evaluate[chromedp.Void]("document.querySelector('#servers button').click()"))
-	b.waitUntil("document.querySelector('[data-is=result]').textContent === 'Token and query OK'")
+	b.waitUntil("document.querySelector('[data-is=result]').textContent === 'Token and query OK.'")
 	b.wantNoErrors(at)
 
 	run(b, chromedp.Navigate("http://evil.example:"+portOf(server.URL)+"/evil"))

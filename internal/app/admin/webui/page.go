@@ -16,8 +16,13 @@ import (
 	"slices"
 )
 
-//go:embed index.html page.css page.js icon.svg
+//go:embed index.html page.css script/*.js icon.svg
 var files embed.FS
+
+// scriptParts are the files in the folder script, in the order in which they are joined into
+// page.js. JavaScript modules would not work, because their imports cannot carry the token that
+// Handler adds to links. The list is read-only.
+var scriptParts = []string{"api", "format", "dom", "banner", "unsent", "servers", "fleet", "failures", "support", "main"}
 
 // contentTypes lists the files of the page with their content types. The table is read-only.
 var contentTypes = map[string]string{
@@ -42,7 +47,7 @@ func Files() []string { return slices.Collect(maps.Keys(contentTypes)) }
 // adds it to the page's links to its own files. It uses a plain replacement, because html/template
 // would add 8 MB to the library.
 func Handler(name string) http.HandlerFunc {
-	body, _ := files.ReadFile(cmp.Or(name, "index.html")) // It cannot fail, because the file is embedded.
+	body := contentOf(name)
 	return func(w http.ResponseWriter, r *http.Request) {
 		token := r.URL.Query().Get("token")
 		if token != "" {
@@ -56,4 +61,17 @@ func Handler(name string) http.HandlerFunc {
 		h.Set("X-Content-Type-Options", "nosniff")
 		w.Write(bytes.ReplaceAll(body, []byte("{token}"), []byte(token))) // An error means that the caller has disconnected.
 	}
+}
+
+// contentOf returns the content of one of Files. Reading cannot fail, because all files are embedded.
+func contentOf(name string) (content []byte) {
+	if name != "page.js" {
+		content, _ = files.ReadFile(cmp.Or(name, "index.html"))
+		return content
+	}
+	for _, part := range scriptParts {
+		text, _ := files.ReadFile("script/" + part + ".js")
+		content = append(content, text...)
+	}
+	return content
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -16,6 +17,8 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/app/transfers"
 )
 
 var (
@@ -43,8 +46,8 @@ func TestPage_ShowsWhetherImagesAreSent(t *testing.T) {
 		rows, bad            int
 	}{
 		"healthy":          {healthyScene(), desktop, "Uploads are working.", "", 4, 0},
-		"provider refuses": {failingScene(), desktop, "Cannot send to azure. Entra ID: the client secret has expired. 1 more server fails", "Create a new secret under Certificates", 4, 2},
-		"at night":         {failingScene(), darkDesktop, "Cannot send to azure.", "Create a new secret under Certificates", 4, 2},
+		"provider refuses": {failingScene(), desktop, "Cannot send to azure. Entra ID: the client secret has expired. 1 more server fails", "Create a new secret", 4, 2},
+		"at night":         {failingScene(), darkDesktop, "Cannot send to azure.", "Create a new secret", 4, 2},
 		"archives refuse":  {refusing, phone, "Cannot send to azure, teleradiology, research, second-opinion. The archive does not accept the token.", "Check Scope", 4, 4},
 		"200 servers":      {largeScene(), desktop, "Cannot send to clinic-006, clinic-036, clinic-066, clinic-096, clinic-126 and 2 more.", "Check Scope", 200, 7},
 		"no server":        {&nodeScene{}, phone, "No server is configured.", "Add an archive", 0, 0},
@@ -59,9 +62,9 @@ func TestPage_ShowsWhetherImagesAreSent(t *testing.T) {
 			if got := b.text("#do"); !strings.HasPrefix(got, c.wantAdvice) || (got == "") != (c.wantAdvice == "") {
 				t.Errorf("to do: %q", got)
 			}
-			rows, bad := eval[int](b, "document.querySelectorAll('#servers tbody tr').length"), eval[int](b, "document.querySelectorAll('#servers tr[data-state=no]').length")
+			rows, bad := eval[int](b, "document.querySelectorAll('#servers tbody tr').length"), eval[int](b, "document.querySelectorAll('#servers tr[data-level=bad]').length")
 			members := eval[int](b, "document.querySelectorAll('#members tbody tr').length")
-			if rows != c.rows || bad != c.bad || members != len(c.scene.cluster.Members) {
+			if rows != c.rows || bad != c.bad || members != len(c.scene.cluster.Members)+len(c.scene.cluster.Offline) {
 				t.Errorf("%d servers, %d of them bad, %d members", rows, bad, members)
 			}
 			b.wantNoOverflow()
@@ -72,6 +75,7 @@ func TestPage_ShowsWhetherImagesAreSent(t *testing.T) {
 
 func TestPage_GivesEachAdviceOnce(t *testing.T) {
 	b, s := openTab(t), failingScene()
+	s.failures[2].Resolved = false
 	s.failures = append(s.failures, s.failures[2])
 	s.failures[3].RequestID = "another"
 	_, at := serveScene(t, s)
@@ -84,17 +88,25 @@ func TestPage_GivesEachAdviceOnce(t *testing.T) {
 	}
 }
 
-func TestPage_ShowsTheLastDay(t *testing.T) {
-	b := openTab(t)
-	origin, at := serveScene(t, failingScene())
+func TestPage_ShowsSuccessesAndFailuresOfEachHour(t *testing.T) {
+	b, s := openTab(t), healthyScene()
+	s.servers[0].LastDay = transfers.UploadsByHour{Sent: [24]int{20: 3, 22: 5000}, Failed: [24]int{22: 1, 23: 4}}
+	origin, at := serveScene(t, s)
+	callDevTools(b, emulation.SetTimezoneOverride, emulation.SetTimezoneOverrideParams{TimezoneID: "Asia/Kolkata"})
 	b.loadPage(at, desktop)
-	const row = "#servers tbody tr:nth-child(2)" // This server has received no image for two hours.
-	if got := b.text(row + " [data-is=day]"); got != "Last 24 hours: 71 sent, 7 failed" {
-		t.Errorf("says %q", got)
+	const row = "#servers tbody tr:first-child "
+	b.wantText(row+"[data-is=day]", "5,003 succeeded, 5 failed")
+	bars := eval[[]string](b, "Array.from(document.querySelectorAll('"+row+".hours div'), (hour) => Array.from(hour.children, (part) => part.offsetHeight > 2 ? part.className : '').join(' ').trim())")
+	if want := append(make([]string, 20), "sent", "", "failed sent", "failed"); !slices.Equal(bars, want) {
+		t.Errorf("draws %q, want %q", bars, want)
 	}
-	hours := eval[string](b, "Array.from(document.querySelectorAll('"+row+" .day i'), (hour) => (hour.className || '-')[0]).join('')")
-	if want := strings.Repeat("-", 7) + strings.Repeat("s", 14) + "fff"; hours != want {
-		t.Errorf("draws %q, want %q", hours, want)
+	currentHour := time.UnixMilli(eval[int64](b, "instanceNow")).Truncate(time.Hour).In(time.FixedZone("IST", 19800))
+	var labels []string
+	for _, hoursAgo := range []time.Duration{23, 17, 11, 5} {
+		labels = append(labels, currentHour.Add(-hoursAgo*time.Hour).Format("15:04"))
+	}
+	if got, want := b.visible(row+".axis span"), strings.Join(labels, "|"); got != want {
+		t.Errorf("the labels are %s, want %s", got, want)
 	}
 	b.wantNoErrors(origin)
 }
@@ -104,13 +116,17 @@ func TestPage_RendersHostileInputAsText(t *testing.T) {
 	origin, at := serveScene(t, hostileScene())
 	for _, v := range []viewport{desktop, phone} {
 		b.loadPage(at, v)
-		if made := eval[int](b, "document.querySelectorAll('body img, body script, body a[href]:not([data-is=job]), body [onerror]').length"); made != 0 {
+		b.click("#run-doctor")
+		b.waitUntil("!byId('doctor').hidden")
+		b.click("#unsent tbody [data-act=drop]")
+		b.waitUntil("byId('confirm').open")
+		if made := eval[int](b, "document.querySelectorAll('body img, body script, body [onerror], a[href]:not([href^=\""+origin+"/pacs-1/\"])').length"); made != 0 {
 			t.Errorf("%d elements were made of words", made)
 		}
 		if eval[bool](b, "'harm' in window") {
 			t.Error("a word was run")
 		}
-		if text := b.text("main"); !strings.Contains(text, "<img src=x onerror=") || strings.ContainsAny(text, "\u202e\x1b\x00") {
+		if text := b.text("body"); !strings.Contains(text, "<img src=x onerror=") || strings.ContainsAny(text, "\u202e\x1b\x00") {
 			t.Error("the words do not stand there as they are, or turn the text around")
 		}
 		b.wantNoOverflow()
@@ -123,49 +139,46 @@ func TestPage_ShowsAndLinksOtherInstances(t *testing.T) {
 	b := openTab(t)
 	origin, at := serveScene(t, troubledFleetScene())
 	b.loadPage(at, phone)
-	if got := b.text("#warnings"); got != "Other instances in trouble: orthanc-3, orthanc-5" {
+	if got := b.text("#sentence"); got != "orthanc-3, orthanc-5 have a problem with sending." {
 		t.Errorf("warns %q", got)
 	}
 	got := eval[string](b, "Array.from(document.querySelectorAll('#members tbody tr'), (row) => ['name', 'self', 'state'].map((is) => row.querySelector('[data-is=' + is + ']').textContent).concat(row.querySelector('a').href).join('|')).join('\\n')")
-	if want := `orthanc-3||Not sending|http://10.20.0.13:8042/dicomweb-oauth/ui/
-orthanc-5||Not sending to some servers|https://127.0.0.1:8044/dicomweb-oauth/ui/
-orthanc-1|this one|Sending|
+	if want := `orthanc-3||Cannot send|http://10.20.0.13:8042/dicomweb-oauth/ui/
+orthanc-5||Cannot send to some servers|https://127.0.0.1:8044/dicomweb-oauth/ui/
+orthanc-1|this instance|Sending|
 orthanc-2||Nothing sent yet|http://10.20.0.12:8042/dicomweb-oauth/ui/
-orthanc-4||Does not say|`; got != want {
+orthanc-4||Online|`; got != want {
 		t.Errorf("shows\n%s\nwant\n%s", got, want)
 	}
 	b.wantNoOverflow()
 	b.wantNoErrors(origin)
 }
 
-// The link must also work behind a path prefix.
-func TestPage_LinksAFailureToOrthancsJob(t *testing.T) {
-	b, s := openTab(t), failingScene()
-	s.failures[1].Job = "7f2d"
-	origin, at := serveScene(t, s)
+// The links must also work behind a path prefix.
+func TestPage_LinksFailuresAndMarksResolvedOnes(t *testing.T) {
+	b := openTab(t)
+	origin, at := serveScene(t, failingScene())
 	b.loadPage(at, desktop)
-	links := eval[string](b, "Array.from(document.querySelectorAll('#failures tbody a'), (a) => a.checkVisibility() ? a.href : '-').join(' ')")
-	orthanc, _, _ := strings.Cut(at, "/dicomweb-oauth")
-	if want := "- " + orthanc + "/jobs/7f2d -"; links != want {
+	links := eval[[]string](b, "Array.from(document.querySelectorAll('#failures tbody a')).filter((a) => a.checkVisibility()).map((a) => a.href)")
+	if want := []string{origin + "/pacs-1/app/explorer.html#study?uuid=" + waitingStudy, origin + "/pacs-1/jobs/7f2d"}; !slices.Equal(links, want) {
 		t.Errorf("links %q, want %q", links, want)
+	}
+	if got := b.visible("#failures [data-is=state]"); got != "Not delivered|Failed|Resolved" {
+		t.Errorf("the states are %s", got)
 	}
 	b.wantNoErrors(origin)
 }
 
-func TestPage_SendsAFailureAgain(t *testing.T) {
-	b, s := openTab(t), failingScene()
-	s.failures[1].Job, s.failures[1].Unsent = "7f/2d", true
-	origin, at := serveScene(t, s)
+func TestPage_SaysThatAFailedRenewalKeepsTheToken(t *testing.T) {
+	b, s := openTab(t), healthyScene()
+	s.renewErr = &problem.Problem{Code: "AUTH-001", Hints: []string{"check the client secret"}}
+	_, at := serveScene(t, s)
 	b.loadPage(at, desktop)
-	if seen := eval[string](b, "Array.from(document.querySelectorAll('#failures button'), (b) => b.checkVisibility()).join(' ')"); seen != "false true false" {
-		t.Errorf("buttons seen: %s", seen)
+	b.click("#servers [data-act=renew]")
+	b.waitUntil("document.querySelector('#servers .error') !== null")
+	if got := b.text("#servers .error"); !strings.HasPrefix(got, "Not renewed. The current token stays in use. ") || !strings.HasSuffix(got, "Check the client secret.") {
+		t.Errorf("says %q", got)
 	}
-	run(b, chromedp.Evaluate[chromedp.Void]("document.querySelectorAll('#failures button')[1].click()"))
-	b.waitUntil("document.querySelectorAll('#failures [data-is=result]')[1].textContent === 'Transfers that are sent again: 1'")
-	if job := s.resent.Load(); job == nil || *job != s.failures[1].Job {
-		t.Errorf("sent again: %v", job)
-	}
-	b.wantNoErrors(origin)
 }
 
 // advanceTime advances the page's virtual time, without waiting in real time.
@@ -184,8 +197,8 @@ func TestPage_PollsOnlyWhileVisible(t *testing.T) {
 	b, s := openTab(t), largeScene()
 	origin, at := serveScene(t, s)
 	b.loadPage(at, desktop)
-	run(b, chromedp.Evaluate[chromedp.Void]("var kept = document.querySelector('#servers tr[data-state=yes] button'); kept.focus(); var changes = 0;"+
-		"new MutationObserver(all => changes += all.length).observe(document.querySelector('#sending'), {subtree: true, childList: true, characterData: true})"))
+	run(b, chromedp.Evaluate[chromedp.Void]("var kept = document.querySelector('#servers tr[data-level=good] button'); kept.focus(); var changes = 0;"+
+		"new MutationObserver(all => changes += all.length).observe(document.querySelector('#banner'), {subtree: true, childList: true, characterData: true})"))
 	before := s.statusRequests.Load()
 	b.advanceTime(12 * time.Second)
 	if n := s.statusRequests.Load() - before; n < 2 || n > 3 {
@@ -213,7 +226,7 @@ func TestPage_ButtonsWorkByKeyboard(t *testing.T) {
 	s.servers[0].Name = "a/b c?d%2F"
 	origin, at := serveScene(t, s)
 	b.loadPage(at, desktop)
-	for act, wantText := range map[string]string{"test": "Token and query OK", "renew": "New token obtained"} {
+	for act, wantText := range map[string]string{"test": "Token and query OK.", "renew": "Token renewed."} {
 		run(b, chromedp.Evaluate[chromedp.Void]("document.querySelector('button[data-act="+act+"]').focus()"))
 		run(b, chromedp.KeyEvent(" "))
 		b.waitUntil("document.querySelector('[data-is=result]').textContent === " + jsString(wantText))
@@ -243,7 +256,7 @@ func TestPage_ForwardsTheAuthorizationToken(t *testing.T) {
 	b := openTab(t)
 	b.loadPage(server.URL+"/dicomweb-oauth/ui?token=a%26b%3Dc%20%22%27%3Cd%3E", desktop)
 	run(b, chromedp.Evaluate[chromedp.Void]("document.querySelector('#servers button').click()"))
-	b.waitUntil("document.querySelector('[data-is=result]').textContent === 'Token and query OK'")
+	b.waitUntil("document.querySelector('[data-is=result]').textContent === 'Token and query OK.'")
 	b.wantNoErrors(server.URL)
 }
 
@@ -282,7 +295,7 @@ func TestPage_ReportsAnUnreachableInstance(t *testing.T) {
 		gone     bool
 		wantText string
 		stale    bool
-	}{{true, "This instance does not answer.", true}, {false, "Uploads are working.", false}} {
+	}{{true, "This instance is not responding.", true}, {false, "Uploads are working.", false}} {
 		gone.Store(c.gone)
 		b.advanceTime(6 * time.Second)
 		if got, stale := b.text("#sentence"), eval[bool](b, "document.body.matches('.stale')"); got != c.wantText || stale != c.stale {
@@ -295,6 +308,6 @@ func TestPage_ReportsAnUnreachableInstance(t *testing.T) {
 func TestPage_Picture(t *testing.T) {
 	b := openTab(t)
 	_, at := serveScene(t, failingScene())
-	b.loadPage(at, viewport{width: 1180, height: 668})
+	b.loadPage(at, viewport{width: 1180, height: 872})
 	b.saveScreenshot("page")
 }

@@ -41,7 +41,8 @@ func TestHandler_SetsSecurityHeadersOnEveryFile(t *testing.T) {
 
 func TestFiles_MatchTheEmbeddedFiles(t *testing.T) {
 	_ = fs.WalkDir(files, ".", func(name string, d fs.DirEntry, err error) error {
-		if err != nil || !d.IsDir() && !slices.Contains(Files(), name) {
+		isScriptPart := slices.Contains(scriptParts, strings.TrimSuffix(strings.TrimPrefix(name, "script/"), ".js"))
+		if err != nil || !d.IsDir() && !slices.Contains(Files(), name) && !isScriptPart {
 			t.Errorf("%s is there and not served: %v", name, err)
 		}
 		return nil
@@ -89,11 +90,7 @@ var forbiddenPatterns = map[string]*regexp.Regexp{
 
 func TestFiles_UseNoExternalResourcesAndNoHTMLInjection(t *testing.T) {
 	for name, wrong := range forbiddenPatterns {
-		text, err := files.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if found := wrong.Find(text); found != nil {
+		if found := wrong.Find(getFile(t, name, "").Body.Bytes()); found != nil {
 			t.Errorf("%s has %q", name, found)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/proxy"
 	"orthanc-oauth/internal/app/resend"
@@ -25,17 +26,19 @@ type nodeScene struct {
 	servers  []admin.ServerStatus
 	cluster  admin.ClusterStatus
 	failures []transfers.Failure
+	backlog  sceneBacklog
+	report   doctor.Report
+	renewErr error // the result of the renew route
 
 	tested, renewed atomic.Pointer[string]
-	resent          atomic.Pointer[string] // the ID of the resent job
 	statusRequests  atomic.Int64
 }
 
 func (s *nodeScene) config() admin.Config {
-	act := func(did *atomic.Pointer[string]) func(context.Context, string) (admin.TestResult, error) {
+	act := func(did *atomic.Pointer[string], err error) func(context.Context, string) (admin.TestResult, error) {
 		return func(_ context.Context, name string) (admin.TestResult, error) {
 			did.Store(&name)
-			return admin.TestResult{Server: name, Status: "success", TokenAcquired: true, HasToken: true}, nil
+			return admin.TestResult{Server: name, Status: "success", TokenAcquired: true, HasToken: true}, err
 		}
 	}
 	return admin.Config{
@@ -44,6 +47,7 @@ func (s *nodeScene) config() admin.Config {
 			s.statusRequests.Add(1)
 			status := s.status
 			status.Sending = admin.SummarizeSending(s.serversWithProblems())
+			status.Backlog = admin.StatusOfBacklog(&s.backlog, s.backlog.Summary())
 			return status
 		},
 		Servers: func(context.Context) []admin.ServerStatus { return s.serversWithProblems() },
@@ -51,26 +55,12 @@ func (s *nodeScene) config() admin.Config {
 		Failures: func(string) (admin.Failures, error) {
 			return admin.Failures{Failures: append([]transfers.Failure{}, s.failures...)}, nil
 		},
-		Backlog: sceneBacklog{scene: s},
-		Test:    act(&s.tested),
-		Renew:   act(&s.renewed),
+		Backlog: &s.backlog,
+		Doctor:  func(context.Context) (doctor.Report, error) { return s.report, nil },
+		Test:    act(&s.tested, nil),
+		Renew:   act(&s.renewed, s.renewErr),
 		Probe:   func(context.Context, string) proxy.ProbeResult { return proxy.ProbeResult{Accepted: true} },
 	}
-}
-
-// sceneBacklog is an empty backlog that records which job is resent.
-type sceneBacklog struct {
-	admin.Backlog
-	scene *nodeScene
-}
-
-func (sceneBacklog) Summary() resend.Summary           { return resend.Summary{} }
-func (sceneBacklog) Progress() resend.Progress         { return resend.Progress{} }
-func (sceneBacklog) Capabilities() resend.Capabilities { return resend.Capabilities{} }
-
-func (b sceneBacklog) Resend(_ context.Context, selection resend.Selection) (resend.Selected, error) {
-	b.scene.resent.Store(&selection.Job)
-	return resend.Selected{Studies: 1, Instances: 1}, nil
 }
 
 // serversWithProblems returns the servers with their Problem fields set, as a real instance does.
@@ -109,7 +99,7 @@ func rejectingArchive() transfers.ArchiveStatus {
 // healthyScene is a healthy fleet of three instances with four servers.
 func healthyScene() *nodeScene {
 	s := &nodeScene{
-		status: admin.Status{Status: admin.Healthy, Backend: admin.BackendStatus{Name: "gossip", State: "ok"}, Members: 3, UptimeSeconds: 19 * 86400},
+		status: admin.Status{Instance: "orthanc-1", Status: admin.Healthy, Backend: admin.BackendStatus{Name: "gossip", State: "ok"}, Members: 3, UptimeSeconds: 19 * 86400},
 		servers: []admin.ServerStatus{
 			healthyServer("azure", "https://radiology.dicom.azurehealthcareapis.com/v2/", 47*time.Minute),
 			healthyServer("teleradiology", "https://pacs.night-readers.example/dicom-web/", 12*time.Minute),
@@ -123,10 +113,27 @@ func healthyScene() *nodeScene {
 		Time: time.Now().Add(-26 * time.Hour), Server: "research", Operation: "STOW", RequestID: "5e90b7c2214fd8ab", Side: "archive",
 		Cause:  "the upload is larger than the archive, or a proxy in front of it, accepts (STOW returned HTTP 413)",
 		Advice: "raise the limit there (nginx: client_max_body_size), or send the study series by series",
-		Size:   812_400_000, Sent: 104_900_000,
+		Size:   812_400_000, Sent: 104_900_000, Resolved: true,
 	}}
 	s.servers[2].LastFailure = &s.failures[0]
 	return s
+}
+
+// takeLastMemberOffline lets the last member of the fleet disappear the given time ago.
+func (s *nodeScene) takeLastMemberOffline(d time.Duration) {
+	last := len(s.cluster.Members) - 1
+	m := s.cluster.Members[last]
+	s.cluster.Members, s.cluster.Offline = s.cluster.Members[:last], []admin.OfflineMember{{Name: m.Name, Address: m.Address, Since: ago(d)}}
+}
+
+func (s *nodeScene) expireSecretSoon() {
+	expires := time.Now().Add(300 * time.Hour)
+	s.status.ExpiringCredentials = []admin.CredentialExpiry{{
+		Server: "azure", Kind: "client_secret", Expires: expires, DaysLeft: 12, Soon: true,
+		Text:   "the client secret of server azure expires in 12 days, on " + expires.Format(time.DateOnly),
+		Advice: "create a new client secret at the identity provider and save it in /etc/orthanc/azure.secret",
+	}}
+	s.servers[0].CredentialExpiries = s.status.ExpiringCredentials
 }
 
 func fleetOf(n int) admin.ClusterStatus {
@@ -159,14 +166,14 @@ func failingScene() *nodeScene {
 	azure, night := &s.servers[0], &s.servers[1]
 	azure.TokenValid, azure.HasCachedToken, azure.ExpiresIn, azure.LastErrorCode = false, false, 0, "AUTH-001"
 	azure.LastError = "invalid_client: AADSTS7000222: The provided client secret keys for app '5a1c' are expired. Trace ID: 6f1e"
-	azure.Hint = "Entra ID: the client secret has expired; create a new secret under Certificates & secrets, and save its Value in the file named by ClientSecretFile"
+	azure.Hint = "Entra ID: the client secret has expired; create a new secret in Entra ID and save it in /etc/orthanc/azure.secret"
 	azure.TokenProblem = problem.FromTokenStatus(tokens.SourceStatus{LastError: "AUTH-001", Hint: azure.Hint})
 	azure.LastSent, azure.LastDay.Failed[23] = ago(26*time.Minute), 8
 	night.Archive = transfers.ArchiveStatus{
 		State: transfers.ArchiveUnreachable, ErrorCode: "NET-002", Failures: 4,
 		Problem: &problem.Problem{
 			Code: "NET-002", Message: "no connection: connection refused",
-			Cause: "the archive is down, or Url has a wrong port", Hints: []string{"see whether it runs, and whether Url is right"},
+			Cause: "the archive is down, or Url has a wrong port", Hints: []string{"check that the archive is running, and check Url"},
 		},
 	}
 	night.LastSent, night.LastDay.Failed = ago(3*time.Hour), [24]int{21: 2, 22: 1, 23: 4}
@@ -174,16 +181,26 @@ func failingScene() *nodeScene {
 	s.failures = append([]transfers.Failure{
 		{
 			Time: time.Now().Add(-40 * time.Second), Server: "azure", Operation: "STOW", RequestID: "a3c1f09be2d47715", Side: "token", ErrorCode: "AUTH-001",
-			Cause: "Entra ID: the client secret has expired", Advice: "create a new secret under Certificates & secrets, and save its Value in the file named by ClientSecretFile", Size: 3_000_000,
+			Cause: "Entra ID: the client secret has expired", Advice: "create a new secret in Entra ID and save it in /etc/orthanc/azure.secret", Size: 3_000_000,
 		},
 		{
 			Time: time.Now().Add(-4 * time.Minute), Server: "teleradiology", Operation: "STOW", RequestID: "b3c1f09be2d47715", Side: "archive", ErrorCode: "NET-002",
 			Cause: night.Archive.Problem.Cause, Advice: night.Archive.Problem.AdviceLine(), Size: 41_200_000,
 		},
 	}, s.failures...)
-	s.status.OtherReasons = []string{
-		"gossip: unreachable; member orthanc-3 advertises the address 172.17.0.1:7946, and nobody answers there; set Gossip.AdvertiseAddr there",
-	}
+	s.failures[0].Job, s.failures[0].Study, s.failures[0].Unsent = "7f2d", waitingStudy, true
+	s.backlog.entries = undeliveredScene().backlog.entries[2:]
+	s.takeLastMemberOffline(38 * time.Minute)
+	s.report = doctor.Report{Time: time.Now(), Groups: []doctor.Group{
+		{Name: "this machine", Findings: []doctor.Finding{
+			{Name: "open files", State: doctor.StateOK, Observed: "41 of 65536 in use"},
+			{Name: "disk", State: doctor.StateNote, Observed: "4 GB free in /var/lib/orthanc"},
+		}},
+		{Name: "server azure", Findings: []doctor.Finding{
+			{Name: "provider clock", State: doctor.StateOK, Observed: "within 1 s of this machine"},
+			{Name: "token", State: doctor.StateFailed, Observed: azure.LastError, Fix: s.failures[0].Advice},
+		}},
+	}}
 	return s
 }
 
@@ -213,8 +230,13 @@ func hostileScene() *nodeScene {
 	for i := range s.failures {
 		f := &s.failures[i]
 		f.Server, f.Operation, f.Cause, f.Advice, f.RequestID = evil("server"), evil("operation"), evil("cause"), evil("do"), fmt.Sprint(i, evil("id"))
-		f.Job = evil("job")
+		f.Job, f.Study, f.ArchiveText = evil("job"), evil("study"), evil("said")
 	}
+	s.status.Instance, s.cluster.Offline[0].Name, s.cluster.Offline[0].Address = evil("instance"), evil("name"), evil("address")
+	s.status.ExpiringCredentials = []admin.CredentialExpiry{{Text: evil("text"), Advice: evil("do")}}
+	s.backlog.entries = []resend.Entry{{Server: evil("server"), Study: evil("study"), State: resend.StateWaiting, Cause: evil("cause")}}
+	s.backlog.progress = resend.Progress{Requested: 2, Remaining: 1, Error: evil("error")}
+	s.report.Groups = []doctor.Group{{Name: evil("group"), Findings: []doctor.Finding{{Name: evil("name"), State: doctor.StateFailed, Observed: evil("seen"), Fix: evil("do")}}}}
 	return s
 }
 

@@ -1,0 +1,114 @@
+//go:build chaos
+
+package webui_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"orthanc-oauth/internal/app/resend"
+)
+
+// sceneBacklog is the backlog of a scene. It records the actions that the page requests, and
+// removes the entries that they select.
+type sceneBacklog struct {
+	mu        sync.Mutex
+	entries   []resend.Entry
+	untracked int
+	progress  resend.Progress
+	actions   []string
+}
+
+func (b *sceneBacklog) Capabilities() resend.Capabilities {
+	return resend.Capabilities{Automatic: true}
+}
+func (b *sceneBacklog) IsConfigured(string) bool { return true }
+
+func (b *sceneBacklog) List(context.Context) []resend.Entry {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.Clone(b.entries)
+}
+
+func (b *sceneBacklog) Summary() (summary resend.Summary) {
+	total := &summary.Total
+	counts := map[resend.State]*resend.Counts{resend.StateWaiting: &total.Waiting, resend.StateHeld: &total.Held, resend.StateLost: &total.Lost}
+	for _, e := range b.List(context.Background()) {
+		counts[e.State].Studies++
+	}
+	total.Untracked = b.untracked
+	return summary
+}
+
+func (b *sceneBacklog) Progress() resend.Progress {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.progress
+}
+
+func (b *sceneBacklog) setProgress(p resend.Progress) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.progress = p
+}
+
+func (b *sceneBacklog) Resend(_ context.Context, s resend.Selection) (resend.Selected, error) {
+	return b.apply("resend", s), nil
+}
+
+func (b *sceneBacklog) Drop(_ context.Context, s resend.Selection) (resend.Selected, error) {
+	return b.apply("drop", s), nil
+}
+
+func (b *sceneBacklog) Acknowledge(_ context.Context, s resend.Selection) (resend.Selected, error) {
+	return b.apply("acknowledge", s), nil
+}
+
+func (b *sceneBacklog) apply(action string, s resend.Selection) resend.Selected {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.actions = append(b.actions, fmt.Sprintf("%s server=%s study=%s state=%s", action, s.Server, s.Study, s.State))
+	before := len(b.entries)
+	b.entries = slices.DeleteFunc(b.entries, func(e resend.Entry) bool {
+		return (s.Server == "" || s.Server == e.Server) && (s.Study == "" || s.Study == e.Study) && (s.State == "" || s.State == e.State) &&
+			(e.State == resend.StateLost) == (action == "acknowledge")
+	})
+	return resend.Selected{Studies: before - len(b.entries), Instances: before - len(b.entries)}
+}
+
+// takeActions returns the actions since the last call.
+func (b *sceneBacklog) takeActions() (actions []string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	actions, b.actions = b.actions, nil
+	return actions
+}
+
+const (
+	waitingStudy = "27f7126f-4f66fb14-03f4081b-f9341db2-53925988"
+	heldStudy    = "8a8cf898-ca27c490-d0c7058c-929d0581-2bbf104d"
+	lostStudy    = "b9c08539-26f93bde-c81ab0d7-bffaf2cb-a4d0bdd0"
+)
+
+// undeliveredScene is like healthyScene, but one study is lost, one is held and one is waiting.
+func undeliveredScene() *nodeScene {
+	s := healthyScene()
+	s.backlog.entries = []resend.Entry{
+		{
+			Server: "azure", Study: lostStudy, State: resend.StateLost, Instances: make([]string, 4), Since: time.Now().Add(-5 * time.Hour),
+			Cause: "the instances were deleted, modified or recycled in Orthanc before the archive confirmed them",
+		},
+		{
+			Server: "research", Study: heldStudy, State: resend.StateHeld, Hold: resend.HoldRefused, Instances: make([]string, 12),
+			Since: time.Now().Add(-2 * time.Hour), Cause: "the archive does not support the SOP class",
+		},
+		{
+			Server: "azure", Study: waitingStudy, State: resend.StateWaiting, Instances: make([]string, 212), Since: time.Now().Add(-3 * time.Minute),
+			NextAttemptAt: time.Now().Add(150 * time.Second), Cause: "Entra ID: the client secret has expired",
+		},
+	}
+	return s
+}

@@ -1,0 +1,61 @@
+'use strict';
+
+// This file calls the admin routes.
+
+const readTimeoutMs = 15000;
+const actionTimeoutMs = 60000;
+
+// pageURL omits any user name and password, because fetch refuses a URL that contains them.
+const pageURL = location.origin + location.pathname;
+const authorizationToken = new URLSearchParams(location.search).get('token');
+
+// AccessDenied means that the user has to log in again, or lacks a permission.
+class AccessDenied extends Error {}
+
+// RouteError is an error response of a route. Its message is meant for the user.
+class RouteError extends Error {}
+
+// requestRoute sends a request and returns the result of readResponse, within the timeout.
+async function requestRoute(path, {method = 'GET', body, timeoutMs}, readResponse) {
+  const headers = {'Orthanc-Oauth-Page': '1'}; // A page from another origin cannot send this.
+  if (authorizationToken) headers.token = authorizationToken; // Orthanc's authorization plugin reads this header.
+  if (method === 'POST') headers['Content-Type'] = 'application/json';
+  const controller = new AbortController();
+  const timer = setTimeout(() => controller.abort(), timeoutMs);
+  try {
+    const response = await fetch(new URL('../' + path, pageURL), {method, headers, body, signal: controller.signal});
+    if (!response.ok) throw await errorOf(response);
+    return await readResponse(response);
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
+// errorOf converts an error response, which may also come from Orthanc or from a reverse proxy.
+async function errorOf(response) {
+  if (response.status === 401) return new AccessDenied();
+  const {data} = await response.json().catch(() => ({}));
+  if (!data) return response.status === 403 ? new AccessDenied() : new RouteError('The request failed with HTTP status ' + response.status + '.');
+  const advice = (data.archive || data).troubleshooting || [];
+  return new RouteError([data.summary || data.message, advice[0]].filter(Boolean).map(asSentence).join(' '));
+}
+
+// describeError returns a sentence about a failed request.
+function describeError(error) {
+  if (error instanceof AccessDenied) return 'Access was denied. Log in again, or ask for the permission.';
+  return error instanceof RouteError ? error.message : 'This instance did not respond. Check that it is running.';
+}
+
+const getJSON = (path, timeoutMs = readTimeoutMs) => requestRoute(path, {timeoutMs}, (response) => response.json());
+
+// postAction returns the data of the response. The body is optional.
+async function postAction(path, body) {
+  const options = {method: 'POST', body: body && JSON.stringify(body), timeoutMs: actionTimeoutMs};
+  return (await requestRoute(path, options, (response) => response.json())).data;
+}
+
+// orthancURL returns the URL of one of Orthanc's own paths.
+const orthancURL = (path, fragment = '') => new URL('../../' + path + location.search + fragment, pageURL).href;
+
+// studyURL returns the URL of a study in Orthanc Explorer, or "" if the id is empty.
+const studyURL = (id) => id ? orthancURL('app/explorer.html', '#study?uuid=' + encodeURIComponent(id)) : '';

@@ -1,0 +1,74 @@
+
+// This file shows the overall state. A notice has a level ("bad", "warning", "good" or "idle"), a
+// text, and optionally advice (do), a quotation (words) and a function that dismisses it.
+
+const levelRank = {bad: 0, warning: 1, good: 2, idle: 2};
+
+// levelOfSending maps the sending state of an instance or a server to a level.
+const levelOfSending = (state) => new Map([['no', 'bad'], ['partly', 'bad'], ['at_risk', 'warning'], ['yes', 'good']]).get(state) || 'idle';
+
+// Some notices stay true although nothing is left to do, for example after an instance was removed
+// on purpose. The user can dismiss those. The browser remembers that if it allows local storage.
+const dismissalsKey = 'orthanc-oauth dismissed ' + location.pathname.replace(/[^/]*$/, '');
+const maxDismissals = 300;
+const dismissedAt = new Map();
+try {
+  for (const [key, time] of JSON.parse(localStorage.getItem(dismissalsKey)) || []) dismissedAt.set(key, time);
+} catch {
+  // Without local storage, dismissals last until the page is reloaded.
+}
+
+// isDismissed reports whether the user has dismissed a notice since its cause began. Start times are
+// derived from whole seconds, so they vary by a second from one response to the next.
+const isDismissed = (key, startedAt) => dismissedAt.get(key) >= startedAt - 1000;
+
+function dismiss(keys) {
+  for (const key of keys) dismissedAt.set(key, instanceNow);
+  try {
+    localStorage.setItem(dismissalsKey, JSON.stringify(Array.from(dismissedAt).sort((a, b) => b[1] - a[1]).slice(0, maxDismissals)));
+  } catch {
+    // See above.
+  }
+  poll();
+}
+
+// reasonNotice converts one of the reasons of a status. Its first clause names the problem.
+function reasonNotice(reason) {
+  const [problem, ...details] = reason.split('; ');
+  return {level: 'warning', text: asSentence(problem), do: details.join('; ')};
+}
+
+// collectNotices returns everything that the banner has to say, the most urgent first.
+function collectNotices(status, fleet) {
+  const notices = [
+    {...status.sending, level: levelOfSending(status.sending.state)},
+    ...backlogNotices(status),
+    ...fleetNotices(fleet),
+    ...(status.expiring_credentials || []).map((credential) => ({level: 'warning', text: asSentence(credential.text), do: credential.do})),
+    ...(status.other_reasons || []).map(reasonNotice),
+  ];
+  // Good news is shown only if there is no other news.
+  const shown = notices.length > 1 ? notices.filter((notice) => notice.level !== 'good') : notices;
+  return shown.sort((a, b) => levelRank[a.level] - levelRank[b.level]);
+}
+
+// showBanner shows the first notice as the headline and lists the others.
+function showBanner([headline, ...others]) {
+  adviceShown = [];
+  byId('banner').dataset.level = headline.level;
+  setText(byId('sentence'), headline.text);
+  setText(byId('do'), adviceIfNew(headline.do));
+  setText(byId('words'), headline.words);
+  byId('headline').item = headline;
+  byId('dismiss').hidden = !headline.dismiss;
+  updateRows(byId('warnings'), 'notice', others, (_, i) => i, (row, notice) => {
+    row.dataset.level = notice.level;
+    fillRow(row, {text: notice.text, do: adviceIfNew(notice.do)});
+    row.querySelector('button').hidden = !notice.dismiss;
+  });
+  byId('warnings').hidden = others.length === 0;
+  const mark = {good: '\u2713 ', warning: '! ', bad: '\u2717 ', idle: ''}[headline.level];
+  document.title = mark + Array.from(new Set([byId('instance').textContent, 'orthanc-oauth'])).join(' \u00b7 ');
+}
+
+onButton(byId('banner'), (button) => button.closest('li, #headline').item.dismiss());

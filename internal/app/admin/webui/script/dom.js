@@ -1,0 +1,106 @@
+
+// This file updates the document. All external data is inserted as plain text, through setText.
+
+const maxTextLength = 600;
+const resultShownMs = 2 * 60 * 1000; // An old result must not pass for the current state.
+
+const byId = (id) => document.getElementById(id);
+const fieldOf = (row, name) => row.querySelector('[data-is="' + name + '"]');
+
+// sanitize truncates a text, and replaces control characters, invisible characters and
+// bidirectional overrides.
+function sanitize(text) {
+  text = String(text);
+  if (text.length > maxTextLength) text = text.slice(0, maxTextLength) + '\u2026';
+  return text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, '\ufffd');
+}
+
+// setText sets the text of an element. It skips an unchanged text, which a screen reader would
+// announce again.
+function setText(element, text) {
+  text = text === undefined || text === null ? '' : sanitize(text);
+  if (element.textContent !== text) element.textContent = text;
+}
+
+// setLink sets the target of a link. Without a URL, the link becomes plain text.
+function setLink(link, url) {
+  if (url) link.href = url;
+  else link.removeAttribute('href');
+}
+
+// fillRow sets the texts of a row, by the data-is attributes of its elements.
+function fillRow(row, texts) {
+  for (const name in texts) setText(fieldOf(row, name), texts[name]);
+}
+
+// updateRows makes a container show one copy of a template for each item. It reuses existing rows,
+// so that the focus and the selection are preserved. Each row keeps its item in row.item.
+function updateRows(container, template, items, keyOf, showRow) {
+  const focused = document.activeElement;
+  const unused = new Set(container.children), byKey = new Map(Array.from(unused, (row) => [row.key, row]));
+  items.forEach((item, i) => {
+    const key = keyOf(item, i);
+    const row = unused.delete(byKey.get(key)) ? byKey.get(key) : byId(template).content.firstElementChild.cloneNode(true);
+    Object.assign(row, {key, item});
+    if (container.children[i] !== row) container.insertBefore(row, container.children[i] || null);
+    showRow(row, item);
+  });
+  for (const row of unused) row.remove();
+  if (focused !== document.activeElement && focused.isConnected) focused.focus({preventScroll: true});
+}
+
+// updateTable is like updateRows for the table of a section. It hides a section without items.
+function updateTable(sectionId, template, items, keyOf, showRow) {
+  updateRows(byId(sectionId).querySelector('tbody'), template, items, keyOf, showRow);
+  byId(sectionId).hidden = items.length === 0;
+}
+
+// onButton calls a handler for clicks on the buttons in a container, also on those added later.
+function onButton(container, handler) {
+  container.addEventListener('click', (event) => {
+    const button = event.target.closest('button');
+    if (button) handler(button);
+  });
+}
+
+// runAction marks an element as busy while an action runs, shows the text that the action returns
+// or its error, and refreshes the page. It does nothing if the element is busy already.
+async function runAction(busyElement, resultElement, pendingText, action) {
+  if (busyElement.hasAttribute('aria-busy')) return;
+  busyElement.setAttribute('aria-busy', 'true');
+  clearTimeout(resultElement.timer);
+  resultElement.classList.remove('error');
+  setText(resultElement, pendingText);
+  try {
+    setText(resultElement, asSentence(await action()));
+  } catch (error) {
+    resultElement.classList.add('error');
+    setText(resultElement, describeError(error));
+  }
+  resultElement.timer = setTimeout(() => setText(resultElement, ''), resultShownMs);
+  busyElement.removeAttribute('aria-busy');
+  poll();
+}
+
+// askToConfirm shows a question in a dialog, and resolves to true if the user confirms it.
+function askToConfirm(question, explanation, confirmLabel) {
+  const dialog = byId('confirm');
+  setText(byId('question'), question);
+  setText(byId('explanation'), explanation);
+  setText(byId('confirmed'), confirmLabel);
+  dialog.returnValue = '';
+  dialog.showModal();
+  return new Promise((resolve) => dialog.addEventListener('close', () => resolve(dialog.returnValue === 'confirmed'), {once: true}));
+}
+
+onButton(byId('confirm'), (button) => byId('confirm').close(button.id));
+
+// adviceShown holds the advice that already appears higher on the page.
+let adviceShown = [];
+
+// adviceIfNew returns the advice as a sentence, or "" if advice that starts with it is shown already.
+function adviceIfNew(advice = '') {
+  if (adviceShown.some((shown) => shown.startsWith(advice))) return '';
+  adviceShown.push(advice);
+  return asSentence(advice);
+}

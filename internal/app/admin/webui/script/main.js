@@ -1,0 +1,64 @@
+
+// This file loads the data of the page, and refreshes it every few seconds while the page is visible.
+
+const pollIntervalMs = 5000;
+
+async function fetchAll() {
+  const [status, servers, cluster, failures] = await Promise.all(
+      ['status?quiet', 'servers', 'cluster', 'failures?last=' + maxFailuresShown].map((path) => getJSON(path)));
+  return {
+    now: Date.parse(status.timestamp), version: status.plugin_version, status: status.data, servers: servers.data.servers,
+    cluster: cluster.data, failures: failures.data.failures, unsent: await fetchUnsent(status.data.backlog),
+  };
+}
+
+function showHeader(status, version) {
+  setText(byId('instance'), status.instance || 'orthanc-oauth');
+  setText(byId('about'), ['orthanc-oauth ' + version, status.backend.name + ' cache', 'up ' + formatDuration(status.uptime_seconds)].join(' \u00b7 '));
+  byId('leave').hidden = !status.session;
+}
+
+// showAll goes from the top of the page to the bottom, because advice appears only the first time.
+function showAll({now, version, status, servers, cluster, failures, unsent}) {
+  instanceNow = now;
+  const fleet = fleetOf(cluster, status);
+  showHeader(status, version);
+  showBanner(collectNotices(status, fleet));
+  showUnsent(status.backlog, unsent, servers);
+  showServers(servers);
+  showFleet(fleet);
+  showFailures(failures);
+}
+
+function showUnreachable(error) {
+  if (error instanceof AccessDenied) {
+    byId('leave').hidden = true;
+    showBanner([{level: 'idle', text: 'This instance requires a login.', do: 'log in again. For a sidecar, the command "orthanc-oauth ui" prints a new link'}]);
+    return;
+  }
+  showBanner([{
+    level: 'bad', text: 'This instance is not responding.', words: error instanceof RouteError ? error.message : '',
+    do: 'check that it is running' + (instanceNow ? '. The data below is from ' + formatTime(instanceNow) : ''),
+  }]);
+}
+
+let polling = false, pollRequested = false, pollTimer;
+
+// poll refreshes the page and schedules the next refresh. It pauses while the page is hidden. If it
+// is called during a refresh, another follows at once, so that the effect of an action appears.
+async function poll() {
+  clearTimeout(pollTimer);
+  pollRequested = polling;
+  if (polling || document.hidden) return;
+  polling = true;
+  const data = await fetchAll().catch((error) => error);
+  polling = false;
+  pollTimer = setTimeout(poll, pollRequested ? 0 : pollIntervalMs);
+  document.body.classList.toggle('stale', data instanceof Error);
+  if (data instanceof Error) showUnreachable(data);
+  else showAll(data);
+}
+
+document.addEventListener('visibilitychange', poll);
+byId('leave').addEventListener('click', () => postAction('ui/leave').catch(() => {}).then(poll));
+poll();

@@ -1,0 +1,103 @@
+
+// This file shows the table of servers, and runs its actions.
+
+const hourMs = 3600 * 1000;
+const chartHeightPx = 24;
+const minBarHeightPx = 4; // A single failure among thousands of uploads must stay visible.
+
+const sendingLabels = new Map([
+  ['yes', 'Sending'], ['at_risk', 'Will fail soon'], ['partly', 'Cannot send to some servers'], ['no', 'Cannot send'], ['unknown', 'Nothing sent yet'],
+]);
+const tokenSources = new Map([['idp', 'from the identity provider'], ['peer', 'from a peer'], ['redis', 'from Redis']]);
+
+function sendingStateOf(server) {
+  if (server.trouble) return server.trouble.still_works ? 'at_risk' : 'no';
+  return server.last_sent ? 'yes' : 'unknown';
+}
+
+function showServers(servers) {
+  const sharingIsCommon = new Set(servers.map((server) => server.sharing)).size === 1;
+  setText(byId('sharing'), (sharingIsCommon ? 'Tokens are ' + servers[0].sharing + '. ' : '') + describeSavings(servers));
+  const rank = (server) => levelRank[levelOfSending(sendingStateOf(server))];
+  const sorted = servers.slice().sort((a, b) => rank(a) - rank(b));
+  updateTable('servers', 'server', sorted, (server) => server.name, (row, server) => showServer(row, server, sharingIsCommon));
+}
+
+// describeSavings compares the month's token requests with those that the instances would have made
+// separately. It counts a token that several servers use only once.
+function describeSavings(servers) {
+  const usages = Array.from(new Map(servers.map((server) => [server.key_prefix || server.name, server.tokens_asked])).values());
+  const requests = sum(usages.map((usage) => usage.month)), withoutSharing = sum(usages.map((usage) => usage.month_without_sharing));
+  return withoutSharing > requests ? plural(requests, 'token request') + ' this month, instead of at least ' + formatCount(withoutSharing) + ' without sharing.' : '';
+}
+
+function showServer(row, server, sharingIsCommon) {
+  const state = sendingStateOf(server), trouble = server.trouble || {}, usage = server.tokens_asked;
+  const expiring = (server.credentials_expire || []).find((credential) => credential.soon);
+  row.dataset.level = levelOfSending(state);
+  fillRow(row, {
+    name: server.name,
+    url: server.url.replace(/^https:\/\/|\/$/g, ''),
+    state: sendingLabels.get(state),
+    last: server.last_sent ? 'last upload ' + formatAge(server.last_sent) : '',
+    cause: asSentence(trouble.cause),
+    do: adviceIfNew(trouble.do),
+    token: describeToken(server),
+    requests: (usage.budget_per_month ? formatCount(usage.month) + ' of ' + plural(usage.budget_per_month, 'request') : plural(usage.month, 'request')) + ' this month',
+    sharing: sharingIsCommon ? '' : capitalize(server.sharing),
+    expiry: expiring ? describeExpiry(expiring) : '',
+  });
+  fieldOf(row, 'url').title = sanitize(server.url);
+  fieldOf(row, 'token').title = server.token_valid && tokenSources.has(server.source) ? 'Received ' + tokenSources.get(server.source) : '';
+  showUploads(row, server.uploads_last_day);
+  for (const button of row.querySelectorAll('button')) button.setAttribute('aria-label', sanitize(button.textContent + ': ' + server.name));
+}
+
+function describeToken(server) {
+  if (server.token_valid) return 'Valid for ' + formatDuration(server.expires_in);
+  if (server.trouble && server.trouble.half === 'token') return 'No valid token';
+  return server.has_cached_token ? 'Expired, renewed on next use' : 'Not requested yet';
+}
+
+function describeExpiry({kind, expires, days_left: daysLeft}) {
+  const name = kind === 'client_secret' ? 'Client secret' : 'Certificate';
+  if (Date.parse(expires) <= instanceNow) return name + ' has expired';
+  return name + ' expires ' + (daysLeft < 1 ? 'within a day' : 'in ' + plural(daysLeft, 'day'));
+}
+
+// showUploads draws one bar for each of the last 24 hours, with the failed uploads on top of the
+// successful ones. The last bar is the current hour.
+function showUploads(row, {sent, failed}) {
+  const bars = row.querySelector('.hours'), busiest = Math.max(...sent.map((count, i) => count + failed[i]));
+  row.querySelector('.chart').hidden = busiest === 0;
+  fillRow(row, {day: busiest === 0 ? 'No uploads' : formatCount(sum(sent)) + ' succeeded, ' + formatCount(sum(failed)) + ' failed'});
+  if (busiest === 0) return;
+  const startOf = (i) => clockFormat.format((Math.floor(instanceNow / hourMs) - (sent.length - 1) + i) * hourMs);
+  const heightOf = (count) => (count && Math.max(minBarHeightPx, Math.round(chartHeightPx * count / busiest))) + 'px';
+  while (bars.children.length < sent.length) bars.append(bars.firstElementChild.cloneNode(true));
+  Array.from(bars.children).forEach((bar, i) => {
+    bar.title = startOf(i) + ' to ' + startOf(i + 1) + ': ' + formatCount(sent[i]) + ' succeeded, ' + formatCount(failed[i]) + ' failed';
+    bar.querySelector('.failed').style.height = heightOf(failed[i]);
+    bar.querySelector('.sent').style.height = heightOf(sent[i]);
+  });
+  for (const label of row.querySelectorAll('[data-hour]')) setText(label, startOf(Number(label.dataset.hour)));
+}
+
+async function testServer(route) {
+  return (await postAction(route + 'test')).summary;
+}
+
+async function renewToken(route, server) {
+  try {
+    return (await postAction(route + 'renew')).note || 'Token renewed';
+  } catch (error) {
+    if (error instanceof RouteError && server.token_valid) error.message = 'Not renewed. The current token stays in use. ' + error.message;
+    throw error;
+  }
+}
+
+onButton(byId('servers'), (button) => {
+  const row = button.closest('tr'), route = 'servers/' + encodeURIComponent(row.item.name) + '/';
+  const [pendingText, action] = button.dataset.act === 'test' ? ['Testing\u2026', testServer] : ['Requesting a token\u2026', renewToken];
+  runAction(row, fieldOf(row, 'result'), pendingText, () => action(route, row.item));
+});

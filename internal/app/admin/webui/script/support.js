@@ -1,0 +1,43 @@
+
+// This file runs the doctor and downloads the support bundle.
+
+const findingStates = new Map([['wrong', {level: 'bad', label: 'Problem'}], ['note', {level: 'idle', label: 'Note'}], ['right', {level: 'good', label: 'OK'}]]);
+
+function showFindings(list, findings) {
+  updateRows(list, 'finding', findings, (_, i) => i, (row, finding) => {
+    const {level, label} = findingStates.get(finding.state) || findingStates.get('note');
+    row.dataset.level = level;
+    fillRow(row, {state: label, name: finding.name, group: finding.group, seen: finding.seen, do: asSentence(finding.do)});
+  });
+}
+
+// runDoctor lists the problems and the notes. The checks that passed are collapsed.
+async function runDoctor() {
+  const report = (await getJSON('doctor', actionTimeoutMs)).data;
+  const findings = (report.groups || []).flatMap((group) => group.findings.map((finding) => ({...finding, group: group.name})));
+  const [problems, notes, passed] = ['wrong', 'note', 'right'].map((state) => findings.filter((finding) => finding.state === state));
+  setText(byId('doctor-summary'), (problems.length > 0 ? plural(problems.length, 'problem') : 'No problems') + ' found at ' + formatTime(report.time) + '.');
+  showFindings(byId('doctor-findings'), problems.concat(notes));
+  setText(byId('doctor-passed-count'), plural(passed.length, 'check') + ' passed');
+  showFindings(byId('doctor-passed'), passed);
+  byId('doctor').hidden = false;
+  byId('doctor').focus();
+}
+
+// downloadBundle fetches the file instead of linking to it, so that an error appears on the page.
+async function downloadBundle() {
+  const link = document.createElement('a');
+  link.href = URL.createObjectURL(await requestRoute('bundle', {timeoutMs: actionTimeoutMs}, (response) => response.blob()));
+  link.download = 'orthanc-oauth-' + byId('instance').textContent.replace(/[^\w.-]/g, '_').slice(0, 63) + '.tar.gz';
+  link.click();
+  setTimeout(() => URL.revokeObjectURL(link.href), actionTimeoutMs);
+  return 'The bundle ' + link.download + ' contains host names and client ids, but no secrets, tokens or patient data';
+}
+
+for (const [id, action] of [['run-doctor', runDoctor], ['download-bundle', downloadBundle]]) {
+  byId(id).addEventListener('click', () => runAction(byId('support'), byId('support-result'), 'Running the checks. This takes up to 15 seconds\u2026', action));
+}
+byId('close-doctor').addEventListener('click', () => {
+  byId('doctor').hidden = true;
+  byId('run-doctor').focus();
+});
