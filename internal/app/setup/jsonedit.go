@@ -12,8 +12,9 @@ import (
 // JSON with comments cannot be used, because Orthanc also accepts ${VARIABLES} outside strings and
 // numbers such as 060.
 
-// jsonToken matches a comment, a string, a bracket or separator, or any other value.
-var jsonToken = regexp.MustCompile(`(?s)//[^\n]*|/\*.*?\*/|"(?:[^"\\]|\\.)*"|[\[\]{},:]|(?:\$\{[^}]*\}|[^\s\[\]{},:"/\x{feff}])+`)
+// jsonToken matches a comment, a string, a bracket or separator, or any other value. Its last
+// alternative matches a stray quote or slash, which the parser rejects.
+var jsonToken = regexp.MustCompile(`(?s)//[^\n]*|/\*.*?\*/|"(?:[^"\\]|\\.)*"|[\[\]{},:]|(?:\$\{[^}]*\}|[^\s\[\]{},:"/\x{feff}])+|["/]`)
 
 // maxJSONDepth bounds the recursion of the parser. Orthanc has the same limit.
 const maxJSONDepth = 1000
@@ -53,7 +54,7 @@ type jsonParser struct {
 
 // parseJSONObject parses the object at the start of text. Like Orthanc, it ignores what follows.
 func parseJSONObject(text string) (*jsonValue, error) {
-	isComment := func(token []int) bool { return text[token[0]] == '/' }
+	isComment := func(token []int) bool { return text[token[0]] == '/' && token[1] > token[0]+1 }
 	p := jsonParser{text, slices.DeleteFunc(jsonToken.FindAllStringIndex(text, -1), isComment)}
 	root, ok := p.parseValue(0)
 	if !ok || !root.isObject {
@@ -84,7 +85,7 @@ func (p *jsonParser) parseValue(depth int) (*jsonValue, bool) {
 	case v.isArray:
 		return v, p.parseChildren(v, ']', depth)
 	}
-	return v, !strings.ContainsRune("]},:", rune(p.text[start]))
+	return v, end > start+1 || !strings.ContainsRune(`]},:"/`, rune(p.text[start]))
 }
 
 func (p *jsonParser) parseChildren(parent *jsonValue, closing byte, depth int) bool {
@@ -99,7 +100,7 @@ func (p *jsonParser) parseChildren(parent *jsonValue, closing byte, depth int) b
 		}
 		if parent.isObject {
 			key := child
-			if _, ok = p.accept(':'); !ok {
+			if _, ok = p.accept(':'); !ok || p.text[key.start] != '"' {
 				return false
 			}
 			if child, ok = p.parseValue(depth + 1); !ok {
