@@ -125,13 +125,24 @@ func TestInit_KeepsAReplacedSecretUntilTheNewOneWorks(t *testing.T) {
 	n.wantSuccess(n.runInit(initSecret, n.genericArgs()...))
 	got := n.runInit("canary-a-secret-that-is-wrong", n.genericArgs("--force")...)
 	n.runInit("canary-another-wrong-secret", n.genericArgs("--force")...)
-	const backup = "previous-1.archive.secret"
+	const backup = "previous-1.archive.secret.bak"
 	if !strings.Contains(got.out, backup) || n.readFile(backup) != initSecret+"\n" {
 		t.Errorf("the working secret is lost:\n%s", got.out)
 	}
 	files := len(n.snapshot())
 	if n.wantSuccess(n.runInit(initSecret, n.genericArgs("--force")...)); len(n.snapshot()) != files {
 		t.Errorf("a successful run left a backup: %q", n.snapshot())
+	}
+}
+
+func TestInit_ForceKeepsACopyOfOtherServers(t *testing.T) {
+	t.Parallel()
+	n := newInitEnv(t)
+	n.writeFile("oauth.json", handWrittenFile)
+	got := n.runInit(initSecret, n.genericArgs("--force")...)
+	const backup = "previous-1.oauth.json.bak"
+	if n.wantSuccess(got); !strings.Contains(got.out, backup) || n.readFile(backup) != handWrittenFile || strings.Contains(n.readFile("oauth.json"), "zeta") {
+		t.Errorf("%s\nfiles: %q", got.out, n.snapshot())
 	}
 }
 

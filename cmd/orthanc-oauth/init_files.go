@@ -129,10 +129,11 @@ func (d *configDraft) writePendingFile(f pendingFile) (undo func() error, err er
 }
 
 // backUpFile keeps a file under a second name in the same folder, and returns that name. It never
-// overwrites an earlier backup, which may be the only copy of a working secret.
+// overwrites an earlier backup, which may be the only copy of a working secret. The name
+// ends in .bak, because Orthanc would read a file that ends in .json.
 func backUpFile(name string) (backup string, err error) {
 	for n := 1; backup == "" || fileExists(backup); n++ {
-		backup = filepath.Join(filepath.Dir(name), fmt.Sprintf("previous-%d.%s", n, filepath.Base(name)))
+		backup = filepath.Join(filepath.Dir(name), fmt.Sprintf("previous-%d.%s.bak", n, filepath.Base(name)))
 	}
 	if os.Link(name, backup) == nil { // a hard link also keeps the owner and the mode
 		return backup, nil
@@ -163,7 +164,9 @@ func (d *configDraft) writeConfig() error {
 	}
 	d.conf = conf
 	if d.existing == nil {
-		err = writeFileDurably(d.output, text, settingsMode, d.replace)
+		if err = d.backUpOtherServers(); err == nil {
+			err = writeFileDurably(d.output, text, settingsMode, d.replace)
+		}
 	} else {
 		if text, err = d.addToExistingFile(); err != nil {
 			return fmt.Errorf("%s was not changed: %w", d.output, err)
@@ -175,6 +178,20 @@ func (d *configDraft) writeConfig() error {
 	}
 	d.replace = true
 	d.written, err = setup.ParseConfigFile(text)
+	return err
+}
+
+// backUpOtherServers keeps a copy of the output file if --force is about to drop other servers from
+// it.
+func (d *configDraft) backUpOtherServers() error {
+	old, err := readConfigFile(d.output)
+	if hasOthers := err == nil && (old.ServerCount() > 1 || old.ServerCount() == 1 && !old.HasServer(d.server)); !hasOthers {
+		return nil
+	}
+	backup, err := backUpFile(d.output)
+	if err == nil {
+		d.warn("--force has removed the other servers from " + d.output + "; the previous file is saved as " + backup + ". To add a server and keep the others, leave out --force")
+	}
 	return err
 }
 

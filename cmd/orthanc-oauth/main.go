@@ -23,7 +23,17 @@ import (
 // signals.
 func init() { runtime.LockOSThread() }
 
-func init() { cobra.EnableCommandSorting = false } // the help lists commands in our order
+func init() {
+	cobra.EnableCommandSorting = false // the help lists commands in our order
+	cobra.AddTemplateFunc("hideSwitchValues", hideSwitchValues)
+}
+
+// hideSwitchValues blanks out the values that pflag lists after every switch. They suggest that a
+// switch such as --json needs a value.
+func hideSwitchValues(flagUsages string) string {
+	const values = "[=true|false]"
+	return strings.ReplaceAll(flagUsages, values, strings.Repeat(" ", len(values)))
+}
 
 func main() {
 	if build, ok := debug.ReadBuildInfo(); ok && node.Version == "dev" && build.Main.Replace != nil && build.Main.Replace.Version != "" {
@@ -111,6 +121,7 @@ Exit codes: 0 success, 1 failure, 2 invalid command line.`,
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
+	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsages | hideSwitchValues"))
 	root.SetFlagErrorFunc(explainFlagError)
 	root.SetVersionTemplate("{{.Version}}\n")
 	root.AddCommand(subcommands()...)
