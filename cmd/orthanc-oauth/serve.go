@@ -69,7 +69,7 @@ The sidecar logs to standard error. It writes no core dump, and only root can re
 			if err != nil {
 				return err
 			}
-			lines.Start(func(error) {}, func(lost int) { log.Warn("log is read again", "lost", lost) })
+			lines.Start(func(error) {}, func(lost int) { log.Warn("log lines were lost while the log was not being read", "lost", lost) })
 			defer lines.Close(context.Background()) //nolint:errcheck // there is no log left to report it to
 			return serve(ctx, file, log)
 		},
