@@ -21,7 +21,7 @@ func isPortHeldByInstance(port int) bool {
 		return false
 	}
 	// Each list is empty on error, for example on a machine without IPv6.
-	ipv4, _ := proc.NetTCP() //nolint:staticcheck // netlink is faster, but one lookup does not justify another dependency
+	ipv4, _ := proc.NetTCP()  //nolint:staticcheck // netlink is faster, but one lookup does not justify another dependency
 	ipv6, _ := proc.NetTCP6() //nolint:staticcheck // as above
 	processes, _ := proc.AllProcs()
 	processes = slices.DeleteFunc(processes, func(p procfs.Proc) bool { return !isInstanceProcess(p) })
