@@ -272,7 +272,7 @@ func provokeEmptyRetry(t *testing.T, w *testWorld, tools proctest.Tools) string 
 	for _, job := range jobs {
 		must(t, o.Post(t.Context(), "/jobs/"+job+"/resubmit", map[string]any{}, nil))
 	}
-	return w.waitForLog(t, o, "holds no instance")
+	return w.waitForLog(t, o, "contained no images")
 }
 
 func provokeUnknownServer(t *testing.T, w *testWorld, tools proctest.Tools) string {

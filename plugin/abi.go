@@ -36,7 +36,7 @@ func OrthancPluginInitialize(context *C.OrthancPluginContext) (code C.int32_t) {
 		return -1
 	}
 	if other := C.oauthCopyInUse(); other != nil {
-		o.Log(slog.LevelWarn, fmt.Sprintf("%sloaded already from %s; this copy stays idle, delete one of them: %s",
+		o.Log(slog.LevelWarn, fmt.Sprintf("%sthe plugin is already loaded from %s, so the copy %s is ignored; delete one of the two files",
 			logPrefix, C.GoString(other), C.GoString(C.oauthLibraryPath())))
 		return 0
 	}

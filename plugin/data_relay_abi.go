@@ -83,7 +83,7 @@ func oauthRelay(output *C.OrthancPluginRestOutput, path *C.char, r *C.OrthancPlu
 //export oauthFormRefused
 func oauthFormRefused() {
 	withActivePlugin("relay", func(p *plugin) {
-		logRelayFailure(p.log, "Orthanc cannot pass on multipart/form-data", "send DICOM files as multipart/related")
+		logRelayFailure(p.log, "Orthanc cannot forward multipart/form-data", "send DICOM files as multipart/related")
 	})
 }
 

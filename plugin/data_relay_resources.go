@@ -93,7 +93,7 @@ func (p *plugin) sendResources(req *http.Request, server string, list io.Reader,
 func parseResourceList(list io.Reader) ([]string, *problem.Problem) {
 	text, err := io.ReadAll(io.LimitReader(list, maxResourceList+1))
 	if err != nil {
-		return nil, badRequest("the request broke off", "send it again")
+		return nil, badRequest("the request was cut off", "send the request again")
 	}
 	if len(text) > maxResourceList {
 		return nil, problem.CallerError(http.StatusRequestEntityTooLarge, problem.CodeRequest,
@@ -101,7 +101,7 @@ func parseResourceList(list io.Reader) ([]string, *problem.Problem) {
 	}
 	var request struct{ Resources []string }
 	if json.Unmarshal(bytes.TrimPrefix(text, []byte("\ufeff")), &request) != nil || len(request.Resources) == 0 {
-		return nil, badRequest("the body is neither images nor JSON with a list of Resources", resourceListHint)
+		return nil, badRequest("the body contains neither DICOM files nor JSON with a list of Resources", resourceListHint)
 	}
 	return request.Resources, nil
 }
@@ -117,7 +117,7 @@ func findInstances(ctx context.Context, r restAPI, ids []string) (all []storedIn
 		found := instancesOf(r, id)
 		if len(found) == 0 {
 			return nil, problem.CallerError(http.StatusNotFound, problem.CodeRequest,
-				fmt.Sprintf("Orthanc does not find entry %d of Resources, so nothing was sent", i+1), resourceListHint)
+				fmt.Sprintf("Orthanc cannot find entry %d of Resources, so nothing was sent", i+1), resourceListHint)
 		}
 		for _, instance := range found {
 			if !seen[instance.ID] {
@@ -175,7 +175,7 @@ func (b stowBody) writeTo(w io.Writer, r restAPI) *problem.Problem {
 		if err != nil {
 			return problem.CallerError(http.StatusInternalServerError, problem.CodeRequest,
 				fmt.Sprintf("the upload was aborted, because Orthanc cannot read instance %d of %d: %v", i+1, len(b.instances), err),
-				"check whether it was deleted meanwhile, and check Orthanc's storage; then send the request again")
+				"check whether the instance was deleted during the upload, and check Orthanc's storage; then send the request again")
 		}
 		for _, piece := range [][]byte{[]byte(b.partHeader(int64(len(file)))), file, []byte("\r\n")} {
 			if _, err := w.Write(piece); err != nil {

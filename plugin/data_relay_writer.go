@@ -78,8 +78,8 @@ func (w *relayWriter) Write(piece []byte) (int, error) {
 	n, err := w.responseRecorder.Write(piece)
 	if err != nil {
 		w.failure = problem.CallerError(http.StatusBadGateway, problem.CodeRequest,
-			fmt.Sprintf("the archive's answer (status %d) is larger than %d MiB; this address passes on larger answers only with status 200 and Orthanc 1.12.6 or newer", w.status, maxResponseBytes>>20),
-			"ask for less at a time, or use Orthanc's own route /dicom-web/servers/NAME/get")
+			fmt.Sprintf("the archive's response (status %d) is larger than %d MiB; this address forwards larger responses only with status 200 and Orthanc 1.12.6 or newer", w.status, maxResponseBytes>>20),
+			"request fewer instances at a time, or use Orthanc's own route /dicom-web/servers/NAME/get")
 	}
 	return n, err
 }
@@ -92,7 +92,7 @@ func (w *relayWriter) finish() bool {
 	complete := !w.aborted && (w.hasLength() || !w.multipart.isTruncated(w.sentHeader.Get("Content-Type")))
 	if !complete && w.failure == nil {
 		w.failure = problem.CallerError(http.StatusBadGateway, problem.CodeConnection,
-			"the archive's answer broke off before its end", "repeat the request; after an upload, the archive may have stored the images already")
+			"the archive's response was cut off", "repeat the request; after an upload, the archive may have stored the images already")
 	}
 	if w.failure != nil {
 		logRelayFailure(w.log, w.failure.Message, strings.Join(w.failure.Hints, "; "))
@@ -145,7 +145,7 @@ func (w *relayWriter) writeStream(piece []byte) error {
 	}
 	err := w.stream.sendChunk(piece)
 	if err != nil {
-		w.failure = badRequest("the caller closed the connection before the end of the answer", "nothing, if the caller was cancelled")
+		w.failure = badRequest("the caller closed the connection before the end of the response", "no action is needed if the caller cancelled the request")
 	}
 	return err
 }
@@ -163,7 +163,7 @@ func (w *relayWriter) bufferedResponse() restResponse {
 		a.status = http.StatusOK
 	}
 	if w.origin == originScript && a.status != http.StatusOK && a.status != http.StatusNoContent {
-		logRelayFailure(w.log, fmt.Sprintf("the answer to a script has status %d", w.status), "check the server's name and the path, and see orthanc-oauth failures")
+		logRelayFailure(w.log, fmt.Sprintf("the response to a script has status %d", w.status), "check the server's name and the path, and see orthanc-oauth failures")
 	}
 	return a
 }

@@ -309,7 +309,7 @@ func testSecondCopy(t *testing.T, library string) {
 	p.reset(t)
 	eventually(t, func() error { return p.checkQuery(t) })
 	p.stopCleanly(t)
-	warning := "loaded already from " + byHand + "; this copy stays idle, delete one of them: " + library
+	warning := "already loaded from " + byHand + ", so the copy " + library + " is ignored; delete one of the two files"
 	if n := strings.Count(p.logText(), warning); n != 2 {
 		t.Errorf("said %d times, want once a start: %s", n, warning)
 	}

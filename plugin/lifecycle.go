@@ -95,7 +95,7 @@ func loadPlugin(h orthancHost, newNode func(node.Config) (appNode, error)) (*plu
 	configPaths := slices.DeleteFunc(slices.Clone(h.Arguments()), func(a string) bool { return strings.HasPrefix(a, "-") })
 	conf, err := config.Parse(text, config.Options{SourcePaths: configPaths})
 	if err != nil {
-		return nil, fmt.Errorf("invalid configuration, Orthanc does not start: %s", node.ErrorLine(err))
+		return nil, fmt.Errorf("Orthanc cannot start because the configuration is invalid: %s", node.ErrorLine(err))
 	}
 	level := new(slog.LevelVar)
 	level.Set(conf.LogLevel)
@@ -201,7 +201,7 @@ func (p *plugin) Started() {
 	p.tasks.Go("start", func(context.Context) {
 		defer close(joined)
 		if err := p.node.Start(); err != nil {
-			p.log.Error("cannot join the other instances, acquiring tokens alone", "error", err)
+			p.log.Error("cannot join the fleet, so this instance requests its own tokens", "error", err)
 		}
 	})
 	p.tasks.Go("data path", func(context.Context) {
@@ -242,7 +242,7 @@ func (p *plugin) runRegistrar(context.Context) {
 		return
 	}
 	if err := p.registrar.UnregisterAll(); err != nil {
-		p.log.Warn("the DICOMweb servers made by this plugin could not be deleted", "error", err)
+		p.log.Warn("cannot remove the DICOMweb servers that this plugin registered", "error", err)
 	}
 }
 

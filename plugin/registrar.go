@@ -182,7 +182,7 @@ func (r *serverRegistrar) Has(name string) bool {
 // empty if there is no problem.
 func (r *serverRegistrar) Problem() (message, hint string) {
 	if r.unavailable.Load() {
-		return "Orthanc's DICOMweb plugin does not take the servers", "check Plugins and DicomWeb.Enable in Orthanc's configuration"
+		return "the servers cannot be registered with Orthanc's DICOMweb plugin", "check Plugins and DicomWeb.Enable in Orthanc's configuration"
 	}
 	return "", ""
 }

@@ -219,7 +219,7 @@ func (o *orthancSDK) GlobalProperty(id int) (text string, err error) {
 	err = o.withContext(func(context *C.OrthancPluginContext) error {
 		value := C.OrthancPluginGetGlobalProperty(context, C.int32_t(id), none)
 		if value == nil {
-			return errors.New("orthanc's database does not answer")
+			return errors.New("orthanc's database does not respond")
 		}
 		defer C.OrthancPluginFreeString(context, value)
 		text = C.GoString(value)

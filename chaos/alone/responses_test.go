@@ -39,7 +39,7 @@ var unusualResponseRows = []comparisonRow{
 	{name: "header name with brackets", archive: respondWith(statusOK + typeJSON + "X-Trace[0]: 1\r\n" + storedBody)},
 	{name: "header name in Latin-1", archive: respondWith(statusOK + typeJSON + "X-Gr\xf6\xdfe: 1\r\n" + storedBody)}, // bogdanfinn/tls-client#150
 	{name: "control character in a value", archive: respondWith(statusOK + typeJSON + "X-Note: a\x01b\r\n" + storedBody)},
-	{name: "chunks ended by LF", archive: respondWith(statusOK + typeJSON + chunked + strings.ReplaceAll(chunkedBody, "\r", "")), wantError: "breaks HTTP.*may have been stored"},
+	{name: "chunks ended by LF", archive: respondWith(statusOK + typeJSON + chunked + strings.ReplaceAll(chunkedBody, "\r", "")), wantError: "not valid HTTP.*may have been stored"},
 	{name: "JSON typed as HTML", archive: respondWith(statusOK + typeHTML + storedBody)}, // Flask's and Django's default type for a string
 	{name: "empty 204 typed as HTML", archive: respondWith("HTTP/1.1 204 No Content\r\n" + typeHTML + "\r\n"), curl: true},
 	{name: "empty 200 typed as HTML", archive: respondWith(statusOK + typeHTML + emptyBody), curl: true},

@@ -124,7 +124,7 @@ var brokenSetUps = []struct {
 	{"the client has no role at the archive", envFault{}, func(_ *testing.T, env *doctorEnv) map[string]any {
 		env.gate.Script(idptest.GateScript{Forbid: true})
 		return env.sectionWith(nil)
-	}, "archive", "assign it there"},
+	}, "archive", "assign the role"},
 	{"a guard sends to a login page", envFault{}, func(_ *testing.T, env *doctorEnv) map[string]any {
 		env.gate.Script(idptest.GateScript{RejectStatus: http.StatusFound})
 		return env.sectionWith(nil)

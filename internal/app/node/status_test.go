@@ -150,13 +150,13 @@ func TestStates_SixViewsAgree(t *testing.T) {
 			s.sendStudies(1)
 			s.archiveHandler.Store(&abortConnection)
 			s.sendStudies(3)
-		}, "not answer completely"},
+		}, "not send a complete response"},
 		"it broke every connection": {admin.SendingOK, func(s *transferScenario) {
 			s.archiveHandler.Store(&abortConnection)
 			s.sendStudies(3)
 			s.archiveHandler.Store(nil)
 			s.sendStudies(1)
-		}, "not answer completely"},
+		}, "not send a complete response"},
 		"an internal error": {admin.SendingStopped, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(500, json, "", false)

@@ -154,7 +154,7 @@ func (d *archiveDialer) openHTTPTunnel(ctx context.Context, conn net.Conn, p *ur
 // checkConnectResponse returns a problem unless the proxy has responded to CONNECT with 200. The
 // error of net/http would quote the proxy's reason phrase, which may repeat the proxy password.
 func checkConnectResponse(_ context.Context, _ *url.URL, _ *http.Request, resp *http.Response) error {
-	f := &problem.Problem{Code: problem.CodeConnection, Side: problem.SideArchive, Result: "unreachable", Message: fmt.Sprintf("the HTTP proxy answered CONNECT with status %d", resp.StatusCode)}
+	f := &problem.Problem{Code: problem.CodeConnection, Side: problem.SideArchive, Result: "unreachable", Message: fmt.Sprintf("the HTTP proxy responded to CONNECT with status %d", resp.StatusCode)}
 	switch resp.StatusCode {
 	case http.StatusOK:
 		return nil

@@ -88,10 +88,10 @@ func TestDial_FailureIncludesAdvice(t *testing.T) {
 		url, proxy         string
 		code, phrase, hint string
 	}{
-		"no HTTP":                  {"http://" + mail, "", "NET-002", "did not answer completely", "port of Url"},
+		"no HTTP":                  {"http://" + mail, "", "NET-002", "did not send a complete response", "port of Url"},
 		"the connection ends":      {"http://" + respondingWith(""), "", "NET-002", "was interrupted", "port of Url"},
 		"TLS ends":                 {"https://" + respondingWith(""), "", "NET-002", "was interrupted", "port of Url"},
-		"TLS 1.0":                  {"https://" + respondingWith(tls10ServerHello), "", "NET-003", "version", "brought up to date"},
+		"TLS 1.0":                  {"https://" + respondingWith(tls10ServerHello), "", "NET-003", "version", "upgrade the server"},
 		"a long hello is dropped":  {"https://" + silent, "", "NET-001", "in time", "LegacyTLS"},
 		"nobody listens":           {"http://" + gone.Addr().String(), "", "NET-002", "could not be reached", "check the URL"},
 		"the proxy is away":        {"https://pacs.invalid", gone.Addr().String(), "NET-002", "proxy could not be reached", "HttpProxy"},

@@ -17,11 +17,11 @@ import (
 // The causes with which a transfer's context is cancelled.
 var (
 	errClosing        = errors.New("the proxy is shutting down")
-	errCallerStalled  = errors.New("no byte moved for too long")
-	errArchiveStalled = errors.New("the server moved no byte for too long")
-	errNoResponse     = errors.New("the server did not begin to answer")
-	errServerTimeout  = errors.New("the server's Timeout is over")
-	errProbeTimeout   = errors.New("no answer within 10 s") // see probeTimeout
+	errCallerStalled  = errors.New("no data was transferred for too long")
+	errArchiveStalled = errors.New("the archive transferred no data for too long")
+	errNoResponse     = errors.New("the archive sent no response")
+	errServerTimeout  = errors.New("the server's Timeout expired")
+	errProbeTimeout   = errors.New("no response within 10 s") // see probeTimeout
 )
 
 // tokenProblem converts an error of package tokens into a problem. A cancellation of ctx takes
@@ -53,23 +53,23 @@ func networkProblem(err error) *problem.Problem {
 	if given, ok := errors.AsType[*problem.Problem](err); ok {
 		return given
 	}
-	f := &problem.Problem{Code: problem.CodeConnection, Side: problem.SideArchive, Message: "the DICOMweb server could not be reached", Err: err, Result: "unreachable"}
+	f := &problem.Problem{Code: problem.CodeConnection, Side: problem.SideArchive, Message: "the archive could not be reached", Err: err, Result: "unreachable"}
 	op, _ := errors.AsType[*net.OpError](err)
 	switch {
 	case op != nil && op.Op == "proxyconnect" && !netutil.IsTLS(err):
-		f.Message, f.Err = "the HTTP proxy could not be reached, or gave no way to the archive", redactTransportError(err)
-		f.Hints = []string{"check Orthanc's HttpProxy, or http_proxy and https_proxy where it is not set"}
+		f.Message, f.Err = "the HTTP proxy could not be reached, or could not connect to the archive", redactTransportError(err)
+		f.Hints = []string{"check Orthanc's HttpProxy, or, if that is not set, the variables http_proxy and https_proxy"}
 	case netutil.IsTimeout(err):
-		f = timeoutProblem("the DICOMweb server did not answer in time", err)
+		f = timeoutProblem("the archive did not respond in time", err)
 		if strings.Contains(err.Error(), "TLS handshake") {
-			f.Hints = []string{"TCP connects and TLS does not: a packet size (MTU) on the way is too small, or a firewall drops a long first message, which LegacyTLS makes shorter"}
+			f.Hints = []string{"the TCP connection works, but the TLS handshake times out: check the MTU of the network path, or set LegacyTLS if a firewall drops long handshake messages"}
 		}
 	case netutil.IsTLS(err):
-		f.Code, f.Message = problem.CodeTLS, "TLS with the DICOMweb server failed"
-		f.ApplyHint("no TLS with the archive: " + tlsHint(err))
+		f.Code, f.Message = problem.CodeTLS, "the TLS connection to the archive failed"
+		f.ApplyHint("the TLS connection to the archive failed: " + tlsHint(err))
 	case !netutil.IsDial(err):
-		f.Message, f.Err = "the DICOMweb server did not answer completely", redactTransportError(err)
-		f.Hints = []string{"check the scheme and the port of Url", "check the log of the server, and of any proxy or firewall in between"}
+		f.Message, f.Err = "the archive did not send a complete response", redactTransportError(err)
+		f.Hints = []string{"check the scheme and the port of Url", "check the logs of the archive, and of any proxy or firewall in front of it"}
 	case errors.Is(err, syscall.ECONNREFUSED):
 		f.Cause = "the archive is down, or Url has a wrong port: the connection was refused"
 	}
@@ -83,7 +83,7 @@ func timeoutProblem(message string, err error) *problem.Problem {
 	return &problem.Problem{Code: problem.CodeTimeout, Side: problem.SideArchive, Message: message, Err: err, Result: "timeout"}
 }
 
-const textInvalidHTTP = "the answer is not HTTP, or breaks its rules"
+const textInvalidHTTP = "the response is not valid HTTP"
 
 // incompleteResponseProblem is like sendProblem, for an error that left the transfer without a
 // complete response. If the response to a complete upload is malformed, the problem warns that the
@@ -91,8 +91,8 @@ const textInvalidHTTP = "the answer is not HTTP, or breaks its rules"
 func (t *transfer) incompleteResponseProblem(ctx context.Context, err error) *problem.Problem {
 	f := sendProblem(ctx, err)
 	if u, ok := errors.AsType[*redactedError](f.Err); ok && u.text == textInvalidHTTP && t.upload != nil && t.upload.sourceExhausted() {
-		f.Cause = "the archive's answer breaks HTTP, so the images may have been stored"
-		f.Hints = []string{"look for the study in the archive before you send it again", "have the archive, or the proxy in front of it, corrected"}
+		f.Cause = "the archive's response is not valid HTTP, but the images may have been stored"
+		f.Hints = []string{"look for the study in the archive before you send it again", "report the invalid response to the operator of the archive or of the proxy in front of it"}
 	}
 	return f
 }
@@ -129,7 +129,7 @@ func cancellationProblem(ctx context.Context) *problem.Problem {
 	if cause == nil {
 		return nil
 	}
-	late, stalled := timeoutProblem("the DICOMweb server did not answer in time", cause), timeoutProblem("the transfer stalled", cause)
+	late, stalled := timeoutProblem("the archive did not respond in time", cause), timeoutProblem("the transfer stalled", cause)
 	switch {
 	case errors.Is(cause, errClosing):
 		return &problem.Problem{Code: problem.CodeInternal, Message: cause.Error(), Status: http.StatusServiceUnavailable, Result: "closing"}
@@ -139,11 +139,11 @@ func cancellationProblem(ctx context.Context) *problem.Problem {
 		late.Hints = []string{"find out why the archive is slow; if it needs more time, raise Proxy.TimeoutSeconds, or the server's Timeout"}
 		return late
 	case errors.Is(cause, errServerTimeout):
-		late.SetCause("the archive had not answered completely when the server's Timeout was over",
+		late.SetCause("the archive had not finished its response when the server's Timeout expired",
 			"find out why the archive is slow; if large studies need more time, raise the server's Timeout, or Proxy.TimeoutSeconds for all servers")
 		return late
 	case errors.Is(cause, errArchiveStalled):
-		stalled.SetCause("the archive stopped in the middle of the transfer", "see whether the archive hangs, or a firewall or proxy in between drops long transfers")
+		stalled.SetCause("the archive stopped in the middle of the transfer", "check whether the archive hangs, or whether a firewall or proxy drops long transfers")
 		return stalled
 	case errors.Is(cause, errCallerStalled):
 		stalled.Side = "" // The archive is not at fault if the caller has stalled.

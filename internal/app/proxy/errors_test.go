@@ -99,7 +99,7 @@ func TestTimeout_IsReportedBeforeTheCallerGivesUp(t *testing.T) {
 			wantEqual(t, "status", resp.StatusCode, http.StatusGatewayTimeout)
 			wantEqual(t, "code", parseErrorBody(t, body).ErrorCode, "NET-001")
 			r.waitForMetric(1, "transfers_total", "pacs", "timeout")
-			r.wantLastFailure("archive", "the archive had not answered completely when the server's Timeout was over")
+			r.wantLastFailure("archive", "the archive had not finished its response when the server's Timeout expired")
 		})
 	}
 }

@@ -114,6 +114,6 @@ func (u *upstreamRequest) watchResponseWait() {
 		return
 	}
 	u.overload.watch(responseGrace, func() {
-		u.abort(timeoutProblem("the DICOMweb server did not answer within a minute, and Orthanc is running out of HTTP threads", nil))
+		u.abort(timeoutProblem("the archive did not respond within a minute, and Orthanc is running out of HTTP threads", nil))
 	})
 }

@@ -11,7 +11,7 @@ import (
 )
 
 var (
-	errNoServer         = errors.New("the path names no server: it begins with /{server}/")
+	errNoServer         = errors.New("the path names no server; it must begin with /{server}/")
 	errDotSegment       = errors.New("dot segments are not allowed in the path")
 	errTooManyEscapes   = errors.New("the path is escaped too many times")
 	errControlCharacter = errors.New("control characters and invalid UTF-8 are not allowed in the path")

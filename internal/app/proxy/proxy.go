@@ -96,7 +96,7 @@ var errBadURL = errors.New("is not a valid URL")
 // New returns a Proxy without upstreams.
 func New(cfg Config) (*Proxy, error) {
 	if cfg.Authorize == nil {
-		return nil, errors.New("proxy: Authorize is missing; tokens would be lent to everybody")
+		return nil, errors.New("proxy: Authorize is missing, so anyone could use the tokens")
 	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
@@ -121,7 +121,7 @@ func (p *Proxy) SetUpstreams(list []Upstream) error {
 			return fmt.Errorf("server %q: %w", u.Name, err)
 		}
 		if next[u.Name] != nil {
-			return fmt.Errorf("server %q: two servers of this name", u.Name)
+			return fmt.Errorf("server %q: two servers have this name", u.Name)
 		}
 		next[u.Name] = &upstream{Upstream: u, proxy: p, cookies: newCookieNamespace(&u)}
 	}

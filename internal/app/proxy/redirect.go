@@ -36,13 +36,13 @@ func (u *upstreamRequest) newRedirectRequest(req *http.Request, resp *http.Respo
 	target, err := resp.Location()
 	switch {
 	case !isFollowableRedirect(resp.StatusCode) || err != nil:
-		return nil, u.unfollowedRedirectProblem(resp, "it names no usable location")
+		return nil, u.unfollowedRedirectProblem(resp, "the redirect has no valid Location header")
 	case !isBelowBase(u.transfer.base, target):
-		return nil, u.unfollowedRedirectProblem(resp, "it leads out of Url's path, and the token must not go there")
+		return nil, u.unfollowedRedirectProblem(resp, "the redirect leaves the path in Url, and the token must not be sent there")
 	case hop > maxRedirects:
 		return nil, u.unfollowedRedirectProblem(resp, "too many redirects")
 	case req.Body != nil && !preservesBody(resp.StatusCode):
-		return nil, u.unfollowedRedirectProblem(resp, "it does not ask for the same upload again, as 307 and 308 do")
+		return nil, u.unfollowedRedirectProblem(resp, "an upload can only be redirected with status 307 or 308")
 	case req.Body != nil && !u.Rewind():
 		return nil, u.unfollowedRedirectProblem(resp, "the upload is too large to be sent twice")
 	}

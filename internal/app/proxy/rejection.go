@@ -94,13 +94,13 @@ func identifiersIn(target *url.URL) (parts []string) {
 
 // Advice that several kinds of rejection share.
 const (
-	hintTrust      = "check that the server trusts this identity provider, and that Scope, Audience and Resource are what it expects of a token"
+	hintTrust      = "check that the archive trusts this identity provider, and that Scope, Audience and Resource have the values that the archive expects"
 	hintLoginProxy = "let the login proxy in front of the archive accept bearer tokens (oauth2-proxy: --skip-jwt-bearer-tokens), or set Url to the DICOMweb service behind it"
 )
 
 // causeLogin is the cause if a login proxy, which expects people with browsers, intercepts the
 // request.
-const causeLogin = "a login page came in place of DICOM: a proxy in front of the archive does not accept the token"
+const causeLogin = "the response is a login page instead of DICOM: a proxy in front of the archive does not accept the token"
 
 // cloudRejections maps lower-case phrases in the errors of cloud archives to their real cause, for
 // cases in which the status is misleading. The table is read-only.
@@ -110,16 +110,16 @@ var cloudRejections = []struct {
 }{
 	{
 		"insufficient authentication scopes", problem.CodeScope,
-		"Google: the token's scopes leave out the Healthcare API",
-		"correct Scope, or leave it out. A VM, or a node pool of GKE, needs the access scope cloud-platform or cloud-healthcare; a VM has to be stopped for it",
+		"Google: the token's scopes do not include the Healthcare API",
+		"correct or remove Scope. A VM or a GKE node pool needs the access scope cloud-platform or cloud-healthcare; stop the VM to change its scopes",
 	},
 	{
 		"has not been used in project", problem.CodeScope,
-		"Google: the Cloud Healthcare API is not enabled in the project", "enable it, and wait some minutes",
+		"Google: the Cloud Healthcare API is not enabled in the project", "enable the API, and wait a few minutes",
 	},
 	{
 		"not authorized to perform: medical-imaging", problem.CodeScope,
-		"AWS: no policy allows this to the role or user", "allow it on the data store: medical-imaging:SearchDICOM*, GetDICOM* and StoreDICOM*",
+		"AWS: no IAM policy allows this request for the role or user", "allow these actions on the data store: medical-imaging:SearchDICOM*, GetDICOM* and StoreDICOM*",
 	},
 	{
 		"signature we calculated does not match", problem.CodeCredentials,
@@ -143,10 +143,10 @@ func (u *upstreamRequest) explainRejection(resp *http.Response) *problem.Problem
 		Code: problem.CodeCredentials, Side: problem.SideArchive, RemoteError: remoteErr, SafeSummary: safeSummary(remoteErr),
 		Status: http.StatusBadGateway, RemoteStatus: resp.StatusCode, Result: "refused",
 	}
-	f.Message = fmt.Sprintf("server %q answered %d (%s)", u.up.Name, resp.StatusCode, http.StatusText(resp.StatusCode))
+	f.Message = fmt.Sprintf("server %q responded with %d (%s)", u.up.Name, resp.StatusCode, http.StatusText(resp.StatusCode))
 	switch {
 	case resp.StatusCode < http.StatusMultipleChoices:
-		f.Message = fmt.Sprintf("server %q answered %d with a web page, probably a login page, in place of DICOM", u.up.Name, resp.StatusCode)
+		f.Message = fmt.Sprintf("server %q responded with %d and a web page, probably a login page, instead of DICOM", u.up.Name, resp.StatusCode)
 		f.SetCause(causeLogin, hintLoginProxy, hintTrust)
 	case isRedirect(resp.StatusCode):
 		return u.explainForeignRedirect(resp, f)
@@ -154,17 +154,17 @@ func (u *upstreamRequest) explainRejection(resp *http.Response) *problem.Problem
 		f.Code = problem.CodeConnection
 		f.SetCause(netutil.ParseProxyAuth(resp.Header).Hint())
 	case lacksSubscriptionKey(remoteErr):
-		f.SetCause("Azure API Management in front of the archive got no valid subscription key",
+		f.SetCause("Azure API Management in front of the archive received no valid subscription key",
 			`ask the API's owner for the key, and set it for this server: "HttpHeaders": {"Ocp-Apim-Subscription-Key": "..."}`)
 	case remoteErr.Code == "insufficient_scope": // RFC 6750, 3.1
 		f.Code = problem.CodeScope
-		f.SetCause("the token lacks a scope that the archive requires", "set Scope to what the archive requires, and allow that scope to the client at the identity provider")
+		f.SetCause("the token lacks a scope that the archive requires", "set Scope to the value that the archive requires, and grant that scope to the client at the identity provider")
 	case resp.StatusCode == http.StatusUnauthorized:
 		f.SetCause("the archive does not accept the token", hintTrust)
 	default:
 		f.Code = problem.CodeScope
 		f.SetCause("the client lacks a permission at the archive, usually a role",
-			"assign it there (Azure: DICOM Data Owner or DICOM Data Reader; Google: Healthcare DICOM Editor or Viewer), and wait some minutes", "check Scope")
+			"assign the role to the client (Azure: DICOM Data Owner or DICOM Data Reader; Google: Healthcare DICOM Editor or Viewer), and wait a few minutes", "check Scope")
 	}
 	f.ApplyHint(u.transfer.exceededLimit(u.req))
 	text := strings.ToLower(remoteErr.Description + remoteErr.Body)
@@ -191,14 +191,14 @@ func lacksSubscriptionKey(w provider.Words) bool {
 func (u *upstreamRequest) explainForeignRedirect(resp *http.Response, f *problem.Problem) *problem.Problem {
 	to, err := resp.Location()
 	if err != nil {
-		return u.unfollowedRedirectProblem(resp, "it names no usable location")
+		return u.unfollowedRedirectProblem(resp, "the redirect has no valid Location header")
 	}
 	base := u.movedBaseURL(to)
 	if strings.EqualFold(to.Hostname(), u.up.URL.Hostname()) && (base != nil || to.Scheme != u.up.URL.Scheme) {
-		return u.unfollowedRedirectProblem(resp, "the token must not go to another scheme or port")
+		return u.unfollowedRedirectProblem(resp, "the token must not be sent to another scheme or port")
 	}
 	f.RedirectTarget = u.targetForCaller(to)
-	f.Message = fmt.Sprintf("server %q answered %d to %s, probably a login page; the token is not sent there",
+	f.Message = fmt.Sprintf("server %q responded with a %d redirect to %s, probably a login page; the token is not sent there",
 		u.up.Name, resp.StatusCode, u.originForLog(to))
 	f.SetCause(causeLogin, hintLoginProxy, hintTrust)
 	if base != nil {
@@ -211,7 +211,7 @@ func (u *upstreamRequest) explainForeignRedirect(resp *http.Response, f *problem
 func (u *upstreamRequest) unfollowedRedirectProblem(resp *http.Response, reason string) *problem.Problem {
 	f := &problem.Problem{
 		Code: problem.CodeConnection, Side: problem.SideArchive, Hints: []string{"set Url to the server's actual address"},
-		Message: fmt.Sprintf("the DICOMweb server answered %d, which was not followed: %s", resp.StatusCode, reason),
+		Message: fmt.Sprintf("the archive responded with a %d redirect, which was not followed: %s", resp.StatusCode, reason),
 		Status:  http.StatusBadGateway, RemoteStatus: resp.StatusCode, Result: "redirect",
 	}
 	to, err := resp.Location()

@@ -71,15 +71,15 @@ func TestRejection_IncludesTheArchivesErrorText(t *testing.T) {
 		},
 		"Google, a VM without the scope": {
 			respondWithError(403, `Bearer realm="https://accounts.google.com/", error="insufficient_scope"`, "application/json", `{"error":{"code":403,"message":"Request had insufficient authentication scopes.","status":"PERMISSION_DENIED"}}`),
-			"AUTH-002", "scopes leave out the Healthcare API", "cloud-healthcare", nil,
+			"AUTH-002", "scopes do not include the Healthcare API", "cloud-healthcare", nil,
 		},
 		"Google, no API": {
 			respondWithError(403, "", "application/json", `{"error":{"code":403,"message":"Cloud Healthcare API has not been used in project 1 before or it is disabled.","status":"PERMISSION_DENIED"}}`),
-			"AUTH-002", "not enabled in the project", "enable it", nil,
+			"AUTH-002", "not enabled in the project", "enable the API", nil,
 		},
 		"AWS, no policy": {
 			respondWithError(403, "", "application/json", `{"Message":"User: arn:aws:sts::123456789012:assumed-role/orthanc/i-0 is not authorized to perform: medical-imaging:SearchDICOMStudies"}`),
-			"AUTH-002", "no policy allows this", "StoreDICOM", nil,
+			"AUTH-002", "no IAM policy allows this", "StoreDICOM", nil,
 		},
 		"AWS, wrong secret": {
 			respondWithError(403, "", "application/json", `{"message":"The request signature we calculated does not match the signature you provided. Check your AWS Secret Access Key and signing method."}`),
@@ -426,7 +426,7 @@ func TestCanary_ProxyThatRefusesIsNotQuoted(t *testing.T) {
 	_, body := r.get("/pacs/studies")
 	f := parseErrorBody(t, body)
 	wantEqual(t, "code", f.ErrorCode, "NET-002")
-	wantEqual(t, "message", f.Message, "the HTTP proxy answered CONNECT with status 407")
+	wantEqual(t, "message", f.Message, "the HTTP proxy responded to CONNECT with status 407")
 	wantEqual(t, "hint", strings.Contains(f.Troubleshooting[0], "password"), true)
 	if text := body + r.log.String(); strings.Contains(text, "canary") || showsSecret(text, "user:canary-of-a-password") {
 		t.Errorf("%s", text)

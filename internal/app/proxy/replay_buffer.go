@@ -10,7 +10,7 @@ import (
 )
 
 // errAttemptAbandoned is returned by the body of an attempt after the next attempt has started.
-var errAttemptAbandoned = errors.New("this attempt has been given up")
+var errAttemptAbandoned = errors.New("this attempt was abandoned")
 
 // replayBuffer lets successive attempts read the same request body. It buffers the bytes that it
 // reads from the caller, up to a limit. Beyond the limit it drops the whole buffer, and no further

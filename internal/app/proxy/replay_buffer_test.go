@@ -156,7 +156,7 @@ func TestReplay_UnrepeatableUploadReplacesTheTokenForTheNextUpload(t *testing.T)
 	const n = 12 << 20
 	resp, body := r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(newPatternReader(n))))
 	wantEqual(t, "status", resp.StatusCode, http.StatusBadGateway)
-	if f := parseErrorBody(t, body); !strings.Contains(f.Message, "next one") {
+	if f := parseErrorBody(t, body); !strings.Contains(f.Message, "next upload") {
 		t.Errorf("the message does not say that the next one works: %s", f.Message)
 	}
 	r.waitForMetric(1, "replays_total", "pacs", "impossible")

@@ -148,13 +148,13 @@ func (p *Proxy) authorize(w http.ResponseWriter, r *http.Request) *problem.Probl
 	case p.cfg.Realm != "":
 		return p.requestBasicAuth(w, r)
 	}
-	f := problem.CallerError(http.StatusForbidden, problem.CodeCredentials, "this address serves only the Orthanc that it belongs to", "send requests to Orthanc's own DICOMweb routes")
+	f := problem.CallerError(http.StatusForbidden, problem.CodeCredentials, "this address accepts requests only from the Orthanc that runs this plugin", "send requests to Orthanc's own DICOMweb routes")
 	f.Result = "forbidden"
 	if r.Header.Get("Authorization") != "" {
-		f.Message = "the request carries an Authorization header that is not this proxy's"
+		f.Message = "the request has its own Authorization header"
 		f.Hints = []string{
-			"remove HttpHeaders.Authorization from the DICOMweb request: it overrides the password with which Orthanc is known here",
-			"the access token for the remote server is added by this proxy",
+			"remove HttpHeaders.Authorization from the DICOMweb request: it replaces the password that Orthanc uses for the plugin's proxy",
+			"this proxy adds the access token for the archive itself",
 		}
 	}
 	return f
@@ -168,10 +168,10 @@ func (p *Proxy) requestBasicAuth(w http.ResponseWriter, r *http.Request) *proble
 	f.Result = "forbidden"
 	switch _, _, basic := r.BasicAuth(); {
 	case basic:
-		f.Message = "no user of this sidecar has this name and password"
-		f.Hints = []string{"check the user and the password against UsersFile", "the access token for the remote server is added by this proxy"}
+		f.Message = "the user name or the password is wrong"
+		f.Hints = []string{"check the user and the password against UsersFile", "this proxy adds the access token for the archive itself"}
 	case r.Header.Get("Authorization") != "":
-		f.Message = "this sidecar takes HTTP Basic credentials and no others"
+		f.Message = "this sidecar accepts only HTTP Basic credentials"
 	}
 	return f
 }
@@ -189,7 +189,7 @@ func (p *Proxy) resolveTarget(r *http.Request, t *transfer) *problem.Problem {
 	}
 	up := (*p.upstreams.Load())[name]
 	if up == nil {
-		return invalidRequestProblem(http.StatusNotFound, "no server of this name is configured", "check the name against Servers; one with \"Enabled\": false counts as absent")
+		return invalidRequestProblem(http.StatusNotFound, "no server of this name is configured", "compare the name with Servers in the configuration; a server with \"Enabled\": false is ignored")
 	}
 	t.server, t.up, t.base = up.Name, up, up.URL
 	t.target, err = joinURL(up.URL, rest, p.cfg.queryWithoutTokens(r))

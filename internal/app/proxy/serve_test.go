@@ -191,7 +191,7 @@ func TestForward_InvalidStatusIsExplained(t *testing.T) {
 		conn.Read(make([]byte, 4096))
 		io.WriteString(conn, "HTTP/1.1 000 what\r\nContent-Length: 0\r\n\r\n")
 	}), TransportConfig{})
-	r.wantNetworkFailure("status 000", "NET-002", "no status of HTTP", "")
+	r.wantNetworkFailure("status 000", "NET-002", "not a valid HTTP status", "")
 }
 
 func TestForward_StreamsBodiesBothWays(t *testing.T) {
@@ -257,7 +257,7 @@ func TestAuthorize_SidecarChallengesItsOwnUsers(t *testing.T) {
 	r := newFixture(t, respondWith(200), func(c *Config, _ *TransportConfig) { c.Realm = "orthanc-oauth" })
 	for wantText, set := range map[string]func(*http.Request){
 		"credentials are required": func(q *http.Request) { q.Header.Del("Authorization") },
-		"name and password":        func(q *http.Request) { q.SetBasicAuth(testUser, "wrong") },
+		"the password is wrong":    func(q *http.Request) { q.SetBasicAuth(testUser, "wrong") },
 		"HTTP Basic":               func(q *http.Request) { q.Header.Set("Authorization", "Bearer x") },
 	} {
 		req := r.newRequest(http.MethodGet, "/pacs/studies", nil)

@@ -91,7 +91,7 @@ func TestStow_EmptyUploadFails(t *testing.T) {
 		}
 	}
 	r.waitForMetric(2, "transfers_total", "pacs", "rejected")
-	r.wantLastFailure("caller", "the upload holds no instance")
+	r.wantLastFailure("caller", "the upload contained no images")
 }
 
 // Orthanc 1.10 as an archive can lose the rest of an upload while another client sends the same

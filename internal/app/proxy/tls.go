@@ -59,7 +59,7 @@ func ReadCA(files *safefile.DebouncedReader, file string) (*x509.CertPool, error
 	}
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("CA file %s holds no PEM certificate", file)
+		return nil, fmt.Errorf("CA file %s contains no PEM certificate", file)
 	}
 	return pool, nil
 }
@@ -134,17 +134,17 @@ func tlsHint(err error) string {
 	}
 	switch {
 	case netutil.HasTLSAlert(err, netutil.ClientCertAlerts):
-		return "the server demands a client certificate, or does not take this one: CertificateFile and CertificateKeyFile"
+		return "the server requires a client certificate, or rejects this one; check CertificateFile and CertificateKeyFile"
 	case netutil.HasTLSAlert(err, alertsNoRenegotiation):
-		return "the server demands a client certificate after the handshake: set LegacyTLS, CertificateFile and CertificateKeyFile, or let it ask earlier"
+		return "the server asks for a client certificate after the handshake; set LegacyTLS, CertificateFile and CertificateKeyFile, or configure the server to ask during the handshake"
 	case netutil.HasTLSAlert(err, alertsNoApplicationProtocol):
-		return "the server speaks HTTP/2 only; this proxy speaks HTTP/1.1, so let it offer that as well"
+		return "the server supports only HTTP/2; enable HTTP/1.1 on the server"
 	case netutil.HasTLSAlert(err, alertsProtocolVersion), strings.Contains(err.Error(), "unsupported protocol version"):
-		return "the server speaks no version of TLS from 1.2 on; it has to be brought up to date"
+		return "the server does not support TLS version 1.2 or newer; upgrade the server"
 	case netutil.HasTLSAlert(err, alertsUnrecognizedName):
-		return "the server knows no such host name; check the host in Url"
+		return "the server does not recognize the host name; check the host in Url"
 	case netutil.HasTLSAlert(err, alertsHandshakeFailure):
-		return "no cipher in common, or a client certificate is demanded: CertificateFile and CertificateKeyFile; for a server from before 2015 set LegacyTLS, which helps unless it has DHE ciphers only"
+		return "the server offers no supported cipher, or requires a client certificate; set CertificateFile and CertificateKeyFile, or set LegacyTLS for a server from before 2015 (servers with only DHE ciphers are not supported)"
 	}
-	return "check the server's certificate, its name and its dates; for a private CA set VerifySSL to the CA's file"
+	return "check the host name and the validity dates of the server's certificate; for a private CA, set VerifySSL to the CA's file"
 }

@@ -114,7 +114,7 @@ func TestTLS_HTTP2OnlyServerIsExplained(t *testing.T) {
 	_, text := r.get("/pacs/studies")
 	f := parseErrorBody(t, text)
 	wantEqual(t, "code", f.ErrorCode, "NET-003")
-	wantEqual(t, "hint", strings.Contains(f.Troubleshooting[0], "HTTP/2 only"), true)
+	wantEqual(t, "hint", strings.Contains(f.Troubleshooting[0], "only HTTP/2"), true)
 }
 
 // certificateFiles creates cert.pem, plain.key and the encrypted pkcs8.key, and returns their

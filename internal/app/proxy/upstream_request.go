@@ -145,7 +145,7 @@ func (u *upstreamRequest) handleRejection(ctx context.Context, resp *http.Respon
 			job.tokenRejected = true
 		}
 		f.Transient = true
-		f.Message += "; the upload was too far along to be sent again, the next one uses another token"
+		f.Message += "; too much of the upload had been sent to retry it, and the next upload will use another token"
 	case errors.Is(out.Cause, tokens.ErrPaced), errors.Is(out.Cause, tokens.ErrAccepted):
 		u.transfer.countReplay("kept")
 	case out.Cause != nil:
@@ -198,15 +198,15 @@ func (u *upstreamRequest) checkFinalResponse(resp *http.Response) (*http.Respons
 		return nil, u.rejectionProblem(resp)
 	case known && instances == 0:
 		discardResponse(resp)
-		f := problem.CallerError(http.StatusBadRequest, problem.CodeRequest, "the upload holds no instance, so the archive has stored nothing", hintEmptyUpload)
+		f := problem.CallerError(http.StatusBadRequest, problem.CodeRequest, "the upload contained no images, so the archive stored nothing", hintEmptyUpload)
 		f.Result = "rejected"
 		return nil, f
 	case status < http.StatusContinue:
 		discardResponse(resp)
-		return nil, &problem.Problem{Code: problem.CodeConnection, Side: problem.SideArchive, Message: fmt.Sprintf("the DICOMweb server answered with %03d, which is no status of HTTP", status), Result: "remote_error"}
+		return nil, &problem.Problem{Code: problem.CodeConnection, Side: problem.SideArchive, Message: fmt.Sprintf("the archive responded with %03d, which is not a valid HTTP status", status), Result: "remote_error"}
 	case status == http.StatusSwitchingProtocols:
 		discardResponse(resp)
-		return nil, &problem.Problem{Code: problem.CodeConnection, Side: problem.SideArchive, Message: "the DICOMweb server switched protocols unasked", RemoteStatus: status, Result: "remote_error"}
+		return nil, &problem.Problem{Code: problem.CodeConnection, Side: problem.SideArchive, Message: "the archive unexpectedly switched protocols", RemoteStatus: status, Result: "remote_error"}
 	}
 	return resp, nil
 }
@@ -214,7 +214,7 @@ func (u *upstreamRequest) checkFinalResponse(resp *http.Response) (*http.Respons
 // hintEmptyUpload covers a bug in orthanc-dicomweb 1.7: a failed job that is resubmitted resumes
 // after its last instance, and so sends none. Archives respond with 200, and Orthanc reports a
 // success.
-const hintEmptyUpload = "send the study again instead of retrying Orthanc's job: a job that is retried sends nothing"
+const hintEmptyUpload = "send the study again instead of resubmitting Orthanc's job, because a resubmitted job skips the images that it has already read"
 
 // explainSendError converts an error of run into a problem. It distinguishes a caller that broke
 // off its upload from a failure of the archive, because the transport reports both in the same way.
