@@ -89,7 +89,10 @@ func visibleOutput(t *testing.T, root map[string]any, opts Options) string {
 
 func TestParse_NeverShowsASecretPastedInPlaceOfAName(t *testing.T) {
 	folder := t.TempDir()
-	secrets := []string{"Xy78Q~canary.Ab-9_z", "/9canary+Q/Zx//k=", "canary", "-----BEGIN PRIVATE KEY-----\ncanary/" + strings.Repeat("A", 300)}
+	secrets := []string{
+		"Xy78Q~canary.Ab-9_z", "/9canary+Q/Zx//k=", "canary", "-----BEGIN PRIVATE KEY-----\ncanary/" + strings.Repeat("A", 300),
+		"eyJcanary" + strings.Repeat("A", 300), "canary" + strings.Repeat("A", 300) + "/B", // too long for a file name
+	}
 	servers := []string{
 		`{"TokenEndpoint": "https://i.example.com/token", "ClientId": "c"}`,
 		`{"TokenEndpoint": "https://i.example.com/token", "ClientId": "c", "ClientSecret": "s", "Enabled": false}`,
@@ -109,7 +112,7 @@ func TestParse_NeverShowsASecretPastedInPlaceOfAName(t *testing.T) {
 				continue // a plain word is a reasonable name for a new file
 			}
 			var section map[string]any
-			backend := []string{BackendMemory, BackendRedis, BackendGossip}[i%3]
+			backend := []string{BackendMemory, BackendRedis, BackendGossip}[(i+i/len(secrets))%3]
 			if err := json.Unmarshal(fmt.Appendf(nil, sectionText, backend, servers[i/len(secrets)]), &section); err != nil {
 				t.Fatal(err)
 			}

@@ -27,7 +27,7 @@ func quoteUnsetVariable(name string) string {
 
 // mayBePastedSecret reports whether a value that should name a file must not be shown.
 func (c *checker) mayBePastedSecret(name string) bool {
-	return name != "" && !safefile.LooksLikePath(name) && safefile.IsMissing(name) && safefile.IsMissing(c.inConfigFolder(name))
+	return name != "" && !safefile.LooksLikePath(name) && !safefile.Exists(name) && !safefile.Exists(c.inConfigFolder(name))
 }
 
 // hidePastedSecrets returns a copy of a part of the section, in which each value that should be a
