@@ -46,7 +46,7 @@ func TestActions_ExplainWhyThereIsNoToken(t *testing.T) {
 	p.writeFile("client.secret", "canary-wrong-word-of-length")
 	p.start()
 	got := runCommand(t, "", "test", "pacs", "--token-file", filepath.Join(p.dir, "admin.token"), "http://"+p.admin)
-	if got.code != exitFailed || !strings.Contains(got.out, "AUTH-001: ") || !strings.Contains(got.out, "check ClientId and the client secret") || strings.Contains(got.out, "canary") {
+	if got.code != exitFailed || !strings.Contains(got.out, "AUTH-001: ") || !strings.Contains(got.out, "check ClientId, the client secret") || strings.Contains(got.out, "canary") {
 		t.Errorf("%+v", got)
 	}
 }

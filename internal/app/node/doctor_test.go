@@ -110,7 +110,7 @@ var brokenSetUps = []struct {
 	{"the client secret is wrong", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
 		writeFile(t, env.secret, newSecret)
 		return env.sectionWith(nil)
-	}, "token", "check ClientId and the client secret"},
+	}, "token", "check ClientId, the client secret"},
 	{"the client secret has expired (Entra ID)", envFault{}, func(_ *testing.T, env *doctorEnv) map[string]any {
 		return env.sectionWithRefusal(http.StatusUnauthorized, "invalid_client", "AADSTS7000222: The provided client secret keys for app 'radiology' are expired.")
 	}, "token", "its Value in the file named by ClientSecretFile"},

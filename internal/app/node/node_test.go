@@ -516,7 +516,7 @@ func TestStatus_IncludesTheProvidersError(t *testing.T) {
 	n, _ := startNode(t, w.configSection(secretFile(t, "another-secret-than-the-right-one"), nil))
 	queryStudies(n)
 	st := n.status(t.Context())
-	if st.Status != "unhealthy" || len(st.Reasons) != 1 || !strings.Contains(st.Reasons[0], "invalid_client") || !strings.Contains(st.Reasons[0], "check ClientId and the client secret") {
+	if st.Status != "unhealthy" || len(st.Reasons) != 1 || !strings.Contains(st.Reasons[0], "invalid_client") || !strings.Contains(st.Reasons[0], "check ClientId, the client secret") {
 		t.Errorf("status %+v, want the provider's code and a hint", st)
 	}
 	if s := n.serverStatus(t.Context())[0]; s.LastError == "" || s.Hint == "" || strings.Contains(s.LastError, "another-secret") {
