@@ -45,7 +45,7 @@ func routeCases() map[string]func(resendLab) {
 		"GET /plugins/oauth/metrics":                     func(l resendLab) { l.expectGet("/plugins/oauth/metrics", 200, "orthanc_oauth_build_info{") },
 		"GET /dicomweb-oauth/doctor":                     func(l resendLab) { l.expectGet(adminRoot+"doctor", 200, `"findings"`) },
 		"GET /dicomweb-oauth/bundle":                     func(l resendLab) { l.expectGet(adminRoot+"bundle", 200, "\x1f\x8b\x08") },
-		"GET /dicomweb-oauth/failures":                   func(l resendLab) { l.expectFailures("", spacedServer, plainServer) },
+		"GET /dicomweb-oauth/failures":                   testFailures,
 		"GET /dicomweb-oauth/failures?last":              testFailuresLast,
 		"GET /dicomweb-oauth/failures?server":            testFailuresServer,
 		"GET /dicomweb-oauth/ui/?token":                  testPageToken,
@@ -200,6 +200,13 @@ func (l resendLab) expectFailures(query string, want ...string) {
 	if err != nil || !slices.Equal(got, want) {
 		l.t.Errorf("failures%s names %q, %v; want %q", query, got, err, want)
 	}
+}
+
+// Orthanc turns the refusal of a long query into an error without a cause.
+func testFailures(l resendLab) {
+	_, _ = l.call(l.t, http.MethodPost, "/dicom-web/servers/pacs/get", `{"Uri": "/studies", "Arguments": {"x": "`+strings.Repeat("a", 70_000)+`"}}`)
+	l.expectGet(adminRoot+"failures?last=1", 200, "exceed the limit of 24 KiB")
+	l.expectFailures("", spacedServer, plainServer)
 }
 
 func testFailuresLast(l resendLab) {

@@ -41,6 +41,7 @@ type appNode interface {
 	Start() error // joins the fleet; does not block for long
 	Admin() http.Handler
 	Data() http.Handler
+	RecordOversizedRequest(r *http.Request, limit string)
 	Servers() []config.Server
 	Gauges() map[string]float64
 	RecordJobFailure(resend.JobFailure)
@@ -154,6 +155,7 @@ func (p *plugin) openDataPath(orthanc config.Orthanc) (err error) {
 	p.admin = p.node.Admin()
 	p.server = httpserver.New(httpserver.Config{
 		Handler: p.node.Data(), Limits: httpserver.DataLimits(), Context: p.tasks.Context(), Log: p.log,
+		OnOversized: p.node.RecordOversizedRequest,
 	})
 	p.registrar = newServerRegistrar(p.host, p.log, orthanc, p.desiredServers(orthanc.TakenOver))
 	p.earlyJobs = newEarlyJobs(p.host, p.log, p.registrar, p.resend)

@@ -54,6 +54,8 @@ func (n *fakeNode) Admin() http.Handler {
 	})
 }
 
+func (*fakeNode) RecordOversizedRequest(*http.Request, string) {}
+
 func (n *fakeNode) Data() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if n.cfg.Authorize(r) != nil {

@@ -177,7 +177,7 @@ func newSidecar(conf *config.Config, log *slog.Logger, file *configFile) (_ *sid
 	if cert != nil {
 		n.Watch("certificate of the listeners", cert.load, conf.Sidecar.ListenTLS.CertFile, conf.Sidecar.ListenTLS.KeyFile)
 	}
-	data := httpserver.Config{Handler: n.Data(), Limits: httpserver.DataLimits()}
+	data := httpserver.Config{Handler: n.Data(), Limits: httpserver.DataLimits(), OnOversized: n.RecordOversizedRequest}
 	if err := s.listen(conf.Sidecar, "Listen", conf.Sidecar.Listen, data); err != nil {
 		return nil, err
 	}

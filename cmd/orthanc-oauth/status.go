@@ -71,6 +71,9 @@ func printStatus(w io.Writer, instances []statusResult) error {
 		for _, s := range i.Servers {
 			t.addRow(append(head, s.Name, tokenState(s), s.Source, archiveState(s.Archive), monthlyUsage(s.TokenUsage))...)
 			head = make([]string, len(head))
+			if f := s.LastFailedJob(); f != nil {
+				t.addNote(i.URL + ": server " + s.Name + ": " + f.Cause + "; see orthanc-oauth failures")
+			}
 		}
 		if len(i.Servers) == 0 {
 			t.addRow(head...)

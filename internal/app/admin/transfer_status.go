@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/app/transfers"
 )
 
 // SendingState says whether an instance can send images.
@@ -108,7 +110,22 @@ func SummarizeSending(servers []ServerStatus) *SendingSummary {
 	case idle == len(servers):
 		return &SendingSummary{State: SendingUnknown, Text: "Nothing has been sent since the start.", Advice: "use Test, or orthanc-oauth test SERVER, to check the token and the connection"}
 	}
+	for _, s := range servers {
+		if f := s.LastFailedJob(); f != nil {
+			return &SendingSummary{State: SendingOK, Text: "The last job for " + s.Name + " failed in Orthanc. " + Capitalize(f.Cause) + ".", Advice: f.Advice}
+		}
+	}
 	return &SendingSummary{State: SendingOK, Text: "Uploads are working."}
+}
+
+// LastFailedJob returns the failure of a job that Orthanc failed although none of its uploads did,
+// unless an upload has succeeded since. Such a failure does not show in the archive's state.
+func (s *ServerStatus) LastFailedJob() *transfers.Failure {
+	lastSent, _ := time.Parse(time.RFC3339, s.LastSent) // It is the zero time if nothing was sent.
+	if f := s.LastFailure; f != nil && f.RequestID == "" && f.Job != "" && !f.Time.Before(lastSent) {
+		return f
+	}
+	return nil
 }
 
 // summarizeFailing names the servers that have the same cause as the first server, and counts the

@@ -3,6 +3,7 @@ package admin
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/transfers"
@@ -86,5 +87,16 @@ func TestProblemsOf_ListsAFailingArchiveFirstUnlessThereIsNoToken(t *testing.T) 
 			got = append(got, p.Side)
 		}
 		wantEqual(t, "sides", strings.Join(got, " "), sides)
+	}
+}
+
+func TestSummarizeSending_MentionsAJobThatFailedAfterItsUploadSucceeded(t *testing.T) {
+	failedAt := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
+	for lastSent, want := range map[string]string{
+		"2030-01-01T11:59:59.5Z": "The last job for a failed in Orthanc. Unreadable response.",
+		"2030-01-01T12:00:00.5Z": "Uploads are working.",
+	} {
+		server := ServerStatus{Name: "a", LastSent: lastSent, LastFailure: &transfers.Failure{Time: failedAt, Job: "7f2d", Cause: "unreadable response"}}
+		wantEqual(t, lastSent, SummarizeSending([]ServerStatus{server}).Text, want)
 	}
 }

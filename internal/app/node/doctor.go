@@ -153,6 +153,9 @@ func (n *Node) transferFindings(ctx context.Context, s *serverState) (findings [
 		if t := st.Problem; t != nil && st.Name == s.conf.Name {
 			findings = append(findings, doctor.Finding{Name: "images", State: doctor.StateFailed, Observed: t.Effect() + ": " + t.Cause, Fix: t.Advice})
 		}
+		if f := st.LastFailedJob(); f != nil && st.Name == s.conf.Name {
+			findings = append(findings, doctor.Finding{Name: "last job", State: doctor.StateNote, Observed: f.Cause, Fix: f.Advice})
+		}
 	}
 	return findings
 }

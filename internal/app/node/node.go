@@ -203,6 +203,12 @@ func (n *Node) Log() *slog.Logger { return n.cfg.Log }
 // archives.
 func (n *Node) Data() http.Handler { return n.proxy }
 
+// RecordOversizedRequest reports a request to Data that the HTTP server has refused because of its
+// size. It is meant for httpserver.Config.OnOversized.
+func (n *Node) RecordOversizedRequest(r *http.Request, limit string) {
+	n.proxy.RecordOversizedRequest(r, limit)
+}
+
 // Admin returns the handler of the admin routes, /dicomweb-oauth/....
 func (n *Node) Admin() http.Handler { return n.admin }
 

@@ -22,14 +22,16 @@ type trackedConn struct {
 	tracker    *connTracker
 	remoteAddr netip.Addr
 
+	onOversized func(r *http.Request, limit string) // Config.OnOversized
+
 	// These fields are guarded by the tracker's lock.
 	since       time.Time // when it was accepted or became idle
 	state       connState
 	listElement *list.Element // its element in the tracker's list for its state
 
-	readingHeader  atomic.Bool  // the next bytes belong to a request header, not a body
-	lines          lineCounter  // counts that header's lines; used only by the reading goroutine
-	evictableSince atomic.Int64 // tracker time since the server has waited for the client or has responded; 0 while the client waits
+	readingHeader  atomic.Bool   // the next bytes belong to a request header, not a body
+	header         headerScanner // measures that header; used only by the reading goroutine
+	evictableSince atomic.Int64  // tracker time since the server has waited for the client or has responded; 0 while the client waits
 
 	untrackOnce sync.Once
 	mu          sync.Mutex
@@ -45,9 +47,6 @@ func newConn(raw net.Conn, tlsConfig *tls.Config, tracker *connTracker) *tracked
 	return c
 }
 
-// errTooManyLines is returned for a header with more lines than any real client sends.
-var errTooManyLines = errors.New("too many lines in a request's header")
-
 // Read implements net.Conn.
 func (c *trackedConn) Read(p []byte) (int, error) {
 	if !c.readingHeader.Load() {
@@ -56,8 +55,10 @@ func (c *trackedConn) Read(p []byte) (int, error) {
 	c.evictableSince.Store(c.tracker.elapsedNanos())
 	n, err := c.Conn.Read(p)
 	c.evictableSince.Store(0)
-	if !c.lines.countWithinLimit(p[:n]) {
-		return 0, errTooManyLines
+	c.header.scan(p[:n])
+	if limit := c.header.exceededLimit(); limit != "" {
+		c.refuseHeader(limit, p)
+		return 0, io.EOF
 	}
 	if plain, ok := errors.AsType[tls.RecordHeaderError](err); ok && plain.Conn != nil && looksLikeHTTP(plain.RecordHeader) {
 		// Like net/http, tell a client that used http instead of https.
@@ -76,7 +77,7 @@ func looksLikeHTTP(header [5]byte) bool {
 
 // expectHeader prepares the connection for the header of the next request.
 func (c *trackedConn) expectHeader() {
-	c.lines = lineCounter{}
+	c.header = headerScanner{line: c.header.line[:0]}
 	c.readingHeader.Store(true)
 }
 
@@ -130,33 +131,6 @@ func (c *trackedConn) isAbortScheduled() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.abortTimer != nil
-}
-
-// lineCounter counts the lines of a request header as it is read. net/http limits only the header's
-// bytes, and needs ten times as much memory for a header that consists of short lines.
-type lineCounter struct {
-	lines int
-	blank bool // the current line is empty so far
-	done  bool // the header has ended, and the body follows
-}
-
-// countWithinLimit counts the header lines in p, and reports whether the total is still within
-// maxHeaderLines.
-func (l *lineCounter) countWithinLimit(p []byte) bool {
-	for _, b := range p {
-		switch {
-		case l.done:
-			return true
-		case b == '\n' && l.blank:
-			l.done = true
-		case b == '\n':
-			l.lines++
-			l.blank = true
-		case b != '\r':
-			l.blank = false
-		}
-	}
-	return l.lines <= maxHeaderLines
 }
 
 type connKey struct{}

@@ -75,8 +75,11 @@ const (
 
 // maxHeaderBytes and maxHeaderLines limit a request header. Orthanc's header has about 300 bytes in
 // ten lines. A browser's header can reach 16 KiB, because it includes the cookies of every service
-// on the host; net/http allows 4 KiB more than the limit. Apache allows 100 fields.
+// on the host. Apache allows 100 fields. The lines need their own limit, because net/http needs ten
+// times as much memory for a header that consists of short lines.
 const (
-	maxHeaderBytes = 16 << 10
+	maxHeaderBytes = 24 << 10
 	maxHeaderLines = 128
+	// headerSlop is what net/http adds to http.Server.MaxHeaderBytes.
+	headerSlop = 4 << 10
 )

@@ -27,6 +27,10 @@ type Config struct {
 	// Context, if not nil, is the parent of every request's context.
 	Context context.Context //nolint:containedctx // http.Server.BaseContext wants one
 	Log     *slog.Logger
+	// OnOversized, if not nil, is called for a request with credentials that is refused because its
+	// header exceeds the limit described. The request has only its method, its path and its
+	// Authorization header, which has not been verified. Handler never sees such a request.
+	OnOversized func(r *http.Request, limit string)
 }
 
 // Server serves one listener.
@@ -46,9 +50,12 @@ func New(cfg Config) *Server {
 		Handler:           s,
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       idleTimeout,
-		MaxHeaderBytes:    maxHeaderBytes,
+		MaxHeaderBytes:    maxHeaderBytes - headerSlop,
 		ErrorLog:          slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug),
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
+			if tracked, ok := c.(*trackedConn); ok {
+				tracked.onOversized = cfg.OnOversized
+			}
 			return context.WithValue(ctx, connKey{}, c)
 		},
 		ConnState: s.onConnState,

@@ -497,7 +497,7 @@ func TestServer_HeaderOfManyLinesIsNotKept(t *testing.T) {
 }
 
 // The count must not depend on how the input is split into reads.
-func TestLineCounter_SeesOnlyTheHeader(t *testing.T) {
+func TestHeaderScanner_SeesOnlyTheHeader(t *testing.T) {
 	for _, c := range []struct {
 		text  string
 		lines int
@@ -509,9 +509,9 @@ func TestLineCounter_SeesOnlyTheHeader(t *testing.T) {
 		{"GET / HTTP/1.1\r\nA: b", 1, false},
 	} {
 		for cut := range len(c.text) {
-			var l lineCounter
-			l.countWithinLimit([]byte(c.text[:cut]))
-			l.countWithinLimit([]byte(c.text[cut:]))
+			var l headerScanner
+			l.scan([]byte(c.text[:cut]))
+			l.scan([]byte(c.text[cut:]))
 			if l.lines != c.lines || l.done != c.done {
 				t.Errorf("%q cut at %d: %+v", c.text, cut, l)
 			}
