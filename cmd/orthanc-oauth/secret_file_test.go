@@ -130,7 +130,7 @@ func TestServe_RefusesToStartFromAHungMount(t *testing.T) {
 	defer timer.Stop()
 	err := p.cmd.Wait()
 	t.Logf("%v after %v", err, time.Since(began).Round(time.Millisecond))
-	if !strings.Contains(p.logs.String(), "does not answer") || p.cmd.ProcessState.ExitCode() != exitFailed {
+	if !strings.Contains(p.logs.String(), "does not respond") || p.cmd.ProcessState.ExitCode() != exitFailed {
 		t.Errorf("%v:\n%s", err, p.logs)
 	}
 }
