@@ -200,7 +200,7 @@ func symptomProvokers() map[string]func(t *testing.T, w *testWorld, tools procte
 		"The instances have different secrets":     provokeDifferentSecrets,
 		"The instances are configured differently": provokeDifferentScopes,
 		"Redis does not answer":                    provokeRedisDown,
-		"Tokens are rejected before they expire":      provokeEarlyRevocation,
+		"Tokens are rejected before they expire":   provokeEarlyRevocation,
 		"The provider's quota is nearly used up":   provokeQuotaWarning,
 		"Orthanc does not start":                   provokeInvalidConfiguration,
 		"Orthanc starts slowly":                    provokeSlowStart,

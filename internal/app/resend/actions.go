@@ -74,7 +74,7 @@ const (
 // any headers of their original job. If a study or a job is named and has nothing to send, the
 // error is ErrNoMatch.
 func (e *Engine) Resend(ctx context.Context, selection Selection) (Selected, error) {
-	e.refresh(ctx)
+	e.awaitRefresh(ctx)
 	selected, err := e.beginRequest(selection)
 	switch caps := e.Capabilities(); {
 	case err != nil:
@@ -172,7 +172,7 @@ func (e *Engine) Acknowledge(ctx context.Context, selection Selection) (Selected
 
 // removeSelection also returns the resend jobs that have nothing left to send.
 func (e *Engine) removeSelection(ctx context.Context, selection Selection, applies func(*group) bool) (_ Selected, jobs []string) {
-	e.refresh(ctx)
+	e.awaitRefresh(ctx)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	var count selectionCounter

@@ -142,6 +142,9 @@ func (b *backlog) find(ref labelRef) *item {
 	return nil
 }
 
+// isUnknown reports whether a label in the database has no counterpart in the backlog.
+func (b *backlog) isUnknown(ref labelRef) bool { return b.find(ref) == nil && !b.staleLabels[ref] }
+
 // itemsOf returns the items of one instance for one destination. The caller may remove them.
 func (b *backlog) itemsOf(hash, instance string) []*item {
 	return slices.DeleteFunc(slices.Clone(b.byInstance[instance]), func(it *item) bool { return it.group.hash != hash })
@@ -149,14 +152,14 @@ func (b *backlog) itemsOf(hash, instance string) []*item {
 
 // saveGroup stores the changed details of a group, and makes this Orthanc its owner.
 func (b *backlog) saveGroup(g *group) {
-	b.own(g)
+	b.takeOwnership(g)
 	b.journal.put(groupRecordKey(g.groupKey), g.groupDetails)
 	if !g.detailsQueued {
 		b.queueDetails(g)
 	}
 }
 
-func (b *backlog) own(g *group) {
+func (b *backlog) takeOwnership(g *group) {
 	if g.owned {
 		return
 	}

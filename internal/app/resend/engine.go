@@ -48,7 +48,8 @@ type Engine struct {
 	process string // It identifies this engine in journals and leases.
 
 	wakeTracker, wakeWorker chan struct{}
-	handlingEvents          sync.Mutex // It keeps the events in order.
+	uploadBegan             chan struct{} // It makes the tracker read the job of a new upload.
+	handlingEvents          sync.Mutex    // It keeps the events in order.
 
 	// These fields belong to the worker.
 	slotSightings  map[int]slotSighting
@@ -93,7 +94,8 @@ func New(cfg Config) *Engine {
 	j := newJournal(&journalSlot{orthanc: cfg.Orthanc, header: slotHeader{Version: journalVersion, Process: process, Host: cfg.Host}})
 	return &Engine{
 		cfg: cfg, log: cfg.Log, client: client{cfg.Orthanc}, journal: j, tasks: taskgroup.New(cfg.Log), process: process,
-		wakeTracker: make(chan struct{}, 1), wakeWorker: make(chan struct{}, 1), nextRound: make(chan struct{}),
+		wakeTracker: make(chan struct{}, 1), wakeWorker: make(chan struct{}, 1), uploadBegan: make(chan struct{}, 1),
+		nextRound:     make(chan struct{}),
 		slotSightings: map[int]slotSighting{}, endedProcesses: map[string]bool{},
 		archives: map[string]*archiveState{}, backlog: newBacklog(j), startedAt: time.Now(),
 		jobs: map[string]*job{}, deliveries: map[delivery][]*job{}, recentJobs: map[string]*job{},
@@ -115,7 +117,7 @@ func (e *Engine) Start() {
 		e.logLimitations()
 		e.tasks.Go("job tracker", e.trackJobs)
 		e.tasks.Go("resend journal", e.writeJournal)
-		e.work(ctx)
+		e.runWorker(ctx)
 	})
 }
 

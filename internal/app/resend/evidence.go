@@ -110,7 +110,8 @@ func (v evidence) hasOwnHeaders(j *job, archive *archiveState) bool {
 	if j.Resend {
 		return false
 	}
-	if v.matched || j.end == endSucceeded && len(v.candidates) > 0 {
+	hasUploaded := j.ranToEnd() || j.Started || j.Paused
+	if v.matched && hasUploaded || j.end == endSucceeded && len(v.candidates) > 0 {
 		return v.some(func(uploads *jobUploads) bool { return uploads.ownHeaders })
 	}
 	return archive.suspectsOwnHeaders(j)

@@ -17,6 +17,9 @@ const (
 	otherURL = "https://other.example/dicom-web"
 )
 
+// longWait covers the first automatic resend, and the next one if that fails.
+const longWait = 3 * retryDelay
+
 // site is a database with its Orthancs and their archives, in virtual time.
 type site struct {
 	*testing.T

@@ -125,7 +125,8 @@ func (e *Engine) endJobLocked(j *job, end jobEnd, at time.Time) {
 		e.recentOrder = append(e.recentOrder, j.id)
 	}
 	e.recentJobs[j.id] = j
-	if len(e.recentOrder) > maxRecentJobs {
+	// During the stop, a forgotten job that the engine has cancelled would look like a user's cancel.
+	if len(e.recentOrder) > maxRecentJobs && !e.stopping {
 		if oldest := e.recentJobs[e.recentOrder[0]]; oldest.uploads != nil {
 			delete(e.uploads, oldest.uploads.boundary)
 		}

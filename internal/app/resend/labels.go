@@ -31,7 +31,7 @@ type suspicion struct {
 	deletedHere bool // This Orthanc has deleted the instance.
 }
 
-// InstanceDeleted takes Orthanc's report that it has deleted an instance. It does not block.
+// InstanceDeleted handles Orthanc's report that it has deleted an instance. It does not block.
 func (e *Engine) InstanceDeleted(id string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -114,7 +114,7 @@ func (e *Engine) refreshLabels(context.Context) error {
 	found := make(map[labelRef]bool, len(stored))
 	for _, ref := range stored {
 		found[ref] = true
-		if e.backlog.find(ref) == nil && !e.backlog.staleLabels[ref] {
+		if e.backlog.isUnknown(ref) {
 			e.foreignLabels = append(e.foreignLabels, ref)
 		}
 	}
@@ -179,6 +179,25 @@ func (e *Engine) importLabels(ctx context.Context) error {
 	return nil
 }
 
+// importLabelsOfJob imports a job's instances without waiting for the next refresh, if the labels
+// of its first instance show that another Orthanc has failed to send them. The job can then confirm them.
+func (e *Engine) importLabelsOfJob(j *job, labelsOfFirst []string) error {
+	var refs []labelRef
+	e.withLock(func() {
+		for _, label := range labelsOfFirst {
+			if !e.loaded || !e.caps.usesLeases() || !labelPattern.MatchString(label) {
+				continue
+			}
+			for _, id := range j.Instances {
+				if ref := (labelRef{label, id}); e.backlog.isUnknown(ref) {
+					refs = append(refs, ref)
+				}
+			}
+		}
+	})
+	return e.importLabelChunk(refs)
+}
+
 func (e *Engine) importLabelChunk(refs []labelRef) error {
 	ids := make([]string, len(refs))
 	for i, ref := range refs {
@@ -200,7 +219,7 @@ func (e *Engine) importLabelChunk(refs []labelRef) error {
 	defer e.mu.Unlock()
 	for _, ref := range refs {
 		info := instances[ref.instance]
-		if info != nil && slices.Contains(info.Labels, ref.label) && e.backlog.find(ref) == nil && !e.backlog.staleLabels[ref] {
+		if info != nil && slices.Contains(info.Labels, ref.label) && e.backlog.isUnknown(ref) {
 			e.importLabelLocked(ref, info, records[info.study][ref.label])
 		}
 	}

@@ -109,6 +109,17 @@ func TestFleet_TakesOverAResendAfterItsLease(t *testing.T) {
 	})
 }
 
+// A script behind a load balancer retries on another Orthanc, which has not yet seen the labels.
+func TestFleet_AJobOnAnotherOrthancConfirmsTheInstances(t *testing.T) {
+	inSite(t, func(s *site) {
+		fleet := s.startFleet(orthancOptions{}, false)
+		fleet[1].engine.withLock(func() { fleet[1].engine.refreshAt = time.Now().Add(time.Minute) })
+		fleet[0].fail("a.1", "a.2")
+		fleet[1].send("a")
+		s.wantArrivals(longWait, "a.1", "a.2")
+	})
+}
+
 func TestFleet_AgreesOnADrop(t *testing.T) {
 	inSite(t, func(s *site) {
 		fleet := s.startFleet(orthancOptions{}, false)
@@ -118,7 +129,7 @@ func TestFleet_AgreesOnADrop(t *testing.T) {
 			s.Error(err)
 		}
 		s.start(fleet[0].orthanc.orthancOptions).wantBacklog("waiting b.1")
-		s.wantArrivals(time.Hour, "b.1")
+		s.wantArrivals(longWait, "b.1")
 	})
 }
 

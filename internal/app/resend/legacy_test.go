@@ -35,7 +35,7 @@ func TestLegacy_ListIsMigratedWhole(t *testing.T) {
 				m.wantBacklog("waiting a.1 a.2", "migrated a.3", "waiting b.1", "lost 1 jobs", "waiting restored.1",
 					"migrated refused.1", "waiting open.1", "server_removed removed.1")
 				m.resend(Selection{}, 4)
-				m.wantArrivals(time.Hour, "a.1", "a.2", "b.1", "open.1", "restored.1")
+				m.wantArrivals(longWait, "a.1", "a.2", "b.1", "open.1", "restored.1")
 				m.resend(Selection{Job: "2"}, 1)
 				m.wantArrivals(time.Second, "refused.1")
 				m.restartAfter((*member).stop).wantBacklog("migrated a.3", "lost 1 jobs", "server_removed removed.1")
@@ -54,7 +54,7 @@ func TestLegacy_IntactPartOfADamagedListIsMigrated(t *testing.T) {
 			s.store("a", "b")
 			s.storeLegacyList(damaged, good)
 			m := s.start(orthancOptions{})
-			m.wantArrivals(10*time.Minute, "a.1")
+			m.wantArrivals(longWait, "a.1")
 			if n := m.logged("may be forgotten"); n != warnings {
 				m.Errorf("%d warnings, want %d", n, warnings)
 			}

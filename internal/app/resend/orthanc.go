@@ -173,18 +173,18 @@ func (c client) locateInstances(ids []string) (map[string]*instanceInfo, error) 
 	return found, nil
 }
 
-// firstUID returns the SOP Instance UID of the first of the instances that still exists, or "".
-func (c client) firstUID(ids []string) (string, error) {
+// firstExistingInstance returns the first of the instances that Orthanc still has, or a zero value.
+func (c client) firstExistingInstance(ids []string) (instanceInfo, error) {
 	for _, id := range ids {
 		info, err := c.instance(id)
 		if err != nil {
-			return "", err
+			return instanceInfo{}, err
 		}
 		if info != nil {
-			return info.MainDicomTags.SOPInstanceUID, nil
+			return *info, nil
 		}
 	}
-	return "", nil
+	return instanceInfo{}, nil
 }
 
 // findPageSize is the number of instances that one search asks for.

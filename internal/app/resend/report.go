@@ -71,7 +71,7 @@ const refreshTimeout = time.Second
 // List returns the backlog, the oldest entry first. It first looks for changes that other Orthancs
 // on the database have made, for at most a second.
 func (e *Engine) List(ctx context.Context) []Entry {
-	e.refresh(ctx)
+	e.awaitRefresh(ctx)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	entries := make([]Entry, 0, len(e.backlog.groups))
@@ -84,8 +84,8 @@ func (e *Engine) List(ctx context.Context) []Entry {
 	return entries
 }
 
-// refresh brings the backlog up to date, as far as that is possible within refreshTimeout.
-func (e *Engine) refresh(ctx context.Context) {
+// awaitRefresh brings the backlog up to date, as far as that is possible within refreshTimeout.
+func (e *Engine) awaitRefresh(ctx context.Context) {
 	e.mu.Lock()
 	if !time.Now().Before(e.refreshRestUntil) {
 		e.refreshAt = time.Time{}

@@ -117,7 +117,7 @@ func (e *Engine) restoreRecordLocked(key []string, value json.RawMessage) (valid
 		g := e.backlog.ensureGroup(details.To, Hold(fields[1]), fields[2])
 		details.UnknownJobs += g.UnknownJobs
 		g.setDetails(details)
-		e.backlog.own(g)
+		e.backlog.takeOwnership(g)
 		e.journal.put(groupRecordKey(g.groupKey), g.groupDetails)
 	case kind == itemRecord && len(fields) == 4:
 		var details itemDetails

@@ -27,7 +27,7 @@ func TestRestart_KeepsFailedAndOpenJobs(t *testing.T) {
 					m.wantBacklog("paused paused.1 paused.2", "waiting failed.1", "waiting queued.1", "waiting running.1")
 					m.resend(Selection{Job: failed.id}, 1)
 					m.wantArrivals(time.Second, "arrived.1", "failed.1")
-					m.wantArrivals(time.Hour, "queued.1", "running.1")
+					m.wantArrivals(longWait, "queued.1", "running.1")
 				})
 			})
 		}
@@ -48,7 +48,7 @@ func TestRestart_WaitsUntilTheServersAreRegistered(t *testing.T) {
 	withOrthanc(t, orthancOptions{}, func(m *member) {
 		m.fail("a")
 		m.stop()
-		m.wait(time.Hour)
+		m.wait(longWait)
 		m.start(orthancOptions{})
 		m.wantArrivals(startDelay - 2*time.Second)
 		m.wantArrivals(3*time.Second, "a.1")
@@ -73,6 +73,32 @@ func TestStop_DoesNotResendWhatArrivesDuringTheStop(t *testing.T) {
 			m.Errorf("a resend after the stop: %v", err)
 		}
 		m.start(orthancOptions{}).wantBacklog("waiting hung.1", "waiting queued0.1", "waiting queued1.1", "waiting queued2.1")
+	})
+}
+
+func TestStop_DoesNotMistakeItsOwnCancelsForThoseOfUsers(t *testing.T) {
+	const jobs = maxRecentJobs + 100
+	withOrthanc(t, orthancOptions{historySize: jobs}, func(m *member) {
+		m.hang("")
+		for _, study := range numbered("s%d.1", jobs) {
+			m.submit("pacs", nil, study)
+		}
+		m.wait(time.Second)
+		if n := m.restartAfter((*member).stop).engine.Summary().Unsent; n != jobs {
+			m.Errorf("%d of %d studies are unsent", n, jobs)
+		}
+	})
+}
+
+func TestStop_FindsACancelledJobThatAScriptHasResubmitted(t *testing.T) {
+	withOrthanc(t, orthancOptions{workers: 1}, func(m *member) {
+		m.hang("")
+		m.send("ahead")
+		j := m.send("wanted")
+		m.cancelByScript(j)
+		m.wait(time.Second)
+		m.resubmit(j)
+		m.restartAfter((*member).stop).wantBacklog("waiting ahead.1", "waiting wanted.1")
 	})
 }
 
@@ -185,7 +211,7 @@ func TestJournal_CostsTheSamePerJobAtTenTimesTheLoad(t *testing.T) {
 func TestReadOnly_ResendsFromMemory(t *testing.T) {
 	withOrthanc(t, orthancOptions{readOnly: true}, func(m *member) {
 		m.fail("a")
-		m.wantArrivals(time.Hour, "a.1")
+		m.wantArrivals(longWait, "a.1")
 		if m.stop(); m.db.writes != 0 || m.logged("level=WARN") != 1 || m.logged("ReadOnly") != 1 {
 			m.Errorf("%d writes; log: %s", m.db.writes, &m.log)
 		}

@@ -37,8 +37,8 @@ type batch struct {
 	request   requestKind
 	createdAt time.Time
 
-	mayBeStored bool
-	leased      bool
+	mayBeStored bool        // The archive may already have all of the instances; see UploadPolicy.
+	leased      bool        // The study's lease was acquired for this batch.
 	job         *job        // It is nil until Orthanc has accepted the job.
 	uploads     *jobUploads // It is nil until the job has begun its upload.
 	retry       []*item     // These items are to be sent again as soon as the batch is finished.
@@ -179,7 +179,7 @@ func (e *Engine) verifyBatch(b *batch) (ids []string, err error) {
 	}
 	e.mu.Unlock()
 	for id := range failedJobs { // A script may have resubmitted or cancelled them, without an event.
-		e.checkJob(id, "")
+		e.refreshJob(id, "")
 	}
 	if err := e.verifyInstances(context.Background(), ids); err != nil {
 		return nil, err
@@ -198,7 +198,7 @@ func (e *Engine) verifyBatch(b *batch) (ids []string, err error) {
 	if len(ids) == 0 {
 		e.abandonBatchLocked(b)
 	} else {
-		e.backlog.own(b.group)
+		e.backlog.takeOwnership(b.group)
 	}
 	return ids, nil
 }
@@ -227,7 +227,7 @@ func (e *Engine) failBatch(b *batch, err error) {
 	e.log.Warn("cannot resend a study", "server", g.To.Server, "study", g.study, "error", err)
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	cause := fmt.Sprintf("Orthanc does not send to %q: %v", g.To.Server, err)
+	cause := fmt.Sprintf("Orthanc did not accept a job for server %q: %v", g.To.Server, err)
 	for _, it := range b.items {
 		it.sentAt = time.Now()
 		if it.request == requestManual {

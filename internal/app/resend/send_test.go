@@ -194,7 +194,7 @@ func TestResend_NeverFollowsAChangedConfigurationUnasked(t *testing.T) {
 				m.fail("a", "b")
 				m.configure(c.server)
 				m.resend(Selection{}, 0)
-				m.wantArrivals(time.Hour)
+				m.wantArrivals(longWait)
 				m.wantBacklog(c.hold+" a.1", c.hold+" b.1")
 				m.resend(Selection{Study: "a"}, 1)
 				m.wantArrivals(time.Second, strings.TrimPrefix(c.server.URL+" a.1", pacsURL+" "))
@@ -213,7 +213,7 @@ func TestResend_AQueuedJobDoesNotReachANewURL(t *testing.T) {
 		m.resend(Selection{}, 1)
 		m.configure(Server{Name: "pacs", URL: "https://new.example"})
 		release()
-		m.wantArrivals(time.Hour, "ahead.1")
+		m.wantArrivals(longWait, "ahead.1")
 		m.wantBacklog("url_changed a.1")
 	})
 }
@@ -232,7 +232,7 @@ func TestDrop_RemovesStudiesForGoodAndCancelsTheirJobs(t *testing.T) {
 		release()
 		m.wait(2 * time.Second)
 		m = m.restartAfter((*member).kill)
-		m.wantArrivals(time.Hour, "ahead.1", "kept.1")
+		m.wantArrivals(longWait, "ahead.1", "kept.1")
 		m.wantBacklog()
 	})
 }

@@ -83,14 +83,17 @@ type settlement struct {
 // It reports false if the proxy has yet to report the result of an upload.
 func (s *settlement) investigate() (complete bool, err error) {
 	j := s.job
-	var firstUID string
+	var first instanceInfo
 	if !j.Resend && !j.restored {
-		if firstUID, err = s.client.firstUID(j.Instances); err != nil {
+		if first, err = s.client.firstExistingInstance(j.Instances); err != nil {
+			return false, err
+		}
+		if err := s.importLabelsOfJob(j, first.Labels); err != nil {
 			return false, err
 		}
 	}
 	s.withLock(func() {
-		s.evidence, s.archive = s.gatherEvidenceLocked(j, firstUID), s.archiveLocked(j.To.Hash)
+		s.evidence, s.archive = s.gatherEvidenceLocked(j, first.MainDicomTags.SOPInstanceUID), s.archiveLocked(j.To.Hash)
 		complete, s.allConfirmed = !s.evidence.isIncomplete(j), s.confirmsAll()
 	})
 	if !complete || s.allConfirmed {
@@ -246,13 +249,7 @@ func (s *settlement) recordUnconfirmed(unconfirmed map[string]Outcome) {
 			g.Cause, g.NextAttemptAt = cause, time.Now().Add(retryDelay)
 			s.backlog.saveGroup(g)
 		}
-		mayBeStored := outcome.mayBeStored() || slices.ContainsFunc(existing, func(it *item) bool { return it.MayBeStored && it.File == info.FileUUID })
-		added := s.backlog.add(g, id, itemDetails{Job: j.id, File: info.FileUUID, MayBeStored: mayBeStored})
-		for _, it := range existing {
-			if it != added && (it.group.hold == holdLost || it.Job == j.id || hold != HoldOwnHeaders && isReplaceable(it)) {
-				s.backlog.remove(it)
-			}
-		}
+		added := s.replaceItems(existing, g, id, itemDetails{Job: j.id, File: info.FileUUID, MayBeStored: outcome.mayBeStored()})
 		if hold == notHeld && s.deservesImmediateRetry() {
 			s.requestLocked(added, requestImmediate)
 		}
@@ -263,6 +260,25 @@ func (s *settlement) recordUnconfirmed(unconfirmed map[string]Outcome) {
 	if j.end != endVanished { // A user who cancels a job and deletes its study has lost nothing.
 		s.recordDeleted(deleted)
 	}
+}
+
+// replaceItems adds an instance to a group, and removes those of its existing items that the new
+// result makes obsolete.
+func (s *settlement) replaceItems(existing []*item, g *group, instance string, details itemDetails) *item {
+	for _, it := range existing {
+		details.MayBeStored = details.MayBeStored || it.MayBeStored && it.File == details.File
+	}
+	added := s.backlog.add(g, instance, details)
+	for _, it := range existing {
+		switch {
+		case it == added:
+		case it.group.hold == holdLost, // The instance exists again.
+			it.Job == details.Job, // The same job has ended differently before.
+			isReplaceable(it) && isReplaceable(added):
+			s.backlog.remove(it)
+		}
+	}
+	return added
 }
 
 // isReplaceable reports whether the result of a later job without own headers replaces an item.
@@ -278,106 +294,6 @@ func (s *settlement) deservesImmediateRetry() bool {
 		return false
 	}
 	return j.uploads.failure != nil && j.uploads.failure.TokenRejected
-}
-
-// updateResentItems records that a resend job has not delivered items of the backlog. Items that
-// were dropped in the meantime do not come back.
-func (s *settlement) updateResentItems(unconfirmed map[string]Outcome) {
-	j := s.job
-	byHold := map[Hold][]*item{}
-	var g *group
-	for id, outcome := range unconfirmed {
-		it := s.backlog.find(labelRef{groupKey{hash: j.To.Hash}.label(), id})
-		if it == nil {
-			continue
-		}
-		s.progress.countFailed(it)
-		g, it.Job, it.MayBeStored = it.group, j.id, it.MayBeStored || outcome.mayBeStored()
-		s.backlog.saveItem(it)
-		hold, _ := s.holdFor(outcome)
-		if s.instances[id] == nil {
-			hold = holdLost
-		}
-		byHold[hold] = append(byHold[hold], it)
-	}
-	if g != nil && j.ranToEnd() {
-		g.Cause = s.cause()
-		s.scheduleRetryLocked(g, len(byHold[notHeld]) > 0, s.evidence.failure())
-	}
-	for hold, items := range byHold {
-		switch hold {
-		case holdLost:
-			s.markLostLocked(items)
-		case notHeld:
-			if s.deservesImmediateRetry() {
-				j.batch.retry = items
-			}
-		default:
-			s.logHeld(s.backlog.move(items, j.To, hold, s.cause())[0].group)
-		}
-	}
-}
-
-// applyCancel drops what a cancelled job has put into the backlog or was resending. The results
-// of other jobs for the same instances stay.
-func (s *settlement) applyCancel() {
-	j := s.job
-	var resent *group
-	for _, id := range j.Instances {
-		for _, it := range s.backlog.itemsOf(j.To.Hash, id) {
-			if j.Resend && it.group.hold == notHeld {
-				resent = it.group
-				s.backlog.remove(it)
-			} else if it.Job == j.id {
-				s.backlog.remove(it)
-			}
-		}
-	}
-	if resent == nil {
-		return
-	}
-	s.log.Info("a resend job was cancelled, so its instances are dropped", "server", j.To.Server, "job", j.id)
-	var rest []*item
-	for _, it := range resent.items {
-		if it.batch == nil {
-			rest = append(rest, it)
-		}
-	}
-	if len(rest) > 0 {
-		s.logHeld(s.backlog.move(rest, j.To, HoldCancelled, causeCancelled)[0].group)
-	}
-}
-
-// applyUnidentified deals with a job whose server and instances Orthanc has never reported.
-func (s *settlement) applyUnidentified() *JobFailure {
-	j, candidates := s.job, s.evidence.candidates
-	if j.end == endInterrupted || j.end == endPaused {
-		if s.caps.TracksFailedJobs {
-			s.recordUnknownJobLocked(destination{}, "", causeUnknownJob)
-		}
-		return nil
-	}
-	if len(candidates) == 0 {
-		return nil // The job has probably sent to a server without OAuth.
-	}
-	// Jobs end in the order of their uploads, give or take half a second.
-	uploads := slices.MinFunc(candidates, func(a, b *jobUploads) int { return a.endedAt.Compare(b.endedAt) })
-	j.uploads, uploads.claimed = uploads, true
-	if len(candidates) > 1 {
-		for _, candidate := range candidates {
-			candidate.failedRequests = nil // No job id is better than a wrong one.
-		}
-	}
-	if uploads.failure != nil && s.caps.TracksFailedJobs {
-		s.recordUnknownJobLocked(uploads.to, "", causeUnknownJob)
-	} else if uploads.failure != nil {
-		s.archiveLocked(uploads.to.Hash).untracked++
-	}
-	failure := s.failureReport()
-	if failure != nil {
-		failure.Server = uploads.to.Server
-	}
-	return failure
 }
 
 func (e *Engine) logHeld(g *group) {

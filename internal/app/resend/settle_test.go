@@ -19,7 +19,7 @@ func TestSettle_KeepsExactlyTheInstancesThatWereNotConfirmed(t *testing.T) {
 		if summary := m.engine.Summary(); summary.Unsent != 1 || summary.Servers["pacs"].Waiting.Instances != 2 || m.labelCount() != 3 {
 			m.Errorf("%+v, %d labels", summary, m.labelCount())
 		}
-		m.wantArrivals(time.Hour, "a.1", "a.4", "a.5")
+		m.wantArrivals(longWait, "a.1", "a.4", "a.5")
 		m.resend(Selection{}, 1)
 		m.wantArrivals(time.Minute, "a.3")
 		m.wantBacklog()
@@ -50,7 +50,7 @@ func TestSettle_SendsOnceWhatAScriptHasTriedOften(t *testing.T) {
 			m.fail("a")
 		}
 		m.resend(Selection{}, 1)
-		m.wantArrivals(time.Hour, "a.1")
+		m.wantArrivals(longWait, "a.1")
 	})
 }
 
@@ -101,7 +101,7 @@ func TestSettle_AResubmittedJobLeavesItsStudyWaiting(t *testing.T) {
 		m.resubmit(m.fail("a"))
 		m.wait(2 * time.Second)
 		m.wantBacklog("waiting a.1")
-		m.wantArrivals(time.Hour, "a.1")
+		m.wantArrivals(longWait, "a.1")
 	})
 }
 
@@ -132,7 +132,7 @@ func TestSettle_HoldsAJobWithItsOwnHeadersUntilItIsSelected(t *testing.T) {
 		if selected, err := m.engine.Resend(m.Context(), Selection{Server: "pacs"}); selected != (Selected{1, 1, 2}) || err != nil {
 			m.Errorf("%+v, %v", selected, err)
 		}
-		m.wantArrivals(time.Hour, "c.1")
+		m.wantArrivals(longWait, "c.1")
 		m.send("a") // Without the header, it may have reached another tenant.
 		m.wantBacklog("headers a.1", "headers b.1")
 		m.submit("pacs", tenantHeader, "a")
@@ -164,7 +164,7 @@ func TestSettle_ADuplicateConfirmsOnlyWhatMayHaveBeenStored(t *testing.T) {
 			m.send("a")
 			m.respondWith(map[string]Outcome{"a.1": OutcomeDuplicate})
 			m.resend(Selection{}, 1)
-			m.wait(time.Hour)
+			m.wait(longWait)
 			m.wantBacklog()
 			got := m.engine.Progress()
 			want.StartedAt, want.Requested = got.StartedAt, 1
@@ -179,7 +179,7 @@ func TestSettle_TriesAnOmittedInstanceOnceMore(t *testing.T) {
 	withOrthanc(t, orthancOptions{}, func(m *member) {
 		m.respond(func([]string) *UploadResult { return &UploadResult{Failed: true, Others: OutcomeOmitted} })
 		m.send("a")
-		m.wait(time.Hour)
+		m.wait(longWait)
 		m.wantBacklog("refused a.1")
 		if n := m.uploadCount(); n != 2 {
 			m.Errorf("%d uploads", n)
@@ -227,7 +227,7 @@ func TestSettle_ReportsDeletedInstancesAsLostUntilAcknowledged(t *testing.T) {
 					m.Errorf("the log reports %d losses", n)
 				}
 				m = m.restartAfter((*member).kill)
-				m.wantArrivals(time.Hour, "ahead.1", "waiting.2")
+				m.wantArrivals(longWait, "ahead.1", "waiting.2")
 				m.wantBacklog("lost queued.1", "lost waiting.1")
 				if _, err := m.engine.Drop(m.Context(), Selection{Study: "queued"}); !errors.Is(err, ErrNoMatch) {
 					m.Errorf("dropping a lost study: %v", err)
@@ -269,7 +269,7 @@ func TestSettle_AnOverwrittenInstanceKeepsWaiting(t *testing.T) {
 		if n := m.labelCount(); n != 1 {
 			m.Errorf("%d labels", n)
 		}
-		m.wantArrivals(time.Hour, "a.1")
+		m.wantArrivals(longWait, "a.1")
 	})
 }
 
@@ -278,9 +278,24 @@ func TestSettle_SurvivesAPanic(t *testing.T) {
 		m.locked(func() { m.orthanc.panicsAt = "/instances/bad.1" })
 		m.fail("bad")
 		m.fail("good")
-		m.wantArrivals(10*time.Minute, "good.1")
+		m.wantArrivals(longWait, "good.1")
 		m.locked(func() { m.orthanc.panicsAt = "" })
-		m.wantArrivals(10*time.Minute, "bad.1")
+		m.wantArrivals(longWait, "bad.1")
+	})
+}
+
+// Until a job has run, an upload that begins with the same instance belongs to another job.
+func TestSettle_DoesNotJudgeAQueuedJobByAnothersHeaders(t *testing.T) {
+	withOrthanc(t, orthancOptions{workers: 1, shared: true}, func(m *member) {
+		m.submit("pacs", tenantHeader, "earlier")
+		m.wait(time.Second)
+		m.hang("")
+		running := m.submit("pacs", nil, "a.1")
+		m.submit("pacs", tenantHeader, "a.1", "a.2")
+		m.wait(time.Second)
+		m.cancelOverHTTP(running)
+		m.wait(time.Second)
+		m.restartAfter((*member).stop).wantBacklog("headers a.1 a.2")
 	})
 }
 

@@ -15,6 +15,9 @@ const (
 	stopPollInterval = 20 * time.Millisecond
 	// endJobsTimeout bounds the wait for running jobs, which notice a failure within half a second.
 	endJobsTimeout = time.Second
+	// cancelTimePerJob and maxCancelTime extend that wait if there is a queue to cancel.
+	cancelTimePerJob = time.Millisecond
+	maxCancelTime    = 10 * time.Second
 	// settleTimeout bounds the settling of the jobs that ran. The journal keeps all other jobs.
 	settleTimeout = 500 * time.Millisecond
 	// handOverTimeout replaces settleTimeout with a shared database. This Orthanc may never
@@ -44,7 +47,7 @@ func (e *Engine) Drain(ctx context.Context) {
 // Stop ends the jobs and stores the backlog. It follows Drain, after the proxy has cut its
 // connections. Orthanc crashes if a STOW job outlives its stop, so queued jobs are cancelled.
 func (e *Engine) Stop() {
-	e.runFor(endJobsTimeout, "end jobs", func(ctx context.Context) { e.awaitJobs(ctx, true) })
+	e.runFor(e.timeToEndJobs(), "end jobs", func(ctx context.Context) { e.awaitJobs(ctx, true) })
 	e.settleAtStop()
 	caps := e.Capabilities()
 	if caps.Known && !caps.ReadOnly {
@@ -55,6 +58,15 @@ func (e *Engine) Stop() {
 		})
 	}
 	e.tasks.Cancel()
+}
+
+func (e *Engine) timeToEndJobs() time.Duration {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if !e.caps.TracksQueuedJobs { // Jobs that may send to other servers are not cancelled.
+		return endJobsTimeout
+	}
+	return endJobsTimeout + min(time.Duration(len(e.jobs))*cancelTimePerJob, maxCancelTime)
 }
 
 // runUntil runs a task in a goroutine, and waits until it has returned or ctx has ended.
@@ -116,22 +128,22 @@ func (e *Engine) awaitJobs(ctx context.Context, cancelQueued bool) {
 	}
 }
 
-// discoverJobs starts to follow the jobs whose events Orthanc has not delivered, and reports
-// whether there were any. It adds the jobs that it has read to examined.
+// discoverJobs starts to follow the jobs that Orthanc has not reported, because they are new or
+// were resubmitted. It returns true if there may have been any. It adds the jobs that it has read to examined.
 func (e *Engine) discoverJobs(ctx context.Context, examined map[string]bool) (found bool) {
 	var ids []string
 	_ = e.client.get("/jobs", &ids) // Without the list, only the known jobs can be handled.
 	for _, id := range ids {
 		e.mu.Lock()
-		known, reportedUntil := e.jobs[id] != nil || e.recentJobs[id] != nil, e.lastEventAt
+		isOpen, reportedUntil := e.jobs[id] != nil, e.lastEventAt
 		e.mu.Unlock()
-		if known || examined[id] || ctx.Err() != nil {
+		if isOpen || examined[id] || ctx.Err() != nil {
 			continue
 		}
 		examined[id] = true
 		status, err := e.client.job(id)
 		if err == nil && status != nil && (!status.hasEnded() || parseTime(status.CompletionTime).After(reportedUntil)) {
-			e.checkJob(id, "")
+			e.refreshJob(id, "")
 			found = true
 		}
 	}
@@ -145,7 +157,7 @@ func (e *Engine) pollOpenJobs(ctx context.Context, cancelQueued bool) (busy bool
 		if ctx.Err() != nil {
 			return true
 		}
-		state := e.checkJob(id, "")
+		state := e.refreshJob(id, "")
 		e.mu.Lock()
 		j := e.jobs[id]
 		relevant := j != nil && (j.isIdentified() || !cancelQueued)

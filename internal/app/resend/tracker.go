@@ -14,13 +14,14 @@ const (
 	// sweepBudget and sweepLimit bound one round of polling. A long queue takes several rounds.
 	sweepBudget = 25 * time.Millisecond
 	sweepLimit  = 1000
-	// endEventTimeout is how long polling leaves a result to its event. The plugin holds back the
-	// failure of a job that it is about to resubmit.
+	// endEventTimeout is how long the tracker waits for the event of a job that polling has found
+	// to be over. The wait matters because the plugin withholds the failure event of a job that it
+	// is about to resubmit.
 	endEventTimeout = time.Minute
 	// vanishedAfter is how long the tracker waits for the event of a job that Orthanc has forgotten.
 	vanishedAfter = 2 * time.Second
-	// cancelTimeout is how long after the request a queued job must be cancelled. If it is not,
-	// Orthanc has denied the request.
+	// cancelTimeout is how long Orthanc may take to cancel a queued job. If the job is still queued
+	// after that time, Orthanc has denied the request.
 	cancelTimeout = 2 * time.Second
 	// maxQueuedEvents bounds the events that wait for the tracker to about 60 MB.
 	maxQueuedEvents = 1 << 20
@@ -33,16 +34,16 @@ type jobEvent struct {
 	cancel bool // A user has asked to cancel the job.
 }
 
-// JobChanged takes Orthanc's report that a job was submitted or has ended. It does not block.
+// JobChanged handles Orthanc's report that a job was submitted or has ended. It does not block.
 func (e *Engine) JobChanged(id string, state JobState) { e.queueEvent(jobEvent{id: id, state: state}) }
 
-// JobRequested takes the notice that Orthanc has received a request to cancel, pause, resume or
+// JobRequested handles the notice that Orthanc has received a request to cancel, pause, resume or
 // resubmit a job. Orthanc has not carried it out yet, and may still deny it. It does not block.
 func (e *Engine) JobRequested(id string, cancel bool) { e.queueEvent(jobEvent{id: id, cancel: cancel}) }
 
-// ReadJob records what a job sends. It must be called before the plugin resubmits a job, because
-// Orthanc then clears the job's content.
-func (e *Engine) ReadJob(id string) { e.checkJob(id, JobPending) }
+// ReadJob records the server and the instances of a job. The plugin must call it before it resubmits
+// a job, because resubmitting clears the job's content.
+func (e *Engine) ReadJob(id string) { e.refreshJob(id, JobPending) }
 
 func (e *Engine) queueEvent(event jobEvent) {
 	e.mu.Lock()
@@ -66,9 +67,11 @@ func (e *Engine) trackJobs(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-e.wakeTracker:
+		case <-e.uploadBegan:
+			e.pollStartedJobs(ctx)
 		case <-ticker.C:
 			for _, id := range requested {
-				e.checkJob(id, "")
+				e.refreshJob(id, "")
 			}
 			requested = nil
 			e.pollStartedJobs(ctx)
@@ -89,7 +92,7 @@ func (e *Engine) handleEvents(ctx context.Context) (requested []string) {
 		if ctx.Err() != nil {
 			break
 		}
-		e.checkJob(event.id, event.state)
+		e.refreshJob(event.id, event.state)
 		if event.cancel {
 			e.noteCancelRequest(event.id)
 		}
@@ -100,19 +103,23 @@ func (e *Engine) handleEvents(ctx context.Context) (requested []string) {
 	return requested
 }
 
-// pollStartedJobs reads the jobs at the front of the queue, up to the first that has not started.
+// pollStartedJobs reads the jobs that may have started since they were last read. Orthanc starts
+// jobs in order, so the search ends at the first job that is still queued. Resend jobs have a lower
+// priority and are left to sweepQueue.
 func (e *Engine) pollStartedJobs(ctx context.Context) {
 	const maxPolled = 256 // This is far above any sensible ConcurrentJobs.
 	var ids []string
 	e.mu.Lock()
 	for position := e.jobQueue.Front(); position != nil && len(ids) < maxPolled; position = position.Next() {
-		if j := position.Value.(*job); !j.Paused && (!j.Started || !j.isIdentified() && e.caps.TracksFailedJobs) {
+		j := position.Value.(*job)
+		awaitsContent := !j.isIdentified() && e.caps.TracksFailedJobs
+		if !j.Paused && !j.Resend && (!j.Started || awaitsContent) {
 			ids = append(ids, j.id)
 		}
 	}
 	e.mu.Unlock()
 	for _, id := range ids {
-		if ctx.Err() != nil || e.checkJob(id, "") == JobPending {
+		if ctx.Err() != nil || e.refreshJob(id, "") == JobPending {
 			return
 		}
 	}
@@ -134,13 +141,14 @@ func (e *Engine) sweepQueue(ctx context.Context) {
 		if position == nil {
 			return
 		}
-		e.checkJob(position.Value.(*job).id, "")
+		e.refreshJob(position.Value.(*job).id, "")
 	}
 }
 
-// checkJob reads a job and updates the engine. Reported is the state in the event that has caused
-// the check, if any. It returns the current state, or "" if that is unknown.
-func (e *Engine) checkJob(id string, reported JobState) JobState {
+// refreshJob reads a job from Orthanc, and starts, updates or ends its tracking. If an event has caused
+// the check, reported is the state in that event. The result is the job's current state, or "" if
+// Orthanc did not return one.
+func (e *Engine) refreshJob(id string, reported JobState) JobState {
 	defer taskgroup.Recover(e.log, "job tracker")
 	status, err := e.client.job(id)
 	if err != nil {
@@ -149,18 +157,18 @@ func (e *Engine) checkJob(id string, reported JobState) JobState {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if status == nil {
-		e.handleMissingJobLocked(id, reported)
+		e.handleForgottenJobLocked(id, reported)
 		return ""
 	}
-	if j := e.openJobLocked(id, status); j != nil {
+	if j := e.findOrFollowJobLocked(id, status); j != nil {
 		e.updateJobLocked(j, status, reported)
 	}
 	return status.State
 }
 
-// openJobLocked returns the open job that a status belongs to, and starts to follow a job that is
+// findOrFollowJobLocked returns the open job that a status belongs to, and starts to follow a job that is
 // new or was resubmitted. It returns nil if the job is of no interest.
-func (e *Engine) openJobLocked(id string, status *jobStatus) *job {
+func (e *Engine) findOrFollowJobLocked(id string, status *jobStatus) *job {
 	j, earlier := e.jobs[id], e.recentJobs[id]
 	submittedAt := parseTime(status.CreationTime)
 	to, isOurs := e.destinationAtLocked(status.Content.Server, submittedAt)
@@ -170,7 +178,7 @@ func (e *Engine) openJobLocked(id string, status *jobStatus) *job {
 	case j == nil && earlier != nil && !earlier.wasResubmitted(status):
 		return nil
 	case j == nil && earlier != nil:
-		j = e.reopenJobLocked(earlier)
+		j = e.refindOrFollowJobLocked(earlier)
 	case status.Content.Server != "" && !isOurs && (j == nil || !j.isIdentified()):
 		if j != nil {
 			e.unregisterJobLocked(j)
@@ -195,7 +203,7 @@ func (j *job) wasResubmitted(status *jobStatus) bool {
 	return !status.hasEnded() || !parseTime(status.CompletionTime).Equal(j.endedAt)
 }
 
-func (e *Engine) reopenJobLocked(earlier *job) *job {
+func (e *Engine) refindOrFollowJobLocked(earlier *job) *job {
 	j := &job{id: earlier.id, uploads: earlier.uploads, jobDetails: jobDetails{
 		To: earlier.To, Instances: earlier.Instances, Studies: earlier.Studies, SubmittedAt: earlier.SubmittedAt,
 	}}
@@ -226,14 +234,14 @@ func (e *Engine) updateJobLocked(j *job, status *jobStatus, reported JobState) {
 	}
 }
 
-// handleMissingJobLocked deals with a job that has dropped out of Orthanc's history. Orthanc
+// handleForgottenJobLocked deals with a job that has dropped out of Orthanc's history. Orthanc
 // reports the end of every job except one that is cancelled in the queue. Its events can be late,
 // though, so without further proof of a cancel the instances are held instead of dropped.
-func (e *Engine) handleMissingJobLocked(id string, reported JobState) {
+func (e *Engine) handleForgottenJobLocked(id string, reported JobState) {
 	j, now := e.jobs[id], time.Now()
 	hasResult := reported == JobSucceeded || reported == JobFailed
 	if earlier := e.recentJobs[id]; j == nil && earlier != nil && earlier.end == endVanished && hasResult {
-		j = e.reopenJobLocked(earlier)
+		j = e.refindOrFollowJobLocked(earlier)
 	}
 	switch {
 	case j == nil:
@@ -268,13 +276,13 @@ func (e *Engine) noteCancelRequest(id string) {
 	if !cancelled.Started {
 		return
 	}
-	firstUID, _ := e.client.firstUID(cancelled.Instances) // If this fails, no upload matches, and none is aborted.
+	first, _ := e.client.firstExistingInstance(cancelled.Instances) // If this fails, no upload matches, and none is aborted.
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	var matching []*jobUploads
 	for _, uploads := range e.uploads {
 		// If Orthanc does not report the content of the job, any upload may belong to it.
-		mayBelong := cancelled.To.Server == "" || uploads.to.Server == cancelled.To.Server && uploads.firstUID == firstUID
+		mayBelong := cancelled.To.Server == "" || uploads.to.Server == cancelled.To.Server && uploads.firstUID == first.MainDicomTags.SOPInstanceUID
 		if uploads.active > 0 && mayBelong {
 			matching = append(matching, uploads)
 		}

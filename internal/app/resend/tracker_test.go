@@ -28,7 +28,7 @@ func TestCancel_IsNeverSentNorListed(t *testing.T) {
 					m.wait(time.Second)
 					m.setDown(false)
 					m.wantBacklog("waiting failed.1", "waiting next.1")
-					m.wantArrivals(time.Hour, "failed.1", "next.1")
+					m.wantArrivals(longWait, "failed.1", "next.1")
 				})
 			})
 		}
@@ -50,7 +50,7 @@ func TestCancel_OfAHangingJobSurvivesACrash(t *testing.T) {
 		release()
 		m.wantBacklog("cancelled mistake.1", "waiting wanted.1")
 		m.resend(Selection{}, 1)
-		m.wantArrivals(time.Hour, "wanted.1")
+		m.wantArrivals(longWait, "wanted.1")
 	})
 }
 
@@ -93,7 +93,7 @@ func TestCancel_OfMoreJobsThanTheHistoryHolds(t *testing.T) {
 						m.Errorf("%d transfers are unsent", n)
 					}
 					m.resend(Selection{}, 1)
-					m.wantArrivals(time.Hour, "wanted.1")
+					m.wantArrivals(longWait, "wanted.1")
 				})
 			})
 		}
@@ -124,7 +124,7 @@ func TestCancel_OfAResendJobEndsTheTransfer(t *testing.T) {
 		release()
 		m.wait(time.Second)
 		m.setDown(false)
-		m.wantArrivals(time.Hour)
+		m.wantArrivals(longWait)
 		if held := m.engine.Summary().Total; held.Held.Instances != 1 || held.Waiting.Instances != 0 {
 			m.Errorf("%+v", held)
 		}
@@ -141,7 +141,7 @@ func TestCancel_OfAResubmittedJob(t *testing.T) {
 				m.resubmit(j)
 				cancel(m, j)
 				release()
-				m.wantArrivals(time.Hour, "ahead.1")
+				m.wantArrivals(longWait, "ahead.1")
 				m.wantBacklog()
 			})
 		})
@@ -180,7 +180,20 @@ func TestEvents_ThatComeLateSettleAVanishedJob(t *testing.T) {
 		m.respond(nil)
 		m.wait(time.Second)
 		m.wantBacklog("waiting fails.1")
-		m.wantArrivals(time.Hour, "arrives.1", "fails.1")
+		m.wantArrivals(longWait, "arrives.1", "fails.1")
+	})
+}
+
+// Before version 1.23, a job shows its content only while it runs or is in Orthanc's short history.
+func TestJobs_AreReadAsSoonAsTheirUploadsBegin(t *testing.T) {
+	withOrthanc(t, orthancOptions{dicomWeb: "1.20", workers: 1}, func(m *member) {
+		release := m.hang("ahead")
+		m.send("ahead")
+		m.hang("a")
+		m.send("a")
+		release()
+		m.wait(500*time.Millisecond + 2*journalPause)
+		m.restartAfter((*member).kill).wantBacklog("waiting a.1")
 	})
 }
 

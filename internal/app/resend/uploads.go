@@ -110,6 +110,9 @@ func (e *Engine) BeginUpload(upload Upload) (policy UploadPolicy, finish func(Up
 		e.uploads[upload.Boundary] = uploads
 	}
 	uploads.active++
+	if e.caps.TracksFailedJobs && !e.caps.TracksQueuedJobs {
+		notify(e.uploadBegan) // Orthanc has just begun to show the content of the job.
+	}
 	if upload.OwnHeaders {
 		e.noteOwnHeadersLocked(to.Hash, time.Now())
 	}

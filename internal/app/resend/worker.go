@@ -21,10 +21,10 @@ type workerStep struct {
 	failing bool
 }
 
-// work runs rounds of all steps until ctx ends. A step that fails does not hold up the others.
-func (e *Engine) work(ctx context.Context) {
+// runWorker runs rounds of all steps until ctx ends. A step that fails does not hold up the others.
+func (e *Engine) runWorker(ctx context.Context) {
 	steps := []*workerStep{
-		{run: e.load},
+		{run: e.loadBacklog},
 		{run: e.adoptSharedJournals, interval: heartbeatInterval},
 		{run: e.settleJobs},
 		{run: e.refreshLabels},
@@ -73,8 +73,8 @@ func (e *Engine) runStep(ctx context.Context, step *workerStep) {
 	step.failing = err != nil
 }
 
-// load reads the stored backlog once.
-func (e *Engine) load(context.Context) error {
+// loadBacklog reads the stored backlog once.
+func (e *Engine) loadBacklog(context.Context) error {
 	e.mu.Lock()
 	loaded := e.loaded
 	e.mu.Unlock()

@@ -1,0 +1,31 @@
+package resend
+
+// applyCancel drops what a cancelled job has put into the backlog or was resending. The results
+// of other jobs for the same instances stay.
+func (s *settlement) applyCancel() {
+	j := s.job
+	var resent *group
+	for _, id := range j.Instances {
+		for _, it := range s.backlog.itemsOf(j.To.Hash, id) {
+			if j.Resend && it.group.hold == notHeld {
+				resent = it.group
+				s.backlog.remove(it)
+			} else if it.Job == j.id {
+				s.backlog.remove(it)
+			}
+		}
+	}
+	if resent == nil {
+		return
+	}
+	s.log.Info("a resend job was cancelled, so its instances are dropped", "server", j.To.Server, "job", j.id)
+	var rest []*item
+	for _, it := range resent.items {
+		if it.batch == nil {
+			rest = append(rest, it)
+		}
+	}
+	if len(rest) > 0 {
+		s.logHeld(s.backlog.move(rest, j.To, HoldCancelled, causeCancelled)[0].group)
+	}
+}

@@ -1,0 +1,39 @@
+package resend
+
+// updateResentItems records that a resend job has not delivered items of the backlog. Items that
+// were dropped in the meantime do not come back.
+func (s *settlement) updateResentItems(unconfirmed map[string]Outcome) {
+	j := s.job
+	byHold := map[Hold][]*item{}
+	var g *group
+	for id, outcome := range unconfirmed {
+		it := s.backlog.find(labelRef{groupKey{hash: j.To.Hash}.label(), id})
+		if it == nil {
+			continue
+		}
+		s.progress.countFailed(it)
+		g, it.Job, it.MayBeStored = it.group, j.id, it.MayBeStored || outcome.mayBeStored()
+		s.backlog.saveItem(it)
+		hold, _ := s.holdFor(outcome)
+		if s.instances[id] == nil {
+			hold = holdLost
+		}
+		byHold[hold] = append(byHold[hold], it)
+	}
+	if g != nil && j.ranToEnd() {
+		g.Cause = s.cause()
+		s.scheduleRetryLocked(g, len(byHold[notHeld]) > 0, s.evidence.failure())
+	}
+	for hold, items := range byHold {
+		switch hold {
+		case holdLost:
+			s.markLostLocked(items)
+		case notHeld:
+			if s.deservesImmediateRetry() {
+				j.batch.retry = items
+			}
+		default:
+			s.logHeld(s.backlog.move(items, j.To, hold, s.cause())[0].group)
+		}
+	}
+}
