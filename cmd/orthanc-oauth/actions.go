@@ -83,9 +83,10 @@ configuration has an error or needs a restart, nothing changes, and the output s
 
 // serverActionRequest returns the request that makes an instance perform an action on one server.
 //
-// Orthanc decodes a path and then resolves its dot segments, so escaping does not keep a name in
-// its place: "servers/../resend" would resend everything. No server can have such a name, so it is
-// reported as unknown without a request.
+// Escaping does not make a server name safe in a path, because Orthanc decodes the path before it
+// resolves dot segments. With the name "..", the route would become "servers/../resend", which
+// resends everything. No server can have such a name, so it is reported as unknown without a
+// request.
 func serverActionRequest(name, action string) instanceRequest[actionResult] {
 	if name == "" || strings.HasPrefix(name, ".") || strings.ContainsAny(name, `/\`) {
 		return failWithoutRequest("no server of this name is configured; to list the servers, run: orthanc-oauth servers")
@@ -118,8 +119,8 @@ const expiryTolerance = 2 * time.Second
 
 // invalidateRequest returns a request that replaces a server's token on one instance at a time. It
 // skips an instance whose token is already as new as the last replacement, so a shared token is
-// replaced only once. If every instance replaced the token that the previous one had just acquired,
-// the fleet would use up its token requests and uploads would fail.
+// replaced only once. Otherwise each instance would replace the token that the previous one had
+// just acquired. The fleet would then use up its token requests, and uploads would fail.
 func invalidateRequest(serverRoute string) instanceRequest[actionResult] {
 	var mu sync.Mutex
 	var newestExpiry time.Time // expiry of the latest replacement token
@@ -158,7 +159,7 @@ type actionResult struct {
 	Result  *admin.TestResult `json:"result,omitempty"` // set if the action is about one server
 
 	Studies  int                   `json:"studies,omitempty"`  // how many studies were resent, dropped or acknowledged
-	Progress *admin.ResendProgress `json:"progress,omitempty"` // of the instance's resend, when it responded
+	Progress *admin.ResendProgress `json:"progress,omitempty"` // the progress of the instance's resend at the time of the response
 }
 
 func (a actionResult) ok() bool { return a.OK }

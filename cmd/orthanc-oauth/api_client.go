@@ -207,8 +207,8 @@ func (o clientOptions) newClient() (*instanceClient, error) {
 	return c, nil
 }
 
-// readSecretFile reads a file that holds a secret. Its errors leave out a name that may be the
-// secret itself.
+// readSecretFile reads a file that holds a secret. If name may be the secret itself, pasted by
+// mistake, the error does not include it.
 func readSecretFile(name string) ([]byte, error) {
 	if err := setup.RejectPastedSecret(name); err != nil {
 		return nil, err
@@ -239,8 +239,8 @@ func (c *instanceClient) requestJSON(ctx context.Context, method, url string, in
 	return nil
 }
 
-// withAddressHints adds to err what may be wrong with the way to the instance: a missing port, or a
-// proxy.
+// withAddressHints adds hints to err about why the request may have missed the instance: the
+// address has no port, or the request went through a proxy.
 func withAddressHints(rawURL string, err error) error {
 	u, _ := url.Parse(rawURL) // parseInstanceURL has validated it
 	if _, responded := errors.AsType[instanceError](err); !responded && u.Scheme == "http" && u.Port() == "" {
@@ -249,8 +249,8 @@ func withAddressHints(rawURL string, err error) error {
 	return withProxyHint(u, err)
 }
 
-// withProxyHint adds to err that the request went through an HTTP proxy, if it did, because the
-// proxy may have caused the error.
+// withProxyHint adds a hint to err if the request went through an HTTP proxy, because the proxy may
+// have caused the error.
 func withProxyHint(u *url.URL, err error) error {
 	if ambiguity := netutil.FindProxyAmbiguity(u, "", os.Getenv); ambiguity != nil {
 		return fmt.Errorf("%w; %s", err, ambiguity)
@@ -372,7 +372,8 @@ func notFoundError(body io.Reader) error {
 	return errorWithAdvice(response.Data)
 }
 
-// instanceError is an error that an instance has reported, which shows that its address is right.
+// instanceError is an error that an instance itself has reported. Such an error shows that the
+// address is right, so it needs no hint about the port.
 type instanceError string
 
 func (e instanceError) Error() string { return string(e) }

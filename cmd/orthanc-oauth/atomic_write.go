@@ -11,8 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// These are the modes of written files. Secrets and settings are for the owner and at most the
-// group through which a service reads them. Only files without secrets may be readable by others.
+// These are the modes of the files that commands create. A file with secrets or settings may be
+// readable by its owner, and at most by its group, through which a service can read it. Only a file
+// without secrets may be readable by all users.
 const (
 	secretMode   fs.FileMode = 0o600
 	settingsMode fs.FileMode = 0o640
@@ -48,8 +49,8 @@ func rewriteFileDurably(name, content string) error {
 	})
 }
 
-// writeFileWithAccess implements writeFileDurably. It calls setAccess before the new content
-// replaces the old one.
+// writeFileWithAccess implements writeFileDurably and rewriteFileDurably. It calls setAccess to set
+// the owner and mode of the new file before that file replaces the old one.
 func writeFileWithAccess(name, content string, replace bool, setAccess func(*os.File) error) error {
 	var f *os.File
 	var err error
@@ -86,8 +87,9 @@ func syncFolder(file string) error {
 	return nil
 }
 
-// inheritOwnerAndMode gives f the owner and group of the file that it will replace, and no more
-// readers than that file has. A secret never stays readable by all users.
+// inheritOwnerAndMode gives f the owner, the group and the read permissions of the file that it
+// will replace. The owner can always read and write f. If mode is secretMode, other users lose read
+// access even if they had it.
 func inheritOwnerAndMode(f *os.File, old os.FileInfo, mode fs.FileMode) error {
 	if err := inheritOwner(f, old); err != nil {
 		return err

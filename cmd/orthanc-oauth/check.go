@@ -106,7 +106,7 @@ func loadAndValidate(cmd *cobra.Command, sidecar bool, names ...string) (*config
 }
 
 // validateConfig parses files, which were read from the paths in from. It returns the configuration
-// and all of its errors. The last result is for failures that are not about the content.
+// and the mistakes in it. The error is non-nil only if the validation itself failed.
 func validateConfig(files []config.File, sidecar bool, from ...string) (*config.Config, config.Errors, error) {
 	conf, err := config.ParseFiles(files, config.Options{Sidecar: sidecar, Expand: true, SourcePaths: from, OtherWorkingDir: !sidecar && from[0] != "-"})
 	problems, isAboutFile := errors.AsType[config.Errors](err)
@@ -247,7 +247,7 @@ func addGossipWarnings(ctx context.Context, conf *config.Config) {
 	g := conf.Gossip
 	switch err := tryBindPort(ctx, g); {
 	case errors.Is(err, syscall.EADDRINUSE):
-		if !isPortHeldByInstance(g.BindPort) { // a running instance frees the port when it restarts
+		if !isPortHeldByInstance(g.BindPort) { // an instance that holds the port is no problem, because it frees the port when it restarts
 			warn("Gossip", portInUseWarning(g.BindPort))
 		}
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
@@ -258,8 +258,8 @@ func addGossipWarnings(ctx context.Context, conf *config.Config) {
 	}
 }
 
-// otherHosts returns the hosts in Peers, without the addresses of this machine's own instance.
-// It resolves no name.
+// otherPeerHosts returns the hosts in Peers, except those that refer to this instance by a local IP
+// address and its own port. It resolves no name.
 func otherHosts(g config.Gossip) (hosts []string) {
 	local, _ := net.InterfaceAddrs() // on error, only loopback counts as local
 	ownPort := strconv.Itoa(g.BindPort)

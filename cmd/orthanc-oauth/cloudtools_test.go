@@ -18,7 +18,7 @@ import (
 // cloudTool is a fake command of a cloud provider's CLI. The tests have no cloud accounts, so the
 // test binary plays these programs and validates arguments as the real ones do.
 type cloudTool struct {
-	options map[string]string // value patterns by option name; a leading ! means required, "" is the positional argument
+	options map[string]string // value patterns by option name; a name that starts with ! is required, and "" is the positional argument
 	// run returns the command's output and the resources to which it grants access.
 	run func(given map[string]string) (printed, granted string, err error)
 }
@@ -42,7 +42,7 @@ var cloudTools = map[string]cloudTool{
 	"az resource list": {
 		map[string]string{"--resource-type": `[\w.]+(/\w+)+`, "--query": `\[.*\]\.id`, "--output": "tsv"},
 		func(given map[string]string) (string, string, error) {
-			if os.Getenv(toolsEmpty) != "" || given["--query"] != "[].id" { // a filter is case-sensitive
+			if os.Getenv(toolsEmpty) != "" || given["--query"] != "[].id" { // this fake supports no filter; a real one is case-sensitive and would miss the service
 				return "", "", nil
 			}
 			return strings.Join([]string{dicomService + "2", dicomService, strings.ReplaceAll(dicomService, "Hospital", "Hospital2")}, "\n"), "", nil

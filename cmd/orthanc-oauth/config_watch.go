@@ -13,8 +13,8 @@ import (
 	"orthanc-oauth/internal/util/safefile"
 )
 
-// configPollInterval is how often the configuration is polled. A change must be seen by two polls,
-// so it applies within 5 s, like a changed secret.
+// configPollInterval is how often the configuration is polled. A change is applied once two polls
+// have seen it. That takes less than 5 s, as for a changed secret.
 const configPollInterval = 2 * time.Second
 
 // configFile is the file or folder from which a sidecar reads its configuration.

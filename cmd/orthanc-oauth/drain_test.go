@@ -127,7 +127,7 @@ func TestServe_LosesNoUploadInARestartBehindASocketUnit(t *testing.T) {
 	var all sync.WaitGroup
 	for n := range 20 {
 		all.Go(func() {
-			// Half of them keep their connections.
+			// Half of the clients reuse their connections.
 			client := &http.Client{Timeout: time.Minute, Transport: &http.Transport{DisableKeepAlives: n%2 == 0}}
 			defer client.CloseIdleConnections()
 			sender := &sidecarProcess{data: address, client: client}
@@ -153,8 +153,8 @@ func TestServe_LosesNoUploadInARestartBehindASocketUnit(t *testing.T) {
 	t.Logf("%d uploads before the restart and %d after it", before.arrived.Load(), after.arrived.Load())
 }
 
-// If the socket unit's port differs from the configuration, it would accept connections that are
-// never served.
+// A socket from systemd whose port is not in the configuration would accept connections that are
+// never served. The sidecar must refuse to start.
 func TestServe_RefusesASocketThatIsNotItsOwn(t *testing.T) {
 	t.Parallel()
 	unit, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")

@@ -39,14 +39,15 @@ func TestServe_FloodCostsLittleAndTheDataPathIsServed(t *testing.T) {
 	}
 }
 
-// requireRoot is needed because only root can read the resource usage of a sidecar.
+// requireRoot skips the test unless it runs as root. Only root can read the resource usage of a
+// sidecar.
 func requireRoot(t *testing.T) {
 	t.Helper()
 	testenv.RequireRoot(t, "to look into a process that forbids it")
 }
 
-// The process may open only a few files. A client, with or without credentials, keeps 400 admin
-// connections open after a successful response, and the data path must still work.
+// The sidecar may open only 256 files. A client, with or without credentials, keeps 400 admin
+// connections open after a successful response. The data path must still work.
 func TestServe_AdminCannotStarveTheDataPath(t *testing.T) {
 	t.Parallel()
 	for who, header := range map[string]string{"anybody": "", "operator": "Authorization: Bearer " + adminToken + "\r\n"} {

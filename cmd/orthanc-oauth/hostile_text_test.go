@@ -152,7 +152,7 @@ func TestHostileText_InInitAnswersNeverReachesPrintedCommands(t *testing.T) {
 					must(t, os.WriteFile(answer, []byte(`"client_email": "a@b`+injection+`"`), 0o600))
 				}
 				one := append(slices.Clone(args), "--"+q.Name, answer)
-				for _, other := range m.Questions { // spoil only one answer, because another one could be rejected first
+				for _, other := range m.Questions { // the other answers are valid, because init could otherwise reject one of them first
 					if other.Name != q.Name && other.Kind <= setup.URL {
 						one = append(one, "--"+other.Name, other.Example)
 					}

@@ -168,8 +168,8 @@ func (o initOptions) run(cmd *cobra.Command, p setup.Provider, given []string) e
 	return r.finish(cmd, o.json)
 }
 
-// newDraft returns an empty draft. It fails before any question is asked if the output file could
-// not be written.
+// newDraft returns an empty draft. It checks that the output file can be written, so that init does
+// not fail after the user has answered all questions.
 func (o initOptions) newDraft(cmd *cobra.Command, p setup.Provider) (*configDraft, error) {
 	if o.server == "" || strings.ContainsAny(o.server, `/\`) {
 		return nil, fmt.Errorf("--name %q is not valid: the name is used in URLs and file names, so use only letters, digits and -", o.server)

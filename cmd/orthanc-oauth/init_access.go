@@ -17,7 +17,8 @@ import (
 )
 
 // Init usually runs as root, which can read every file. Orthanc runs as its own user, and does not
-// start if it cannot read a file that the configuration names. This file closes that gap.
+// start if it cannot read a file that the configuration names. The code in this file makes such
+// files readable for Orthanc, or tells the user how to.
 
 // orthancUser returns the IDs of the user "orthanc", or nil if the machine has no such user.
 func orthancUser() *syscall.Credential {
@@ -40,9 +41,9 @@ func orthancUser() *syscall.Credential {
 // accessTimeout limits a permission test, which can hang on a network file system.
 const accessTimeout = 10 * time.Second
 
-// isDeniedToOrthanc reports whether test(1) with the given option is known to fail for Orthanc's
-// user. Asking the kernel as that user covers parent folders, links and access control lists. The
-// result is false if there is no such user, or if this process may not switch to it.
+// testFailsForOrthanc runs test(1) with the given option as Orthanc's user, and reports whether the
+// test fails. Running it as that user takes parent folders, links and access control lists into
+// account. The result is false if there is no such user, or if this process may not switch to it.
 func isDeniedToOrthanc(option, path string) bool {
 	user := orthancUser()
 	if user == nil {
@@ -58,13 +59,13 @@ func isDeniedToOrthanc(option, path string) bool {
 
 func orthancCannotRead(file string) bool { return isDeniedToOrthanc("-r", file) }
 
-// orthancCannotReach reports whether a folder on the path to file is closed to Orthanc's user, so
-// that no change to the file itself would help.
+// orthancCannotReach reports whether Orthanc's user may not enter a folder on the path to file. In
+// that case, changing the permissions of the file itself would not help.
 func orthancCannotReach(file string) bool { return isDeniedToOrthanc("-e", file) }
 
-// prepareForOrthancUser deals with the files that the user has named and that Orthanc cannot read,
-// before anything is written to Orthanc's folder. A CA file is copied. Credentials are not, because
-// a copy would go stale when the original is rotated.
+// prepareForOrthancUser checks, before anything is written, whether Orthanc can read the files that
+// the user has named. If it cannot read the CA file, a copy is prepared. If it cannot reach a
+// credentials file, that is an error: a copy would go stale when the original is rotated.
 func (d *configDraft) prepareForOrthancUser() error {
 	if !d.isReadByOrthanc() {
 		return nil
@@ -79,7 +80,7 @@ func (d *configDraft) prepareForOrthancUser() error {
 			if err := d.prepareCACopy(file); err != nil {
 				return err
 			}
-		case !d.force && orthancCannotReach(file): // --force is for an Orthanc that runs as another user
+		case !d.force && orthancCannotReach(file): // --force skips this check, for an Orthanc that runs as a different user
 			target := shellArg(filepath.Join(d.answers["folder"], d.server+"."+q.Name), "target")
 			return fmt.Errorf("--%s: the user orthanc may not open the folder of %s, so Orthanc would not start; nothing was written. Copy the file with: install -o orthanc -m 600 %s %s and then run init with --%s %s",
 				q.Name, file, shellArg(file, "file"), target, q.Name, target)
@@ -105,8 +106,8 @@ func (d *configDraft) prepareCACopy(original string) error {
 }
 
 // giveFilesToOrthanc makes Orthanc's user the owner of the files that init has written, and warns
-// about any file that this user still cannot read. A configuration to which init has only added a
-// server keeps its owner.
+// about any file that this user still cannot read. If init has only added a server to an existing
+// configuration file, that file keeps its owner.
 func (d *configDraft) giveFilesToOrthanc() {
 	files := d.ownSecretFiles()
 	for _, f := range d.newFiles {
@@ -130,8 +131,8 @@ func (d *configDraft) giveFilesToOrthanc() {
 	}
 }
 
-// accessSteps returns the steps that let Orthanc's user read the configuration, which will be in
-// configFile, and everything that it refers to.
+// accessSteps returns the steps that let Orthanc's user read configFile and the files that it
+// names.
 func (d *configDraft) accessSteps(configFile string) (steps []setup.Step) {
 	var toChown []string
 	if d.needsChown {

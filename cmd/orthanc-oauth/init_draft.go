@@ -47,7 +47,8 @@ func (d *configDraft) collectAnswers(given []string) (err error) {
 	}
 	for _, q := range d.method.Questions {
 		if flag := d.cmd.Flag(q.Name); flag.Changed {
-			// Commands that init prints show the flag's name in capitals if they cannot show its value.
+			// If init cannot show a value in a command that it prints, it shows the flag's name in
+			// capitals. The user may have copied such a command unchanged.
 			if placeholder := strings.ToUpper(q.Name); flag.Value.String() == placeholder && !d.dryRun {
 				return fmt.Errorf("--%s: replace the placeholder %s with the %s", q.Name, placeholder, q.Prompt)
 			}
@@ -124,7 +125,7 @@ func (d *configDraft) resolveAnswer(q setup.Question) error {
 		return d.resolveSecret(q, defaultAnswer)
 	case q.Kind == setup.Key:
 		return d.resolvePrivateKey(q, defaultAnswer)
-	case q.Name == "peers" && d.existing != nil && d.existing.ServerCount() > 0: // token sharing is already decided
+	case q.Name == "peers" && d.existing != nil && d.existing.ServerCount() > 0: // an existing configuration has already decided whether to share tokens
 		return nil
 	case d.prompter == nil || q.FlagOnly && (q.Optional || defaultAnswer != "") || !d.askOptional:
 		return d.answers.Add(q, defaultAnswer)

@@ -118,7 +118,8 @@ func (d *configDraft) writePendingFile(f pendingFile) (undo func() error, err er
 		return nil, err
 	}
 	undo = func() error {
-		// The rename does nothing if both names are still links to the same file.
+		// If the write failed, both names are still hard links to the same file. The rename then
+		// does nothing, so the backup must be removed separately.
 		return errors.Join(os.Rename(backup, f.name), os.RemoveAll(backup))
 	}
 	if err := writeFileDurably(f.name, f.content.Reveal(), f.mode, true); err != nil {
@@ -154,8 +155,8 @@ func (d *configDraft) removeBackups() {
 func (d *configDraft) writeConfig() error {
 	answers := maps.Clone(d.answers)
 	if answers["peers"] != "" && answers["gossip-key-file"] == "" {
-		// The existing file has the gossip secret. This one only lets the new settings be validated
-		// on their own, and is never written.
+		// The existing file already has a gossip secret. The new settings are validated without
+		// that file, so they get a dummy secret, which is never written.
 		answers["gossip-key"] = newKey()
 	}
 	text, conf, err := d.renderAndValidate(d.method.Section(d.server, answers))
@@ -196,8 +197,8 @@ func (d *configDraft) backUpOtherServers() error {
 }
 
 // addToExistingFile returns the text of the existing file with the server in it. It fails if the
-// change would add an error to the file. Errors that the file already has are only reported as
-// warnings, because they may be due to this shell, which lacks Orthanc's environment variables.
+// change would add an error to the file. Errors that the file already has are only warnings. They
+// may not occur in Orthanc, whose environment variables this shell lacks.
 func (d *configDraft) addToExistingFile() (string, error) {
 	edited, err := d.existing.WithServer(d.server, d.method, d.answers, d.update)
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	"orthanc-oauth/internal/util/sanitize"
 )
 
-// checkAndRestartCommand restarts Orthanc only if it will start again.
+// checkAndRestartCommand restarts Orthanc only if the configuration passes the check.
 const checkAndRestartCommand = "runuser -u orthanc -- orthanc-oauth check " + orthancFolder + " > /dev/null && service orthanc restart"
 
 // nextSteps returns what the user has to do after the test that r describes.
@@ -51,8 +51,9 @@ func (d *configDraft) retryAfterFailure() setup.Step {
 	return step
 }
 
-// retryCommand returns a command line that repeats this run and keeps the rest of the file. It asks
-// no questions, except for a typed secret if askForSecret is true.
+// retryCommand returns a command line that repeats this run and keeps the rest of the file. The
+// command includes all answers, so it asks no questions. If askForSecret is true, it leaves out a
+// secret that the user has typed, so that the user can type it again.
 func (d *configDraft) retryCommand(askForSecret bool) string {
 	words := []string{"orthanc-oauth", "init", d.provider.Name, "--with", d.method.Name}
 	for _, q := range d.method.Questions {
@@ -94,10 +95,10 @@ func (d *configDraft) deploymentSteps() (steps []setup.Step) {
 	return steps
 }
 
-// isSelfOrService reports whether host is this machine's name or a service name for many hosts.
-// Files cannot be copied to either.
+// isSelfOrService reports whether host is this machine's name, or an SRV name that stands for many
+// hosts. It makes no sense to copy files to either.
 func isSelfOrService(host string) bool {
-	self, _ := os.Hostname() // on error, this host is listed too
+	self, _ := os.Hostname() // on error, this machine is treated like any other host
 	self, _, _ = strings.Cut(self, ".")
 	name, _, _ := strings.Cut(host, ".")
 	return strings.EqualFold(name, self) || netutil.IsSRVName(host)

@@ -125,7 +125,7 @@ const tokenTestTimeout = 30 * time.Second
 func (r *initReport) testArchive(ctx context.Context, conf *config.Config) error {
 	ctx, cancel := context.WithTimeout(ctx, tokenTestTimeout)
 	defer cancel()
-	standalone := *conf // a running instance on this machine may have the gossip port
+	standalone := *conf // the test uses the memory backend, because a running instance may hold the gossip port
 	standalone.Backend = config.BackendMemory
 	standalone.Servers = slices.DeleteFunc(slices.Clone(conf.Servers), func(s config.Server) bool { return s.Name != r.server })
 	return node.WithStandalone(ctx, &standalone, slog.New(slog.DiscardHandler), func(n *node.Node) error {

@@ -22,7 +22,7 @@ import (
 // keyBytes is the length of a SecretKey or EncryptionKey, which is that of an AES-256 key.
 const keyBytes = 32
 
-// keygenAdvice says how to use a new key. The name of the file is the only sign of its purpose.
+// keygenAdvice says how to use a new key. It guesses the key's purpose from the name of the file.
 func keygenAdvice(file string) string {
 	switch name := strings.ToLower(filepath.Base(file)); {
 	case strings.Contains(name, "gossip"):
@@ -225,8 +225,8 @@ func (r *keyRing) remove(args []string) error {
 	return nil
 }
 
-// write replaces the file but keeps its owner and group, because the service that reads it rarely
-// runs as root.
+// replaceFile writes the ring to its file. The file keeps its owner and group, because the service
+// that reads it rarely runs as root.
 func (r *keyRing) write(cmd *cobra.Command, file string) error {
 	old, err := os.Stat(file)
 	if err == nil {

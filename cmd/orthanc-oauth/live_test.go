@@ -23,8 +23,9 @@ func TestLive_SucceedsWhileTheProcessWorks(t *testing.T) {
 	}
 }
 
-// A new password in a Kubernetes Secret reaches the probe within a minute, but Orthanc only at its
-// next start. If the probe failed, every pod of the fleet would be restarted at once.
+// If a Kubernetes Secret gets a new password, the probe uses it within a minute, but Orthanc
+// accepts it only after its next start. If the probe failed on the rejected password, every pod of
+// the fleet would be restarted at once.
 func TestLive_SucceedsIfThePasswordIsRejected(t *testing.T) {
 	t.Parallel()
 	guarded := startFakeServer(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) })

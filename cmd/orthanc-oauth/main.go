@@ -18,9 +18,9 @@ import (
 	"orthanc-oauth/internal/util/sanitize"
 )
 
-// The main goroutine is locked to the process's first thread and only waits there. The kernel may
-// deliver a signal to only that thread, and a thread that is blocked on a hung mount handles no
-// signals.
+// Lock the main goroutine to the process's first thread, so that no other goroutine can block that
+// thread. The kernel may deliver a signal to the first thread only, and a thread that is blocked on
+// a hung mount handles no signals.
 func init() { runtime.LockOSThread() }
 
 func init() {
@@ -28,8 +28,8 @@ func init() {
 	cobra.AddTemplateFunc("hideSwitchValues", hideSwitchValues)
 }
 
-// hideSwitchValues blanks out the values that pflag lists after every switch. They suggest that a
-// switch such as --json needs a value.
+// hideSwitchValues removes the "[=true|false]" that pflag prints after every boolean flag. That
+// text wrongly suggests that a flag such as --json needs a value.
 func hideSwitchValues(flagUsages string) string {
 	const values = "[=true|false]"
 	return strings.ReplaceAll(flagUsages, values, strings.Repeat(" ", len(values)))

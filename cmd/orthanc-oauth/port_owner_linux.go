@@ -45,8 +45,8 @@ func isInstanceProcess(p procfs.Proc) bool {
 	return strings.HasPrefix(name, "Orthanc") || isThisProgram && slices.Contains(args, "serve")
 }
 
-// mayHoldSocket reports whether p has a socket open. If this user may not list the open files of p,
-// it is enough that p runs as the socket's owner.
+// mayHoldSocket reports whether p has the socket with the given inode open. If this user may not
+// list the open files of p, it guesses: it reports whether p runs as the socket's owner.
 func mayHoldSocket(p procfs.Proc, inode, owner uint64) bool {
 	if targets, err := p.FileDescriptorTargets(); err == nil && slices.ContainsFunc(targets, func(t string) bool { return t != "" }) {
 		return slices.Contains(targets, fmt.Sprintf("socket:[%d]", inode))

@@ -99,7 +99,8 @@ func TestReadme_RestartsOrthancOnlyIfTheCheckPasses(t *testing.T) {
 	}
 }
 
-// Orthanc answers 500 to a request that sends no resources, so the example must not make one.
+// Orthanc responds with 500 to a request that sends no resources. The README's example must
+// therefore send no request if Orthanc has no study.
 func TestReadme_SendExampleNeedsAStudy(t *testing.T) {
 	t.Parallel()
 	testenv.RequireCommand(t, "curl")

@@ -15,13 +15,13 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// Each secret file is replaced while the process runs, and the process polls it. Requests must
+// Each secret file is replaced with something unusable while the process runs. Requests must
 // continue with the old secret, and SIGTERM must still stop the process in time.
 func TestServe_StopsEvenIfASecretFileIsUnusable(t *testing.T) {
 	t.Parallel()
 	become := map[string]func(t *testing.T, path string){
 		"a pipe": func(t *testing.T, path string) { must(t, syscall.Mkfifo(path, 0o600)) },
-		// Listening would limit the path to 108 bytes, which a long TMPDIR exceeds.
+		// Use Mknod, not net.Listen, whose 108-byte path limit a long TMPDIR exceeds.
 		"a socket":      func(t *testing.T, path string) { must(t, syscall.Mknod(path, syscall.S_IFSOCK|0o600, 0)) },
 		"a folder":      func(t *testing.T, path string) { must(t, os.Mkdir(path, 0o700)) },
 		"a device":      func(t *testing.T, path string) { must(t, os.Symlink("/dev/zero", path)) },

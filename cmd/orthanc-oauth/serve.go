@@ -159,7 +159,8 @@ func newSidecar(conf *config.Config, log *slog.Logger, file *configFile) (_ *sid
 		Operators: operators,
 		Reread:    file.reload,
 		OnReload:  file.applyLogLevel,
-		// Transfers that wait for a busy archive leave an eighth of the connections to the others.
+		// At most 7/8 of the connections may wait for a busy archive, so that other transfers can
+		// still connect.
 		WaitLimits: proxy.WaitLimits{MaxWaiters: httpserver.DataLimits().Total * 7 / 8},
 	})
 	if err != nil {

@@ -327,7 +327,7 @@ func TestServe_DoesNotBlockOnAStalledLogReader(t *testing.T) {
 	p.start()
 	writer.Close()
 	<-read
-	const failures = 500 // some 400 bytes each; a pipe holds 64 KiB
+	const failures = 500 // enough log lines, at about 400 bytes each, to overfill a pipe of 64 KiB
 	for range failures {
 		if err := p.query(t.Context(), "down"); err == nil || !strings.Contains(err.Error(), "502") {
 			t.Fatalf("%v, want 502", err)

@@ -50,9 +50,9 @@ func (s *sidecar) runWatchdog(ctx context.Context) {
 		return
 	}
 	for interval > 0 && taskgroup.Sleep(ctx, interval/3) {
-		// Gauges takes every lock that a request takes. After a deadlock it does not return, so
-		// systemd gets no keep-alive and restarts the service. Neither the identity provider nor a
-		// peer can block it.
+		// Gauges takes every lock that a request takes, so it serves as a deadlock check. If it
+		// does not return, systemd gets no keep-alive and restarts the service. An outage cannot
+		// cause such a restart, because Gauges never waits for the identity provider or a peer.
 		s.node.Gauges()
 		s.notifySystemd(daemon.SdNotifyWatchdog)
 	}

@@ -64,8 +64,8 @@ type terminalPrompter struct {
 // errPromptAborted is returned if the user presses Ctrl-C or Ctrl-D at a prompt.
 var errPromptAborted = errors.New("cancelled; nothing was written")
 
-// newTerminalPrompter puts the command's terminal into raw mode until restore is called. Echo is
-// therefore off before the first prompt appears, which matters if a secret is typed immediately.
+// newTerminalPrompter puts the command's terminal into raw mode until restore is called. This turns
+// off the echo before the first prompt appears, so even a secret that is typed early stays hidden.
 func newTerminalPrompter(cmd *cobra.Command) (*terminalPrompter, error) {
 	terminal := inputTerminal(cmd)
 	before, err := term.MakeRaw(int(terminal.Fd()))
@@ -111,8 +111,8 @@ func (p *terminalPrompter) promptSecret(q setup.Question, file string, fileExist
 	}
 }
 
-// checkInput interprets the result of a terminal read. It converts EOF to errPromptAborted and
-// accepts pasted text.
+// translateReadError passes on the result of a terminal read. It converts EOF to errPromptAborted,
+// and drops the error that only signals pasted text.
 func (p *terminalPrompter) checkInput(text string, err error) (string, error) {
 	switch {
 	case errors.Is(err, io.EOF):

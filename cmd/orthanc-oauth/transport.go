@@ -10,8 +10,9 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// newInstanceTransport returns the transport by which commands reach an instance. It reads the
-// proxy variables as an instance does, and warns on standard error if it falls back.
+// newInstanceTransport returns the transport by which commands reach an instance. It interprets the
+// proxy environment variables as an instance does. If they are ambiguous and the second
+// interpretation has to be used, it warns on standard error.
 func newInstanceTransport() netutil.FallbackTransport {
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
 	selector := &netutil.ProxySelector{

@@ -10,7 +10,8 @@ import (
 	"orthanc-oauth/internal/testkit/freeport"
 )
 
-// The instance's address is not loopback, so the proxy variables apply, and nothing listens there.
+// The instance's address is not loopback, so the proxy variables apply to it. Nothing listens at
+// that address, so the direct connection fails and the command must try the proxy.
 func TestInstanceClient_FallsBackToUppercaseHTTPProxy(t *testing.T) {
 	proxy := startFakeServer(t, func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, `{"data": {"status": "behind-the-proxy"}}`)

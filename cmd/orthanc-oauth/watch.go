@@ -168,9 +168,9 @@ const (
 )
 
 // newLiveDisplay returns a function that shows successive texts, and a function that ends the
-// display. On a terminal, each text overwrites the previous one, because clearing the screen first
-// would flicker, and the last text stays visible in the shell afterwards. On other output, the
-// texts are appended.
+// display. On a terminal, each text overwrites the previous one in place, because clearing the
+// screen first would flicker. The last text stays visible after the display has ended. If out is
+// not a terminal, the texts are appended to each other.
 func newLiveDisplay(out io.Writer) (show func(text string) error, closeDisplay func()) {
 	terminal, ok := unwrapSanitizer(out).(*os.File)
 	if !ok || !term.IsTerminal(int(terminal.Fd())) {

@@ -22,8 +22,8 @@ type ClientAssertion struct {
 	File            SecretRef // a ready-made assertion that another program writes and renews
 }
 
-// Files returns the files to watch. File is not among them, because it is read for each token
-// request.
+// Files returns the files to watch for changes. The ready-made assertion in a.File is left out,
+// because every token request rereads it anyway.
 func (a ClientAssertion) Files() []string {
 	return []string{a.KeyFile, a.Password.Path(), a.CertificateFile}
 }
@@ -78,7 +78,7 @@ func readClientAssertion(c *checker, e jsonObject, s *Server) {
 }
 
 // checkClientAssertion signs a trial assertion, which reveals problems with the key without using
-// the network.
+// the network. It records them in c.
 func (s *Server) checkClientAssertion(c *checker, at keyPath) {
 	secret, err := s.ClientSecret.Load()
 	if s.hasSecret() && err != nil {
@@ -88,7 +88,7 @@ func (s *Server) checkClientAssertion(c *checker, at keyPath) {
 	if err == nil && asserter != nil {
 		_, err = asserter.Assertion(s.TokenEndpoint, time.Now())
 	}
-	// Errors from loading a secret were reported when it was read.
+	// An *Error comes from loading a secret, and checkSecretLoads has already recorded it.
 	if _, isSecretError := errors.AsType[*Error](err); err != nil && !isSecretError {
 		c.addError(at, InvalidValue, "%v", err)
 	}
@@ -108,8 +108,9 @@ func (s *Server) Asserter(clientSecret Secret, read func(name string, limit int6
 
 func (s *Server) isSMART() bool { return s.Discovery == ByFHIR || s.Discovery == BySMART }
 
-// Asserters returns the result of Asserter, and a fallback that signs as version 1.0.0 did,
-// without the rules for SMART and AD FS. The fallback is nil if those rules change nothing.
+// Asserters returns two ways to sign. first is the result of Asserter. fallback signs as version
+// 1.0.0 did, which had no special rules for SMART and AD FS. fallback is nil if both would use the
+// same algorithm and key ID.
 func (s *Server) Asserters(clientSecret Secret, read func(name string, limit int64) ([]byte, error), supported ...string) (first, fallback Asserter, err error) {
 	first, err = s.Asserter(clientSecret, read, supported...)
 	if err != nil || s.AuthStyle != styleKey || !s.isSMART() && !isADFS(s.TokenEndpoint) {
@@ -125,7 +126,8 @@ func (s *Server) Asserters(clientSecret Secret, read func(name string, limit int
 }
 
 // assertionHeader returns the encoded JOSE header of an Asserter's assertions, which names the
-// algorithm and the key. It is empty if signing fails; the token request reports that.
+// algorithm and the key. It returns "" if signing fails. That error is dropped here, because the
+// next token request will report it.
 func assertionHeader(asserter Asserter) string {
 	signed, _ := asserter.Assertion("", time.Now())
 	header, _, _ := strings.Cut(signed.Reveal(), ".")

@@ -128,7 +128,8 @@ func TestServers_LeftoverKeysAreReported(t *testing.T) {
 	}
 }
 
-// Version 1.0.0 named a certificate by SHA-256 and signed with PS256 at AD FS, too.
+// Version 1.0.0 identified a certificate by its SHA-256 thumbprint and signed with PS256, even for
+// AD FS. The current version does not, so only an AD FS client with a certificate needs a fallback.
 func TestAsserters_FallBackOnlyIfTheFormHasChanged(t *testing.T) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

@@ -32,10 +32,11 @@ type AWS struct {
 }
 
 // HasExplicitIdentity reports whether the configuration names the identity that tokens are issued
-// to. Only then may instances with the same configuration share tokens.
+// to. If it does not, instances must not share tokens, because machines with the same configuration
+// may have different identities.
 func (a Account) HasExplicitIdentity() bool {
 	return a.ManagedIdentity != ManagedIdentity{} || a.File != "" || a.User.IsSet() || a.Email != "" ||
-		a.AWS.RoleARN != "" && a.AWS.Profile == "" // nothing verifies which identity a profile's keys belong to
+		a.AWS.RoleARN != "" && a.AWS.Profile == "" // a profile's keys may belong to a different role than RoleARN
 }
 
 // CredentialSource names the setting that supplies the account's credentials, for use in messages.

@@ -29,8 +29,9 @@ func TestCompose_SampleIsAccepted(t *testing.T) {
 	if err := yaml.Unmarshal(raw, &sample); err != nil || len(sample.Services) != 2 {
 		t.Fatalf("%d services, %v", len(sample.Services), err)
 	}
-	// The image must start with a binary secret, such as a PFX file. The secret is replaced by text
-	// before the section is parsed.
+	// The image's start-up program must tolerate a binary secret file, such as a PFX file. After
+	// the start, the test replaces the secret with text, because Parse refuses a binary client
+	// secret.
 	secret := func(content string) {
 		if err := os.WriteFile(filepath.Join(folder, "secrets/archive.secret"), []byte(content), 0o600); err != nil {
 			t.Fatal(err)

@@ -20,10 +20,12 @@ type Options struct {
 	// Sidecar enables and requires the settings of "orthanc-oauth serve". If it is false these
 	// settings are ignored, so that the sidecar and the plugin can share a file.
 	Sidecar bool
-	// Expand enables the substitution of environment variables. Without Sidecar, it follows
-	// Orthanc, which substitutes them in the raw text of its files; the configuration that Orthanc
-	// passes to a plugin is already expanded. With Sidecar, ${VAR} and ${VAR:-default} are
-	// substituted, and values are escaped inside strings.
+	// Expand enables the substitution of environment variables. The plugin leaves it off for the
+	// configuration that Orthanc passes to it, which is already expanded.
+	//
+	// If Sidecar is false, variables are substituted as Orthanc does it: in the raw text, without
+	// escaping. If Sidecar is true, ${VAR} and ${VAR:-default} are substituted, and values are
+	// escaped inside strings.
 	Expand bool
 	// Getenv looks up an environment variable. If it is nil, os.LookupEnv is used.
 	Getenv func(string) (string, bool)
@@ -77,7 +79,7 @@ func (c *Config) Redacted() any { return c.printable }
 type RateLimit struct {
 	Requests   int           `key:"RateLimitRequests"` // requests per Window; 0 for no limit
 	Window     time.Duration `key:"RateLimitWindowSeconds"`
-	PerAddress bool          // whether each remote address has its own limit; only the sidecar sees addresses, Orthanc's callbacks do not
+	PerAddress bool          // whether each remote address has its own limit; false for the plugin, to which Orthanc passes no addresses
 }
 
 // Proxy holds the limits of the data path.
@@ -120,9 +122,9 @@ type Resilience struct {
 	RetryIncrement                 time.Duration
 }
 
-// A configuration may tighten these limits but not loosen them. At most two retries fit into the
-// time allowed for a flight (a singleflight call for a token), and shorter delays would flood the
-// provider, which the fleet's shared backoff exists to prevent.
+// A configuration may tighten these limits but not loosen them. More than two retries would not fit
+// into the time allowed for a flight (a singleflight call for a token). Shorter delays would flood
+// the provider and so defeat the fleet's shared backoff.
 const (
 	maxAttempts = 3
 	minDelay    = 250 * time.Millisecond
@@ -156,6 +158,6 @@ type Budget struct {
 	AtLimit     string // "warn" or StopEarlyRefresh
 }
 
-// StopEarlyRefresh is the value of Budget.AtLimit under which tokens are used until they expire,
-// once usage has reached Budget.WarnPercent.
+// StopEarlyRefresh is a value of Budget.AtLimit. Once usage has reached Budget.WarnPercent, it
+// makes instances use each token until it expires, instead of renewing it early.
 const StopEarlyRefresh = "stop-early-refresh"

@@ -9,15 +9,15 @@ import (
 	"unicode"
 )
 
-// errNoDate does not quote the value, because the portals show the expiry date next to the secret,
-// and an operator may have copied the wrong one.
+// errNoDate does not quote the value, which may be the client secret. Providers' portals show the
+// expiry date next to the secret, so an operator can easily copy the wrong one.
 var errNoDate = errors.New("the value is not a valid date; write it as YYYY-MM-DD, such as 2028-03-31")
 
 // timeOfDay matches a time that follows a date, with everything after it, such as a time zone.
 var timeOfDay = regexp.MustCompile(`(T|,? |,? at )\d{1,2}:\d\d.*$`)
 
-// unambiguousDateLayouts are the layouts that cannot be mistaken for another one. With dots, the
-// day comes first in every country that puts the year last.
+// unambiguousDateLayouts are the layouts in which day and month cannot be confused. That includes
+// 2.1.2006, because every country that writes dots and puts the year last puts the day first.
 var unambiguousDateLayouts = []string{
 	"2006-1-2", "2006/1/2", "2006.1.2", "20060102", "2.1.2006", "2. 1. 2006",
 	"Jan 2 2006", "January 2 2006", "2 Jan 2006", "2 January 2006", "2-Jan-2006",

@@ -28,8 +28,8 @@ const (
 var errNoSection = fmt.Errorf("no section %q or %q", nestedSectionPath, topLevelSectionPath)
 
 // findSection finds the section in a parsed file, and returns errNoSection if there is none. It
-// ignores case, because the Orthanc team's Docker images turn the obvious environment variable into
-// DicomWeb.Oauth.
+// ignores case, because the Orthanc team's Docker images derive keys from environment variables,
+// and spell this one DicomWeb.Oauth.
 func findSection(root map[string]any) (*configDocument, error) {
 	doc := &configDocument{root: root}
 	var near []string
@@ -64,9 +64,9 @@ type sectionCandidate struct {
 	value              any
 }
 
-// sectionCandidates returns the values that may be meant as the section. It includes paths that are
-// up to two letters off. Such a typo would otherwise go unnoticed, because Orthanc's configuration
-// has sections of many plugins.
+// sectionCandidates returns the values that may be meant as the section, including those whose path
+// is misspelled by up to two letters. Without that, a misspelled section would be silently ignored,
+// like the section of any other plugin.
 func sectionCandidates(root map[string]any) (all []sectionCandidate) {
 	for _, key := range slices.Sorted(maps.Keys(root)) {
 		if isNearMiss(key, topLevelSectionPath) {
@@ -82,10 +82,12 @@ func sectionCandidates(root map[string]any) (all []sectionCandidate) {
 	return all
 }
 
-// holdsOnlySection reports whether root is the section itself rather than an orthanc.json without
-// the section. A file with the key Plugins is always an orthanc.json: an Orthanc that loads plugins
-// has that key, and other plugins' sections may have the same names as this product's keys. Keys
-// that Orthanc or its plugins also use at the root are not taken as evidence.
+// holdsOnlySection reports whether root is the section itself, rather than an orthanc.json without
+// the section. The evidence is a key of the section that Orthanc and its plugins do not also use at
+// the root.
+//
+// A file with the key Plugins always counts as an orthanc.json. This rule is needed because another
+// plugin's section may have the same name as a key of this product, such as Redis.
 func holdsOnlySection(root map[string]any) bool {
 	if _, whole := root["Plugins"]; whole {
 		return false
@@ -138,9 +140,10 @@ func (d *configDocument) serverObjects() (all []jsonObject) {
 	return all
 }
 
-// visitStrings calls visit for every string in the tree v that matches.
+// visitStrings calls visit for each string in the tree v for which matches returns true.
 func (d *configDocument) visitStrings(v any, at keyPath, matches func(string) bool, visit func(text string, at keyPath)) {
-	// A path is built only for a value that needs one, because an array can be very long.
+	// Building a path is expensive in a very long array, so values that will not be visited are
+	// skipped first.
 	needsPath := func(v any) bool {
 		switch t := v.(type) {
 		case string:

@@ -14,8 +14,8 @@ const (
 	publicAuthority = "https://login.microsoftonline.com"
 )
 
-// readTenant derives TokenEndpoint from an Entra ID tenant, unless an endpoint is configured. In
-// doing so it defaults Scope to that of Azure's DICOM service.
+// readTenant derives TokenEndpoint from an Entra ID tenant, unless an endpoint is configured. If it
+// derives the endpoint and Scope is empty, it also sets Scope to that of Azure's DICOM service.
 func readTenant(c *checker, e jsonObject, s *Server) {
 	tenant, given := e.takeString("TenantId")
 	authority, hasAuthority := e.takeString("AuthorityHost")
@@ -49,8 +49,8 @@ func readTenant(c *checker, e jsonObject, s *Server) {
 	s.Scope = cmp.Or(s.Scope, dicomScope)
 }
 
-// warnAzureGovernment warns that a key still has the default of Azure's public cloud although the
-// archive is in Azure Government.
+// warnIfAzureGovernment warns about an unset key if the archive is in Azure Government, where the
+// key's default is wrong. The warning recommends the value want.
 func warnAzureGovernment(c *checker, at keyPath, archive, want string) {
 	if u, err := url.Parse(strings.ToLower(archive)); err == nil && strings.HasSuffix(u.Hostname(), ".azurehealthcareapis.us") {
 		c.warn(at, "is not set, so the default for Azure's public cloud is used, but Url is in Azure Government; set it to %s", want)

@@ -102,7 +102,8 @@ func (p *keyPath) lastPart() *string {
 	return &p.path
 }
 
-// newWarning returns a Warning about the value at p.
+// newMessage returns a message about the value at p. Its type is Warning, which Error embeds, so it
+// serves for errors too.
 func (p keyPath) newWarning(format string, args ...any) Warning {
 	return Warning{Path: p.path, Server: p.server, Key: p.key, Message: fmt.Sprintf(format, args...)}
 }
@@ -114,7 +115,7 @@ type checker struct {
 	allowInsecure bool    // AllowInsecure is set: insecure settings degrade the status instead of failing
 
 	errs         Errors
-	suppressed   map[keyPath]bool // see suppressErrors
+	suppressed   map[keyPath]bool // the paths whose further errors are dropped
 	warnings     []Warning
 	degraded     []string           // the warnings that also make the status "degraded"
 	trustedFiles []safefile.File    // see Config.TrustedFiles

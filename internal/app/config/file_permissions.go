@@ -11,8 +11,8 @@ import (
 	"orthanc-oauth/internal/util/safefile"
 )
 
-// These constants name the secret parameter of the functions below. A private file holds a secret,
-// so it matters who can read it.
+// These constants are the values for the parameter "secret" of the functions below. A private file
+// holds a secret, so other users must not be able to read it.
 const publicFile, privateFile = false, true
 
 // trackTrustedFile registers a file that controls the process, so that warnFilePermissions checks
@@ -31,7 +31,8 @@ func (c *checker) trackTrustedFile(at keyPath, name string, secret bool) {
 }
 
 // resolveAndTrack resolves a configured file name, registers the file as trusted, and returns its
-// path. A name that may be a pasted secret is not registered, and is kept out of all read errors.
+// path. If the name may be a secret that was pasted by mistake, the file is not registered, and
+// read errors will not show the name.
 func (c *checker) resolveAndTrack(at keyPath, name string, secret bool) string {
 	if c.mayBePastedSecret(name) {
 		path := c.inConfigFolder(name)
@@ -64,8 +65,10 @@ func (c *checker) resolvePath(at keyPath, name string) string {
 	if safefile.IsMissing(name) || c.opts.OtherWorkingDir && !safefile.IsMissing(inConfigFolder) {
 		return inConfigFolder
 	}
-	// An inaccessible name is kept only if it is the sole candidate, so that the error gives the real
-	// cause. A working directory that the user may not enter, such as /root, offers no candidate.
+	// The name cannot be accessed in the working directory. It is kept only if the configuration's
+	// folder has no such file, so that the error says "permission denied" rather than "no such
+	// file". It is never kept if the working directory itself is closed, such as /root, or if
+	// Orthanc uses a different one.
 	if safefile.IsInaccessible(name) && (c.opts.OtherWorkingDir || !safefile.IsMissing(inConfigFolder) || safefile.IsInaccessible(".")) {
 		return inConfigFolder
 	}
@@ -87,8 +90,8 @@ func (c *checker) inConfigFolder(name string) string {
 	return filepath.Join(folder, name)
 }
 
-// warnFilePermissions adds one warning for each trusted file that users other than its owner can
-// change, or can read although it holds a secret.
+// warnFilePermissions adds a warning for each trusted file that other users can change, and for
+// each secret file that other users can read.
 func (c *checker) warnFilePermissions() {
 	c.trackConfigAndCAFiles()
 	for _, e := range safefile.FindExposures(c.trustedFiles) {

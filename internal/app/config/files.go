@@ -33,12 +33,13 @@ func Read(paths ...string) ([]File, error) {
 	return readPaths(paths, readFileOrPipe)
 }
 
-// ReadAgain is like Read, for a running instance that was started with these paths. It reads only
-// regular files, because a pipe has already been consumed, and a read that hangs results in an
-// error.
+// ReadAgain is like Read, for a running instance that was started with these paths. It refuses a
+// pipe, whose content the first read has consumed. If the file system hangs, it returns an error
+// instead of blocking.
 func ReadAgain(paths ...string) ([]File, error) { return readPaths(paths, readRegularFile) }
 
-// readPaths reads files and folders. If paths is a single file, it is read with readOnlyFile.
+// readPaths reads files and folders. If paths names just one file, it reads that file with
+// readSingleFile.
 func readPaths(paths []string, readOnlyFile func(path string) ([]byte, error)) (files []File, err error) {
 	if len(paths) == 1 && !isFolder(paths[0]) {
 		text, err := readOnlyFile(paths[0])

@@ -2,9 +2,9 @@ package config
 
 import "testing"
 
-// Operators compare fingerprints across an upgrade, so an unchanged file must keep the value that
-// commit db827ff gives it. A new setting with a default breaks this test: leave that default out
-// of Fingerprint, and do not change the expected values.
+// Operators compare fingerprints across an upgrade, so an unchanged file must keep the fingerprint
+// that commit db827ff gives it. If this test fails because you added a setting with a default,
+// leave that default out of Fingerprint. Do not change the expected values.
 func TestFingerprint_MatchesTheLastRelease(t *testing.T) {
 	const (
 		archive = `"Url": "https://dicom.example.com/"`

@@ -111,10 +111,10 @@ func readPKI(c *checker, e jsonObject) (pki PeerTLS) {
 	return pki
 }
 
-// checkPeerName requires a PeerName that this instance's own certificate matches. Without PeerName,
-// every certificate of the CA would be accepted, and a hospital's CA has signed one for each
-// workstation. The gossip secret still keeps those machines out, but an operator who sets up a PKI
-// expects it to be a second, independent barrier.
+// checkPeerName records an error unless PeerName is set and matches this instance's own
+// certificate. Without PeerName, every certificate of the CA would be accepted, and a hospital's CA
+// has signed one for each workstation. The gossip secret still keeps those machines out, but an
+// operator who sets up a PKI expects it to be a second, independent barrier.
 func (p PeerTLS) checkPeerName(c *checker, at keyPath, ownCert *x509.Certificate) {
 	const risk = "any certificate from this CA is accepted as a peer's"
 	matches := func(name string) bool { return netutil.MatchCertName(p.PeerName, name) }

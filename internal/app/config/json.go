@@ -22,13 +22,14 @@ const (
 	byteOrderMark = "\ufeff"
 )
 
-// parsedJSON is a parsed file, with messages about its mistakes: those that Orthanc's parser
-// silently tolerates, and those that only older versions of Orthanc tolerate.
+// parsedJSON is a parsed file, with messages about its mistakes. tolerated lists the mistakes that
+// every Orthanc silently accepts, and rejectedByNewerOrthanc those that only older versions accept.
 type parsedJSON struct {
 	tree                       any
 	tolerated, rejectedByNewer []string
-	// toleratedInParts replaces tolerated if the configuration has several files. These mistakes are
-	// only warnings for a sidecar too, because released sidecars accept them.
+	// toleratedInParts is used instead of tolerated if the configuration has several files. For a
+	// sidecar, the mistakes in tolerated are errors. These are only warnings, because released
+	// sidecars accept them in such a configuration.
 	toleratedInParts []string
 }
 

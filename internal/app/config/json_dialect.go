@@ -8,8 +8,9 @@ import (
 )
 
 // toStrictJSON rewrites Orthanc's JSON dialect into standard JSON. It removes comments and trailing
-// commas, escapes control characters, and turns "+60", "060" and "60." into 60. It overwrites what
-// it removes with spaces, so that only escaping changes the offsets in the text.
+// commas, escapes control characters, and turns "+60", "060" and "60." into 60. Removed text is
+// overwritten with spaces, so that the remaining text keeps its offsets. Only the escaping shifts
+// them.
 func (t *sourceText) toStrictJSON() {
 	text := bytes.Clone(t.current)
 	out := textEditor{old: text}
@@ -126,7 +127,8 @@ func strictNumber(token []byte) []byte {
 	return lenientNumber.ReplaceAll(token, []byte("$1$2"))
 }
 
-// noteControlCharacter records the first string with a control character, which begins at start.
+// noteControlCharacter records that the string at offset start contains a control character. Only
+// the first such string in a file is recorded.
 func (t *sourceText) noteControlCharacter(start int) {
 	if len(t.rejectedByNewer) == 0 {
 		t.rejectedByNewer = []string{t.malformedMessage(start, `a string contains a line break or a tab, which newer versions of Orthanc reject; write \n or \t instead`)}

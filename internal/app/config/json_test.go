@@ -85,7 +85,8 @@ func TestParseFiles_WarnsAboutToleratedMistakesInEveryFile(t *testing.T) {
 	}
 }
 
-// The test counts bytes and messages rather than time. Each message costs one pass over the file.
+// The test counts allocated bytes and messages instead of measuring time. The number of messages
+// matters because finding the line of each takes a pass over the file.
 func TestParse_LargeFilesAreCheap(t *testing.T) {
 	const size = 256 << 10
 	for name, text := range largeFiles(size) {

@@ -15,7 +15,7 @@ type treeReader struct {
 
 	offset       int            // the next byte to read
 	arrayLengths []int32        // the lengths of the arrays that have not been reached yet
-	shortValues  map[string]any // see readScalar
+	shortValues  map[string]any // the decoded values of short tokens, which equal tokens share
 }
 
 // readTree returns the tree of the current text, whose syntax must have been checked.
@@ -107,14 +107,16 @@ func (r *treeReader) readObject(depth int) map[string]any {
 	return object
 }
 
-// quotedText is a string that is quoted only if a message is really formatted.
+// quotedText is a string that quotes itself when it is formatted. This saves the work for messages
+// that are only counted.
 type quotedText string
 
 // String implements fmt.Stringer.
 func (q quotedText) String() string { return quoteTruncated(string(q)) }
 
-// readScalar reads a string, a number, a boolean or null. Equal short values share their memory,
-// because a file can hold millions of them, but only a limited number of different ones.
+// readScalar reads a string, a number, a boolean or null. A file can hold millions of short values,
+// so equal ones share their memory. The table for that stays small, because only a limited number
+// of different tokens are this short.
 func (r *treeReader) readScalar() any {
 	const longestShared = 4
 	isString, start := r.peek() == '"', r.offset

@@ -51,7 +51,8 @@ func describeKeyLocation(p *schemaProperty, key string) string {
 		return "into an entry of Servers"
 	}
 	for _, name := range slices.Sorted(maps.Keys(sectionSchema.Properties)) {
-		// Password in a server is not a misplaced Redis key.
+		// Nested objects are not suggested for a server's key: a Password there is not meant for
+		// Redis.
 		if _, ok := sectionSchema.Properties[name].Properties[key]; ok && p != serverSchema {
 			return "into " + name
 		}

@@ -76,7 +76,7 @@ func migrateLegacyKeys(c *checker, e jsonObject, p *schemaProperty) {
 		case k.noEffectHint != "":
 			e.deleteKeys(k.key)
 			c.warn(at, "has no effect: %s", k.noEffectHint)
-		case k.refuseReason == "": // UseManagedIdentity is migrated below, so that it overrides Type
+		case k.refuseReason == "": // the key is UseManagedIdentity, which is migrated after the loop so that it overrides Type
 		case k.enablesFeature(e.take(k.key)):
 			c.addError(at, InvalidValue, "%s", k.refuseReason)
 		default:

@@ -55,8 +55,8 @@ func migrateLegacyGoogle(c *checker, e jsonObject) {
 	}
 }
 
-// dropEndpoint removes TokenEndpoint if it is in the given domain, whose cloud uses no token
-// endpoint for this kind of login. It reports whether it removed the key.
+// dropEndpointInDomain removes TokenEndpoint if its host is in the given domain, and reports
+// whether it did. Callers pass the domain of a cloud whose kind of login needs no token endpoint.
 func dropEndpoint(e jsonObject, domain string) bool {
 	u, err := url.Parse(valueOr(e.values["TokenEndpoint"], ""))
 	if err != nil || !strings.HasSuffix("."+u.Hostname(), "."+domain) {

@@ -12,8 +12,8 @@ import (
 )
 
 // normalizer traverses a section once, together with its schema. It converts keys to their
-// canonical spelling and values to their types, and records the errors in both. It removes invalid
-// values, so that the rest can still be read.
+// canonical spelling and values to their types, and records unknown keys and invalid values as
+// errors. It then removes them, so that the rest can still be read.
 type normalizer struct {
 	*checker
 	*configDocument
@@ -58,9 +58,8 @@ func (n normalizer) convertServersToArray() {
 	n.section.values["Servers"], n.serversByName = list, true
 }
 
-// checkStrings reports and strips unset variables, which Orthanc replaces by the empty string. It
-// also warns about invalid UTF-8, as older editors save it, because the original characters are
-// lost.
+// checkStrings reports unset variables and removes them, as Orthanc does. It also warns about
+// invalid UTF-8, which older editors produce, because the intended characters cannot be recovered.
 func (n normalizer) checkStrings() {
 	n.visitStrings(n.section.values, n.section.path, isDamaged, func(text string, at keyPath) {
 		for _, variable := range unsetVariable.FindAllStringSubmatch(text, -1) {
@@ -86,8 +85,9 @@ func isDamaged(text string) bool {
 var rootKeys = []string{"LogLevel", "EnableMetrics", "ConfigVersion"}
 
 // adoptRootKeys copies rootKeys into the section, unless the section sets them. An invalid value is
-// only a warning, because the key may be meant for another program: files from the time of the
-// Python plugin have "LogLevel": "default" for Orthanc, which must not prevent a start.
+// only a warning, because the key may be meant for another program. For example, files from the
+// time of the Python plugin have a LogLevel that is meant for Orthanc, and it must not prevent a
+// start.
 func (n normalizer) adoptRootKeys() {
 	for _, key := range rootKeys {
 		value, found := n.root[key]
@@ -212,8 +212,8 @@ func (p *schemaProperty) coerceValue(value any) any {
 	return normalizeInteger(number)
 }
 
-// wantsString reports whether a number for this property can only be meant as a string. That is not
-// so if booleans are allowed too: 1 for VerifySSL is not a file name.
+// wantsString reports whether a number for this property can only be meant as a string. It is false
+// if the property also allows booleans, because 1 for VerifySSL is not meant as a file name.
 func (p *schemaProperty) wantsString() bool {
 	return p.allowsType("string") && !p.allowsType("boolean")
 }

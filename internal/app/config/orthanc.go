@@ -19,7 +19,7 @@ type Orthanc struct {
 	DicomWebRoot        string            // DicomWeb.Root, with slashes at both ends
 	ServersInDatabase   bool              // DicomWeb.ServersInDatabase
 	DicomWebServers     map[string]string // DicomWeb.Servers: name to URL
-	TakenOver           map[string]string // the DicomWebServers that point to the former Python plugin: name to OAuth server
+	TakenOver           map[string]string // maps each of the DicomWebServers that point to the former Python plugin to its OAuth server
 	HTTPProxy           Secret            // HttpProxy; may hold a password
 	HTTPSVerifyPeers    bool
 	HTTPSCACertificates string // a file path
@@ -87,7 +87,7 @@ func dicomWebServers(servers map[string]any) map[string]string {
 		if list := listAt(servers, name); len(list) > 0 {
 			text = valueOr(list[0], "")
 		}
-		urls[name] = "" // an invalid URL may hold a secret that cannot be stripped
+		urls[name] = "" // stays empty for an invalid URL, from which a password could not be stripped
 		if u, err := url.Parse(text); err == nil {
 			u.User = nil
 			urls[name] = u.String()
@@ -96,9 +96,9 @@ func dicomWebServers(servers map[string]any) map[string]string {
 	return urls
 }
 
-// misplacedServerAdvice returns a message for each OAuth server that was put into DicomWeb.Servers,
-// to which Orthanc would send requests without a token. Such servers are recognized by keys that
-// Orthanc's own servers never have.
+// misplacedServerAdvice returns a message for each OAuth server that was put into DicomWeb.Servers
+// by mistake. Orthanc would send requests to such a server without a token. These servers are
+// recognized by keys that Orthanc's own servers never have.
 func misplacedServerAdvice(root map[string]any) (advice []string) {
 	oauthKeys := []string{"TokenEndpoint", "TenantId", "ClientId", "ClientSecret", "ClientSecretFile"}
 	servers := objectAt(root, "DicomWeb", "Servers")
@@ -114,9 +114,10 @@ func misplacedServerAdvice(root map[string]any) (advice []string) {
 // its servers.
 const pythonRoute = "/oauth-dicom-web/servers/"
 
-// findPythonPluginServers finds the DICOMweb servers that point back to this Orthanc's pythonRoute,
-// for an OAuth server with a different name. It maps each to that OAuth server. An Orthanc that
-// calls itself runs out of threads, and the plugin can serve these servers directly.
+// findPythonPluginServers finds the entries of DicomWeb.Servers that point back to this Orthanc's
+// pythonRoute, and maps each entry to the OAuth server that its URL names. The plugin serves these
+// entries directly, because an Orthanc that calls itself runs out of threads. An entry that has the
+// name of an OAuth server is left out, because that server replaces it anyway.
 func findPythonPluginServers(o Orthanc, servers []Server) map[string]string {
 	found := map[string]string{}
 	for entry, text := range o.DicomWebServers {

@@ -15,8 +15,8 @@ import (
 // returned Config then has only its Warnings set. Secret files are loaded once to verify them, and
 // their contents are not kept.
 //
-// A missing or disabled section is an error only for a sidecar. Otherwise Config.IdleReason says
-// which of the two applies.
+// For a sidecar, a missing or disabled section is an error. For the plugin it is not, and
+// Config.IdleReason says whether the section is missing or disabled.
 func Parse(orthancJSON []byte, opts Options) (*Config, error) {
 	return ParseFiles([]File{{Text: orthancJSON}}, opts)
 }
@@ -115,7 +115,8 @@ func readSection(c *checker, cfg *Config, doc *configDocument) {
 	warnPastedValues(c, doc, section.path, "", section.values)
 	canonicalizeSecretExpiries(doc.serverObjects())
 	fillDefaults(doc, c.opts.Sidecar)
-	// This must come first, because reading removes keys from the section.
+	// The snapshots are taken before any setting is read, because reading removes keys from the
+	// section.
 	cfg.recordEffective(c, doc)
 	cfg.settings = doc.snapshotSettings()
 	cfg.LogLevel = parseLogLevel(valueOr(section.take("LogLevel"), ""))
@@ -155,7 +156,8 @@ func readBackend(c *checker, cfg *Config, section jsonObject, newerRedis bool) {
 var inheritedObjects = []string{"ResilienceConfig", "TokenBudget"}
 
 // fillDefaults writes the schema's defaults into the section, and copies inheritedObjects into each
-// server. It creates an object of defaults only for the selected backend.
+// server. If Proxy or the object of the selected backend is missing, it creates that object. It
+// creates none for the other backend.
 func fillDefaults(doc *configDocument, sidecar bool) {
 	section := doc.section.values
 	for _, key := range []string{"Proxy", "Redis", "Gossip"} {

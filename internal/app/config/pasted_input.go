@@ -38,8 +38,8 @@ func PasteWarnings(key, value string) (warnings []string) {
 	return warnings
 }
 
-// describeHiddenCharacter describes the first character of text that is hard to see in an editor,
-// as the predicate of a sentence. It returns "" if there is no such character.
+// describeHiddenCharacter describes a character of text that is hard to see in an editor, in a
+// phrase such as "ends with a space". It returns "" if there is no such character.
 func describeHiddenCharacter(text string) string {
 	for _, r := range text {
 		switch {
@@ -73,8 +73,8 @@ func urlPath(text string) string {
 }
 
 var (
-	// resourcePath matches the end of the URL of a DICOMweb resource. A UID has at least two dots,
-	// so /instances/1 can still be a base URL.
+	// resourcePath matches the end of the URL of a DICOMweb resource. It requires a UID to have at
+	// least two dots, so that a base URL that ends in /instances/1 does not match.
 	resourcePath = regexp.MustCompile(`/(studies|series|instances)(?:/\d+\.\d+\.[\d.]+(?:/.*)?)?$`)
 
 	// These patterns match the URLs that providers list next to their token endpoint.
@@ -153,7 +153,7 @@ var trimmedKeys = []string{"EncryptionKey", "SecretKey", "SecretKeys", SecretExp
 func warnPastedValues(c *checker, doc *configDocument, at keyPath, key string, value any) {
 	switch v := value.(type) {
 	case string:
-		if key == "Peers" || slices.Contains(trimmedKeys, key) { // see warnPeerPorts
+		if key == "Peers" || slices.Contains(trimmedKeys, key) { // warnPeerPorts checks the peers
 			return
 		}
 		for _, warning := range PasteWarnings(key, v) {

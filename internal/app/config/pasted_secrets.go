@@ -60,7 +60,7 @@ func (c *checker) hidePastedSecrets(value any, p *schemaProperty) any {
 func (c *checker) mustHide(value string, p *schemaProperty) bool {
 	switch {
 	case value == "":
-	case p == sectionSchema.Properties["SecurityLog"]: // the file is created, so its existence proves nothing
+	case p == sectionSchema.Properties["SecurityLog"]: // the log file may not exist yet, so only the form of the name counts
 		return !safefile.LooksLikeNewPath(value)
 	case p == serverSchema.Properties["ClientSecretEnv"]:
 		_, isSet := c.opts.Getenv(value)

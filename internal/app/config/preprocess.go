@@ -112,8 +112,9 @@ func (t *sourceText) malformedMessage(at int, problem string) string {
 
 const stringLiteralExpr = `"(?:[^"\\]|\\.)*"`
 
-// unsetMarker encloses the name of an unset variable until it is known which setting contains it.
-// It is a Unicode noncharacter, and readJSON removes it from the input.
+// unsetMarker encloses the name of an unset variable in the text, so that a later step can report
+// which setting contains the variable. The marker is a Unicode noncharacter, and readJSON replaces
+// it wherever it occurs in the input.
 const (
 	unsetMarker       = "\ufdd0"
 	unsetVariableExpr = unsetMarker + `([^` + unsetMarker + `]+)` + unsetMarker

@@ -12,9 +12,10 @@ import (
 	"orthanc-oauth/internal/secret"
 )
 
-// recordEffective stores the section for Fingerprint and Redacted. They need separate copies,
-// because whether a file name is hidden depends on the machine, and the fingerprint must not. For
-// printing, the section of an orthanc.json is placed at DicomWeb.OAuth.
+// recordEffective stores two copies of the section, for Fingerprint and for Redacted. The copy for
+// Redacted also hides file names that may be pasted secrets. That depends on which files exist on
+// this machine, so it must not affect the fingerprint. If the file is an orthanc.json, the copy for
+// Redacted is nested under DicomWeb.OAuth.
 func (c *Config) recordEffective(check *checker, doc *configDocument) {
 	section := redactTree(doc.section.values, sectionSchema)
 	c.printable = check.hidePastedSecrets(section, sectionSchema)

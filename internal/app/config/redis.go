@@ -35,7 +35,8 @@ type Redis struct {
 	ReadTimeout      time.Duration `key:"ReadTimeoutMs"`
 }
 
-// readRedis reads the Redis object. hasNewerKeys is the result of hasNewerRedisKeys.
+// readRedis reads the Redis object. beyondPythonGuide is the result of
+// hasRedisKeysBeyondPythonGuide.
 func readRedis(c *checker, e jsonObject, hasNewerKeys bool) (r Redis) {
 	e.decode(&r)
 	r.checkModeKeys(c, e.path)
@@ -48,8 +49,9 @@ func readRedis(c *checker, e jsonObject, hasNewerKeys bool) (r Redis) {
 	return r
 }
 
-// readRedisPassword reads the optional password. An empty password means none, but it causes a
-// warning: an unset variable looks the same, and Redis would only respond with NOAUTH.
+// readRedisPassword reads the optional password. An empty password means none. It still causes a
+// warning, because it may come from an unset variable, and Redis would then respond only with an
+// unhelpful NOAUTH.
 func readRedisPassword(c *checker, e jsonObject) SecretRef {
 	if e.values["Password"] == "" && !e.has("PasswordFile") {
 		c.warn(e.path.child("Password"), "is empty, so no password is sent; if Redis needs one, enter it or check that its ${VAR} is set")
@@ -126,8 +128,8 @@ func (r Redis) isLocal() bool {
 	})
 }
 
-// hasNewerRedisKeys reports whether the Redis object has a key that the Python plugin's guide does
-// not mention. Such a key shows that the configuration was written for this product.
+// hasRedisKeysBeyondPythonGuide reports whether the Redis object has a key that the Python plugin's
+// guide does not mention. Such a key shows that the configuration was written for this product.
 func hasNewerRedisKeys(given map[string]any) bool {
 	for key := range given {
 		if !slices.Contains([]string{"Host", "Port", "DB", "Password", "Prefix", "SSL"}, key) {
@@ -137,10 +139,12 @@ func hasNewerRedisKeys(given map[string]any) bool {
 	return false
 }
 
-// checkSafety reports a remote Redis without TLS or without authentication. Tokens are encrypted,
-// but anybody who can reach Redis can delete or replay entries. If both protections are missing,
-// that is an error unless AllowInsecure is set. A configuration that follows the Python plugin's
-// guide must still start, so it only becomes degraded.
+// checkSafety reports a remote Redis that lacks TLS or authentication. Tokens are encrypted, but
+// anybody who can reach Redis can delete or replay entries.
+//
+// If one protection is missing, the status becomes degraded. If both are missing, that is an error,
+// with two exceptions that also only degrade the status: AllowInsecure is set, or the configuration
+// follows the Python plugin's guide and so must still start.
 func (r Redis) checkSafety(c *checker, at keyPath, hasNewerKeys bool) {
 	var missing []string
 	if !r.TLS {

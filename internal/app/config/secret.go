@@ -117,8 +117,8 @@ func (r SecretRef) loadIfSet() (Secret, error) {
 	return r.Load()
 }
 
-// emptyHint is the message for a required string that is empty. A likely cause is that Orthanc
-// silently replaces an unset ${VAR} by the empty string.
+// emptyHint is the message for a required string that is empty. It mentions ${VAR} because Orthanc
+// silently replaces an unset variable by the empty string.
 const emptyHint = "is empty; enter a value, or check that its ${VAR} is set"
 
 func (r SecretRef) newError(code Code, format string, args ...any) error {

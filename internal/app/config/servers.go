@@ -69,8 +69,8 @@ func serverNamed(servers []Server, name string) *Server {
 	return nil
 }
 
-// serverNamePattern matches names that are safe in a URL path, where a slash or a dot segment would
-// select another route, and short enough for metrics and tables.
+// serverNamePattern matches names that are safe in a URL path and short enough for metrics and
+// tables. It excludes slashes and dot segments, which would select another route.
 var serverNamePattern = regexp.MustCompile(`^[\w-]([\w. -]{0,62}[\w.-])?$`)
 
 func checkServerName(c *checker, at keyPath, name string, seen map[string]bool) {
@@ -87,8 +87,8 @@ func checkServerName(c *checker, at keyPath, name string, seen map[string]bool) 
 const defaultStallTimeout = 5 * time.Minute
 
 // stallTimeout returns how long a sidecar's transfers may make no progress. A server's Timeout can
-// only lengthen this limit: sidecars of version 1.0.0 ignored Timeout, so their files may hold a
-// value that is too small for the archive.
+// lengthen this limit but not shorten it. Sidecars of version 1.0.0 ignored Timeout, so an existing
+// file may hold a value that is too small for the archive.
 func (p Proxy) stallTimeout() time.Duration {
 	if p.TimeoutIsSet {
 		return p.Timeout
@@ -189,9 +189,10 @@ const (
 
 const smartPath = "/.well-known/smart-configuration"
 
-// readEndpoint returns the value of whichever key locates the token endpoint, and the kind of
-// discovery that this key implies. The value is stored as TokenEndpoint even if it is a discovery
-// URL, so that the cache key of the tokens stays the same when the provider moves its endpoint.
+// readEndpoint reads whichever of TokenEndpoint, Issuer, FhirBase and SmartConfiguration is set,
+// and returns its value and the kind of discovery that it implies. The caller stores the value as
+// TokenEndpoint even if it is a discovery URL. The tokens' cache key then stays the same when the
+// provider moves its endpoint.
 func readEndpoint(c *checker, e jsonObject) (endpoint string, d Discovery) {
 	keys := []string{"TokenEndpoint", "Issuer", "FhirBase", "SmartConfiguration"} // indexed by Discovery
 	given := c.countExclusiveKeys(e, keys...)
@@ -206,9 +207,9 @@ func readEndpoint(c *checker, e jsonObject) (endpoint string, d Discovery) {
 	return endpoint, d
 }
 
-// minStrongSecretLen is the length below which a client secret could be brute-forced from cache
-// entries, which are encrypted with keys derived from it. This does not matter with the memory
-// backend, whose entries no other process sees.
+// minStrongSecretLen is the length below which a client secret is weak. Cache entries are encrypted
+// with keys derived from the secret, so anybody who can read them could find a short secret by
+// brute force. This does not matter with the memory backend, whose entries no other process sees.
 const minStrongSecretLen = 20
 
 var clientSecretKeys = []string{"ClientSecret", "ClientSecretFile", "ClientSecretEnv"}

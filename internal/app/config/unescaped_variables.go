@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// unescapedVariables returns the variables that make a file malformed because Orthanc inserts
-// their values into strings without escaping them. It returns nothing if the file is also
-// malformed for a sidecar, which escapes the values.
+// unescapedVariables returns the variables whose values break the JSON of a file, because Orthanc
+// inserts them into strings without escaping. It returns nothing if the file is malformed even with
+// escaped values, since the mistake is then in the file itself.
 func unescapedVariables(file []byte, opts Options) (names []string) {
 	if !opts.Expand || opts.Sidecar {
 		return nil
@@ -39,7 +39,8 @@ func breaksString(value string) bool {
 	return !json.Valid([]byte(`"` + string(escapeControlCharacters([]byte(value))) + `"`))
 }
 
-// explainUnescaped names the variables and shows nothing of their values, which may be secrets.
+// explainUnescaped returns the message for the result of unescapedVariables. It shows nothing of
+// the variables' values, which may be secrets.
 func explainUnescaped(names []string) string {
 	subject := `environment variable "` + names[0] + `" contains`
 	if len(names) > 1 {

@@ -38,7 +38,7 @@ func (c *checker) requireKey(e jsonObject, key string) {
 }
 
 // refuseConflictingKeys removes the given keys from e, and records an error for each that was
-// present, because it has no effect when setting has the given value.
+// present. The error says that the key cannot be used together with the given value of setting.
 func (c *checker) refuseConflictingKeys(e jsonObject, setting, value string, keys ...string) {
 	for _, key := range keys {
 		if e.take(key) != nil {
@@ -73,7 +73,7 @@ func (c *checker) readSecretRef(e jsonObject, key string) SecretRef {
 		c.addError(e.path, InvalidValue, "found both %q and %q; keep one", key, key+"File")
 	case isFile:
 		ref := c.secretFileRef(e.path.child(key+"File"), file, maxSecretBytes)
-		// Base64 keys are trimmed, and a key ring has several lines.
+		// The keys in trimmedKeys need no warning, because their readers ignore whitespace.
 		if !slices.Contains(trimmedKeys, key) {
 			c.warnHiddenWhitespace(ref)
 		}

@@ -9,9 +9,10 @@ import (
 // This file defines the cloud providers, which have their own archive service and machine
 // identities.
 
-// azureRoleCommand grants the role on one DICOM service. The lookup and the grant are one command,
-// because with an empty ID az would grant the role on the whole subscription. The lookup ignores
-// case, because resource names can differ in case from those in the URL.
+// azureRoleCommand looks up the ID of one DICOM service and grants the role on it. The grant runs
+// only if the lookup succeeds, because with an empty ID az would grant the role on the whole
+// subscription. The lookup ignores case, because resource names can differ in case from those in
+// the URL.
 const azureRoleCommand = `if id=$(az resource list --resource-type Microsoft.HealthcareApis/workspaces/dicomservices --query "[].id" --output tsv | ` +
 	`grep -i '/workspaces/{workspace}/dicomservices/{service}$'); then az role assignment create --role "DICOM Data Owner" --scope "$id" --assignee {assignee}; ` +
 	`else echo "Nothing was granted: the DICOM service is not in this subscription. Select another with az account set." >&2; false; fi`
@@ -94,8 +95,8 @@ var (
 
 const azurePublicScope = "https://dicom.healthcareapis.azure.com/.default"
 
-// azureCloudAnswers returns the login host for an archive, and the scope if Microsoft documents it.
-// For Azure Government it does not.
+// azureCloudAnswers returns the login host for an archive's cloud. For the public cloud it also
+// returns the scope. Microsoft documents no scope for Azure Government, so the user must enter it.
 func azureCloudAnswers(archive string) Answers {
 	if u, err := url.Parse(archive); err == nil && strings.HasSuffix(strings.ToLower(u.Hostname()), ".azurehealthcareapis.us") {
 		return Answers{"login": "https://login.microsoftonline.us"}

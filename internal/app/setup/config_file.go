@@ -119,7 +119,8 @@ func (f ConfigFile) WithServer(name string, m AuthMethod, a Answers, replacePeer
 	return f, err
 }
 
-// replaceText stores the result of an edit. Edits keep the text well-formed.
+// replaceText makes the result of an edit the file's text, and parses it again. Parsing cannot
+// fail, because every edit keeps the text well-formed.
 func (f *ConfigFile) replaceText(text string) { *f, _ = ParseConfigFile(text) }
 
 func (f *ConfigFile) updateServer(name string, m AuthMethod, settings settingsMap) {

@@ -116,7 +116,7 @@ func (p *jsonParser) parseChildren(parent *jsonValue, closing byte, depth int) b
 // stringAt returns the string that v denotes in text, or "" if v is nil or not a string.
 func stringAt(text string, v *jsonValue) (decoded string) {
 	if v != nil {
-		_ = json.Unmarshal([]byte(text[v.start:v.end]), &decoded) // other values leave it empty
+		_ = json.Unmarshal([]byte(text[v.start:v.end]), &decoded) // a value that is not a string leaves decoded empty
 	}
 	return decoded
 }
@@ -135,7 +135,8 @@ func lineEnding(text string) string {
 	return "\n"
 }
 
-// encodeJSON formats value for a line of text that has the given indentation.
+// encodeJSON formats value for insertion into text, at a line with the given indentation. It uses
+// the same line ending as text.
 func encodeJSON(text string, value any, indentation string) string {
 	var b strings.Builder
 	encoder := json.NewEncoder(&b)

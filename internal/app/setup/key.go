@@ -31,9 +31,11 @@ func NewKey() (secret.Text, error) {
 }
 
 // AddPublicKey sets the answer "jwks" to the public key set that must be registered at the
-// provider, and returns the key's ID in that set. It makes token requests carry that ID only if
-// generatedByInit is true or SMART requires it, because the provider may know an existing key under
-// another ID.
+// provider, and returns the key's ID in that set.
+//
+// It also sets the answer "key-id", so that token requests carry the ID, but only if init generated
+// the key or if SMART requires an ID. Otherwise the provider may already know the key under a
+// different ID.
 func (m AuthMethod) AddPublicKey(a Answers, key []byte, generatedByInit bool) (name string, err error) {
 	cfg := assertion.Config{ClientID: a["client-id"], Key: key, KeyID: a["key-id"], Algorithm: a["algorithm"]}
 	if file := a["private-key-password-file"]; file != "" {

@@ -206,9 +206,9 @@ func (a Answers) Add(q Question, answer string) error {
 	return nil
 }
 
-// RejectPastedSecret returns an error if name neither exists nor looks like a path. People paste a
-// secret where the name of its file belongs, so the error leaves out the name. Call it before
-// opening the file, because the errors of that include the name.
+// RejectPastedSecret returns an error if name neither exists nor looks like a path. Such a name may
+// be a secret that was pasted by mistake, so the error does not include it. Call RejectPastedSecret
+// before opening the file, because an error from opening it would include the name.
 func RejectPastedSecret(name string) error {
 	if _, err := os.Lstat(name); err != nil && !safefile.LooksLikePath(name) {
 		return errors.New("no such file; give the name of a file, not its content (the value is not shown, because it could be a secret)")
@@ -249,8 +249,9 @@ func (a Answers) Expand(text string) string {
 	return filled
 }
 
-// ExpandSteps replaces the placeholders in steps. An unknown answer becomes its name in capitals.
-// In a command, so does an answer that contains shell metacharacters.
+// ExpandSteps replaces the placeholders in steps with answers. If an answer is unknown, its name is
+// inserted in capitals, for the user to replace. In a command, the same is done for an answer that
+// contains shell metacharacters.
 func (a Answers) ExpandSteps(steps []Step) []Step {
 	fill := func(text string, format func(answer, name string) string) string {
 		return placeholder.ReplaceAllStringFunc(text, func(name string) string {

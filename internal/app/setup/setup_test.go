@@ -90,9 +90,9 @@ func TestAddPublicKey_SetsTheKeyIDOnlyIfNeeded(t *testing.T) {
 	}
 }
 
-// The retry command repeats every answer that differs from its default, and a thumbprint that
-// begins with a dash would become a placeholder there. Only a key ID that the user gave needs to be
-// repeated.
+// The retry command that init prints repeats every answer that differs from its default. A
+// generated key ID can begin with a dash, and the command would then show a placeholder instead. A
+// generated ID must therefore count as the default, so that the command omits it.
 func TestAddPublicKey_GeneratedKeyIDIsADefault(t *testing.T) {
 	private, err := NewKey()
 	if err != nil {

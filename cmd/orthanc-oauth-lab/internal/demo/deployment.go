@@ -25,9 +25,9 @@ const archive = "archive"
 
 // deployment starts the demo's processes: either real Orthancs with the plugin, or sidecars.
 type deployment interface {
-	// instanceKind returns the word for an instance in the output, and instanceNames the names of
-	// the instances.
+	// instanceKind returns what the output calls an instance, such as "sidecar".
 	instanceKind() string
+	// instanceNames returns the names of all instances, including the one that joins later.
 	instanceNames() []string
 	// startArchive starts the DICOMweb server and returns the configuration with which a gate
 	// reaches it.

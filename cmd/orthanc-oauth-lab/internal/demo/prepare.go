@@ -15,15 +15,16 @@ import (
 // wait for a token is noticeably slower.
 const idpLatency = 150 * time.Millisecond
 
-// The bounds of the token lifetime, which is as short as the demo allows. Tokens are renewed after
-// about two thirds of their lifetime, and that must not happen before the step that shows it.
+// These constants bound the token lifetime. A short lifetime keeps the demo short. But tokens are
+// renewed after about two thirds of their lifetime, and that must not happen before the step that
+// shows the renewal.
 const (
 	minLifetime = 30 * time.Second
 	maxLifetime = 60 * time.Second
 )
 
-// tokenLifetime chooses the token lifetime. The duration of the first step shows how fast this
-// machine is.
+// tokenLifetime returns the token lifetime for the demo. It grows with the duration of the first
+// step, because a slow machine needs longer to reach the step that shows the renewal.
 func tokenLifetime(firstStep time.Duration) time.Duration {
 	return min(max(24*time.Second+3*firstStep, minLifetime), maxLifetime).Round(time.Second)
 }

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// sendPause is the interval between two sends of an instance during the roll-over. It imitates a
-// modality's traffic, not a benchmark.
+// sendPause is the interval between two sends of an instance while the demo waits for the token's
+// renewal. The rate resembles a modality's traffic.
 const sendPause = 200 * time.Millisecond
 
 // sendAfterRollOver is how long sends continue after the token has rolled over, so that a late

@@ -160,9 +160,9 @@ func (dr *demoRun) awaitConvergence(ctx context.Context) error {
 	return err
 }
 
-// agreedLeader queries every live member, and returns the leader if all agree. Seeing each other is
-// not enough: until a member has received a peer's credential proof for the server, it skips that
-// peer and names the next one as the leader.
+// agreedLeader queries every live member, and returns the leader if all agree. Members can disagree
+// for a moment although they all see each other. A member considers a peer as the leader only after
+// it has received that peer's credential proof for the server.
 func (dr *demoRun) agreedLeader(ctx context.Context) (leader string, err error) {
 	for i, m := range dr.liveMembers() {
 		c, err := m.fetchCluster(ctx)

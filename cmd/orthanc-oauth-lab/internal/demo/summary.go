@@ -19,8 +19,9 @@ type summaryRow struct {
 	Killed bool `json:"killed,omitempty"`
 }
 
-// summarize prints the final table. It checks that the instances' counts of token requests add up
-// to the identity provider's count, and that no log contains a secret.
+// summarize prints the final table and runs three checks. The instances' counts of token requests
+// must add up to the identity provider's count. That count must be the expected one. No log may
+// contain a secret.
 func (dr *demoRun) summarize(ctx context.Context) error {
 	rows := make([]summaryRow, 0, len(dr.members))
 	acquisitions := 0
@@ -65,8 +66,8 @@ func (dr *demoRun) formatTable(rows []summaryRow, total int) string {
 	return out.String()
 }
 
-// searchLogs returns an error if the log of any process contains one of the demo's tokens or
-// secrets.
+// checkLogsForSecrets returns an error if the log of any process contains one of the demo's tokens
+// or secrets.
 func (dr *demoRun) searchLogs() error {
 	secrets := append(dr.idp.Tokens(), dr.settings.gossipSecret)
 	secrets = append(secrets, dr.settings.client.Secrets...)
