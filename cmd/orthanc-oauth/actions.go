@@ -132,21 +132,21 @@ func invalidateRequest(serverRoute string) instanceRequest[actionResult] {
 				return current
 			}
 		}
-		a := c.postAction(ctx, instance, serverRoute+"invalidate")
-		if a.OK {
-			newestExpiry = a.tokenExpiresAt()
+		outcome := c.postAction(ctx, instance, serverRoute+"invalidate")
+		if outcome.OK {
+			newestExpiry = outcome.tokenExpiresAt()
 		}
-		return a
+		return outcome
 	}
 }
 
 // tokenExpiresAt returns when the reported token expires, or the zero time if the result has no
 // token.
-func (a actionResult) tokenExpiresAt() time.Time {
-	if a.Result == nil {
+func (outcome actionResult) tokenExpiresAt() time.Time {
+	if outcome.Result == nil {
 		return time.Time{}
 	}
-	return time.Now().Add(time.Duration(a.Result.ExpiresIn) * time.Second)
+	return time.Now().Add(time.Duration(outcome.Result.ExpiresIn) * time.Second)
 }
 
 // actionResult is the outcome of an action on one instance.
@@ -162,7 +162,7 @@ type actionResult struct {
 	Progress *admin.ResendProgress `json:"progress,omitempty"` // the progress of the instance's resend at the time of the response
 }
 
-func (a actionResult) ok() bool { return a.OK }
+func (outcome actionResult) ok() bool { return outcome.OK }
 
 // postAction sends a POST request to an admin route. Whatever its status code, the response holds
 // either a result or an error with its cause and advice.
@@ -172,11 +172,11 @@ func (c *instanceClient) postAction(ctx context.Context, instance, route string)
 
 // postActionWithBody is like postAction, and sends body as JSON unless it is nil.
 func (c *instanceClient) postActionWithBody(ctx context.Context, instance, route string, body any) actionResult {
-	a := actionResult{URL: instance}
+	outcome := actionResult{URL: instance}
 	res, err := c.send(ctx, http.MethodPost, instance+"/dicomweb-oauth/"+route, body)
 	if err != nil {
-		a.Error = withAddressHints(instance, err).Error()
-		return a
+		outcome.Error = withAddressHints(instance, err).Error()
+		return outcome
 	}
 	defer res.Body.Close()
 	var response struct {
@@ -189,40 +189,40 @@ func (c *instanceClient) postActionWithBody(ctx context.Context, instance, route
 	}
 	err = json.NewDecoder(io.LimitReader(res.Body, maxResponseBytes)).Decode(&response)
 	failed, result := response.Data.ErrorBody, response.Data.TestResult
-	a.OK = res.StatusCode == http.StatusOK && err == nil && failed.ErrorCode == ""
+	outcome.OK = res.StatusCode == http.StatusOK && err == nil && failed.ErrorCode == ""
 	switch {
 	case err != nil:
-		a.Error = withAddressHints(instance, fmt.Errorf("the response (%s) is not from orthanc-oauth; check the address", res.Status)).Error()
+		outcome.Error = withAddressHints(instance, fmt.Errorf("the response (%s) is not from orthanc-oauth; check the address", res.Status)).Error()
 	case failed.ErrorCode != "":
-		a.Error, a.Advice = failed.ErrorCode+": "+failed.Message, failed.Troubleshooting
+		outcome.Error, outcome.Advice = failed.ErrorCode+": "+failed.Message, failed.Troubleshooting
 		if cause, _ := failed.Details["cause"].(string); cause != "" {
-			a.Error += ": " + cause
+			outcome.Error += ": " + cause
 		}
 	case result.Server == "":
-		a.Summary, a.Studies, a.Progress = result.Summary, max(response.Data.Studies, response.Data.Sent), response.Data.Progress
+		outcome.Summary, outcome.Studies, outcome.Progress = result.Summary, max(response.Data.Studies, response.Data.Sent), response.Data.Progress
 	default:
-		a.Result = &result
+		outcome.Result = &result
 		if result.Archive != nil {
-			a.Advice = result.Archive.Troubleshooting
+			outcome.Advice = result.Archive.Troubleshooting
 		}
 	}
-	return a
+	return outcome
 }
 
 func printActionResults(w io.Writer, instances []actionResult) error {
 	t := newTable(w, "INSTANCE", "RESULT", "TOKEN", "WHAT HAPPENED")
-	for _, a := range instances {
-		result, token, details := "failed", "", a.Error
-		if a.OK {
-			result, details = "done", a.Summary
+	for _, outcome := range instances {
+		result, token, details := "failed", "", outcome.Error
+		if outcome.OK {
+			result, details = "done", outcome.Summary
 		}
-		if r := a.Result; r != nil {
+		if r := outcome.Result; r != nil {
 			token = "valid for " + (time.Duration(r.ExpiresIn) * time.Second).String()
 			details = strings.TrimPrefix(r.Summary+"; "+r.Note, "; ")
 		}
-		t.addRow(a.URL, result, token, strings.TrimSuffix(details, "; "))
-		for _, advice := range a.Advice {
-			t.addNote(a.URL + ": fix: " + advice)
+		t.addRow(outcome.URL, result, token, strings.TrimSuffix(details, "; "))
+		for _, advice := range outcome.Advice {
+			t.addNote(outcome.URL + ": fix: " + advice)
 		}
 	}
 	return t.print(nil)

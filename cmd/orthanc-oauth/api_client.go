@@ -228,7 +228,7 @@ func (c *instanceClient) get(ctx context.Context, instance, route string, into a
 }
 
 func (c *instanceClient) requestJSON(ctx context.Context, method, url string, into any) error {
-	body, err := c.requestBody(ctx, method, url)
+	body, err := c.fetchResponseBody(ctx, method, url)
 	if err != nil {
 		return withAddressHints(url, err)
 	}
@@ -261,8 +261,8 @@ func withProxyHint(u *url.URL, err error) error {
 	return err
 }
 
-// requestBody sends a request and returns the undecoded response body.
-func (c *instanceClient) requestBody(ctx context.Context, method, url string) ([]byte, error) {
+// fetchResponseBody sends a request and returns the undecoded response body.
+func (c *instanceClient) fetchResponseBody(ctx context.Context, method, url string) ([]byte, error) {
 	res, err := c.send(ctx, method, url, nil)
 	if err != nil {
 		return nil, err

@@ -220,13 +220,13 @@ func TestInstanceClient_ExplainsFailedRequests(t *testing.T) {
 		must(t, os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600))
 		return filepath.Join(dir, name)
 	}
-	guarded := startFakeServer(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) })
+	rejecting := startFakeServer(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) })
 	silent := startFakeServer(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 	secure := httptest.NewUnstartedServer(nil)
 	secure.Config.ErrorLog = log.New(io.Discard, "", 0) // it would log the requests without TLS
 	secure.StartTLS()
 	t.Cleanup(secure.Close)
-	rude := startFakeServer(t, func(w http.ResponseWriter, _ *http.Request) { panic(http.ErrAbortHandler) })
+	aborting := startFakeServer(t, func(w http.ResponseWriter, _ *http.Request) { panic(http.ErrAbortHandler) })
 	gone := freeport.ClosedServer()
 	idle := httptest.NewServer(admin.NewIdle("1.2.3", "no section"))
 	t.Cleanup(idle.Close)
@@ -236,13 +236,13 @@ func TestInstanceClient_ExplainsFailedRequests(t *testing.T) {
 	}{
 		{[]string{gone.URL}, "check that Orthanc is running"},
 		{[]string{silent, "--timeout", "100ms"}, "timeout after 100ms"},
-		{[]string{strings.Replace(guarded, "http:", "https:", 1)}, "this port does not use TLS"},
+		{[]string{strings.Replace(rejecting, "http:", "https:", 1)}, "this port does not use TLS"},
 		{[]string{strings.Replace(secure.URL, "https:", "http:", 1)}, "start the address with https://"},
-		{[]string{rude}, "start the address with https://"},
-		{[]string{guarded}, "requires a login; add --user and --password-file"},
-		{[]string{guarded, "--user", "admin", "--password-file", file("pw", "secret\n")}, "check --user and the password in " + filepath.Join(dir, "pw")},
-		{[]string{guarded, "--token-file", file("token", "secret\n")}, "rejected the token in " + filepath.Join(dir, "token")},
-		{[]string{guarded, "--token-file", file("two", "a\nb\n")}, "only one line"},
+		{[]string{aborting}, "start the address with https://"},
+		{[]string{rejecting}, "requires a login; add --user and --password-file"},
+		{[]string{rejecting, "--user", "admin", "--password-file", file("pw", "secret\n")}, "check --user and the password in " + filepath.Join(dir, "pw")},
+		{[]string{rejecting, "--token-file", file("token", "secret\n")}, "rejected the token in " + filepath.Join(dir, "token")},
+		{[]string{rejecting, "--token-file", file("two", "a\nb\n")}, "only one line"},
 		{[]string{idle.URL}, "the plugin is idle: no section; correct the configuration, then restart Orthanc"},
 	} {
 		if got := runCommand(t, "", append([]string{"servers"}, c.args...)...); got.code != exitFailed || !strings.Contains(got.out+got.errOut, c.want) {

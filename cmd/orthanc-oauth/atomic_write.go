@@ -70,12 +70,12 @@ func writeFileWithAccess(name, content string, replace bool, setAccess func(*os.
 	if err != nil {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
-	return syncFolder(name)
+	return syncParentFolder(name)
 }
 
-// syncFolder syncs the folder of file, which makes the file's name durable. It is not an error if
+// syncParentFolder syncs the folder of file, which makes the file's name durable. It is not an error if
 // the file system cannot sync folders.
-func syncFolder(file string) error {
+func syncParentFolder(file string) error {
 	folder, err := os.Open(filepath.Dir(file))
 	if err == nil {
 		defer folder.Close() //nolint:errcheck // opened read-only

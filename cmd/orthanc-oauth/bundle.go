@@ -22,7 +22,7 @@ func (c *instanceClient) fetchBundleFiles(ctx context.Context, url string) map[s
 	files := make(map[string][]byte)
 	for _, name := range bundle.RouteFiles() {
 		route, _, _ := strings.Cut(name, ".")
-		body, err := c.requestBody(ctx, http.MethodGet, url+"/dicomweb-oauth/"+route)
+		body, err := c.fetchResponseBody(ctx, http.MethodGet, url+"/dicomweb-oauth/"+route)
 		if err != nil {
 			body = []byte("no response: " + err.Error() + "\n")
 		}
@@ -42,13 +42,13 @@ func indentedJSON(value any) []byte {
 // writeBundle writes the support bundle to a new file. On failure, it leaves no file behind.
 func writeBundle(cmd *cobra.Command, name string, results []doctorResult) error {
 	files := map[string][]byte{"versions.json": indentedJSON(readBuildInfo())}
-	for i, e := range results {
+	for i, result := range results {
 		var text bytes.Buffer
-		if err := printDoctor(&text, []doctorResult{e}, asciiMarks); err != nil {
+		if err := printDoctor(&text, []doctorResult{result}, asciiMarks); err != nil {
 			return err
 		}
-		e.files["doctor.json"], e.files["doctor.txt"] = indentedJSON(e), text.Bytes()
-		for file, content := range e.files {
+		result.files["doctor.json"], result.files["doctor.txt"] = indentedJSON(result), text.Bytes()
+		for file, content := range result.files {
 			files[fmt.Sprintf("instance-%d/%s", i+1, file)] = content
 		}
 	}

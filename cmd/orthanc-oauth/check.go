@@ -253,14 +253,14 @@ func addGossipWarnings(ctx context.Context, conf *config.Config) {
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		warn("Gossip", "this machine does not have the address "+g.BindAddr+", so this instance cannot share tokens; correct Gossip.BindAddr, or add the address to a network interface")
 	}
-	if len(g.Peers) > 0 && len(otherHosts(g)) == 0 {
+	if len(g.Peers) > 0 && len(otherPeerHosts(g)) == 0 {
 		warn("Gossip.Peers", "lists only this instance; add the host names of the other instances")
 	}
 }
 
 // otherPeerHosts returns the hosts in Peers, except those that refer to this instance by a local IP
 // address and its own port. It resolves no name.
-func otherHosts(g config.Gossip) (hosts []string) {
+func otherPeerHosts(g config.Gossip) (hosts []string) {
 	local, _ := net.InterfaceAddrs() // on error, only loopback counts as local
 	ownPort := strconv.Itoa(g.BindPort)
 	for _, peer := range g.Peers {

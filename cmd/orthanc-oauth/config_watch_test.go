@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// sectionWith returns the process's configuration with a copy of its server under another name.
-func (p *sidecarProcess) sectionWith(another string) map[string]any {
+// sectionWithServerCopy returns the process's configuration with a copy of its server under another name.
+func (p *sidecarProcess) sectionWithServerCopy(another string) map[string]any {
 	p.t.Helper()
 	text, err := os.ReadFile(filepath.Join(p.dir, "sidecar.json"))
 	must(p.t, err)
@@ -43,12 +43,12 @@ func (p *sidecarProcess) query(ctx context.Context, server string) error {
 func TestServe_AppliesAChangedConfigurationFile(t *testing.T) {
 	t.Parallel()
 	p := startProcess(t, nil)
-	p.saveConfig(p.sectionWith("second"))
+	p.saveConfig(p.sectionWithServerCopy("second"))
 	must(t, p.cmd.Process.Signal(syscall.SIGHUP))
 	eventually(t, func() error { return p.query(t.Context(), "second") })
 
 	// This change is applied without a signal, although the file is incomplete for a moment.
-	section := p.sectionWith("third")
+	section := p.sectionWithServerCopy("third")
 	p.writeFile("sidecar.json", `{"Listen": "127.0.0.1:0", "Serv`)
 	p.saveConfig(section)
 	eventually(t, func() error { return p.query(t.Context(), "third") })
@@ -72,12 +72,12 @@ func TestReload_PrintsTheOutcome(t *testing.T) {
 	reload := func() commandResult {
 		return runCommand(t, "", "reload", "--token-file", filepath.Join(p.dir, "admin.token"), "http://"+p.admin)
 	}
-	p.saveConfig(p.sectionWith("second"))
+	p.saveConfig(p.sectionWithServerCopy("second"))
 	if got := reload(); got.code != exitOK || !strings.Contains(got.out, "done") || !strings.Contains(got.out, "added: second") {
 		t.Errorf("%+v", got)
 	}
 	must(t, p.query(t.Context(), "second"))
-	section := p.sectionWith("")
+	section := p.sectionWithServerCopy("")
 	section["LogLevel"], section["Listen"] = "debug", "127.0.0.1:1"
 	p.saveConfig(section)
 	if got := reload(); got.code != exitFailed || !strings.Contains(got.out, "Servers") || !strings.Contains(got.out, "fix: correct") {

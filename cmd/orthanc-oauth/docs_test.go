@@ -182,6 +182,6 @@ func TestDocs_CommandLinesAreUnderstood(t *testing.T) {
 		}
 	}
 	if checked < 40 {
-		t.Errorf("%d lines; the test has gone blind", checked)
+		t.Errorf("only %d command lines were found; the pattern may be outdated", checked)
 	}
 }

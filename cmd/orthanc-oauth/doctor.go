@@ -85,8 +85,8 @@ func (o doctorOptions) collectReports(cmd *cobra.Command, urls []string) ([]doct
 	if len(urls) > 0 {
 		return nil, errors.New("--pre checks a configuration instead of a running instance; remove the URL")
 	}
-	e, err := o.diagnoseOffline(cmd)
-	return []doctorResult{e}, err
+	result, err := o.diagnoseOffline(cmd)
+	return []doctorResult{result}, err
 }
 
 // doctorResult holds the doctor's report of one instance.
@@ -100,38 +100,38 @@ type doctorResult struct {
 func (r doctorResult) ok() bool { return r.Error == "" && r.OK }
 
 func (o doctorOptions) fetchReport(ctx context.Context, c *instanceClient, url string) doctorResult {
-	e := doctorResult{Report: new(doctor.Report)}
-	if e.resultHeader = c.get(ctx, url, "doctor", e.Report); e.Error != "" {
-		e.Report = nil
+	result := doctorResult{Report: new(doctor.Report)}
+	if result.resultHeader = c.get(ctx, url, "doctor", result.Report); result.Error != "" {
+		result.Report = nil
 	}
 	if o.bundle != "" {
-		e.files = c.fetchBundleFiles(ctx, url)
+		result.files = c.fetchBundleFiles(ctx, url)
 	}
-	return e
+	return result
 }
 
 // diagnoseOffline runs the doctor on the configuration named by --pre, without a running instance.
-func (o doctorOptions) diagnoseOffline(cmd *cobra.Command) (e doctorResult, err error) {
+func (o doctorOptions) diagnoseOffline(cmd *cobra.Command) (result doctorResult, err error) {
 	conf, problems, err := loadAndValidate(cmd, false, o.pre)
 	if err != nil {
-		return e, err
+		return result, err
 	}
-	e = doctorResult{resultHeader: resultHeader{URL: o.pre}, Report: new(doctor.Report), files: map[string][]byte{"configuration.json": indentedJSON(conf.Redacted())}}
+	result = doctorResult{resultHeader: resultHeader{URL: o.pre}, Report: new(doctor.Report), files: map[string][]byte{"configuration.json": indentedJSON(conf.Redacted())}}
 	if conf.IdleReason != "" {
 		problems = append(problems, &config.Error{Code: "configuration", Warning: config.Warning{Message: "the plugin would stay idle: " + conf.IdleReason}})
 	}
 	if len(problems) == 0 {
 		ctx, stop := withStopSignals(cmd.Context())
 		defer stop()
-		*e.Report, err = node.Diagnose(ctx, conf, slog.New(slog.DiscardHandler))
-		return e, err
+		*result.Report, err = node.Diagnose(ctx, conf, slog.New(slog.DiscardHandler))
+		return result, err
 	}
 	failed := doctor.Group{Name: "configuration"}
 	for _, p := range problems {
 		failed.Findings = append(failed.Findings, doctor.Finding{Name: string(p.Code), State: doctor.StateFailed, Observed: p.String()})
 	}
-	e.Groups = []doctor.Group{failed}
-	return e, nil
+	result.Groups = []doctor.Group{failed}
+	return result, nil
 }
 
 // asciiMarks mark the findings if the terminal cannot show Unicode.
@@ -148,14 +148,14 @@ func marksForLocale(getenv func(string) string) map[doctor.State]string {
 
 func printDoctor(w io.Writer, results []doctorResult, marks map[doctor.State]string) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0) // a line without a tab resets the column widths
-	for _, e := range results {
-		fmt.Fprintln(t, sanitize.Line(e.URL))
-		if e.Error != "" {
-			fmt.Fprintf(t, "  %s  no response: %s\n", marks[doctor.StateFailed], sanitize.Line(e.Error))
+	for _, result := range results {
+		fmt.Fprintln(t, sanitize.Line(result.URL))
+		if result.Error != "" {
+			fmt.Fprintf(t, "  %s  no response: %s\n", marks[doctor.StateFailed], sanitize.Line(result.Error))
 			continue
 		}
 		failed := 0
-		for _, g := range e.Groups {
+		for _, g := range result.Groups {
 			fmt.Fprintf(t, "\n%s\n", sanitize.Line(g.Name))
 			for _, f := range g.Findings {
 				fmt.Fprintf(t, "  %s\t%s\t%s\n", marks[f.State], sanitize.Line(f.Name), sanitize.Line(f.Observed))

@@ -51,7 +51,7 @@ func (p *sidecarProcess) terminate(t *testing.T) {
 		c, err := new(net.Dialer).DialContext(t.Context(), "tcp", p.data)
 		if err == nil {
 			c.Close()
-			return errors.New("it still takes connections")
+			return errors.New("the sidecar still accepts connections")
 		}
 		return nil
 	})
@@ -67,10 +67,10 @@ func TestServe_FinishesItsTransfersBeforeItStops(t *testing.T) {
 	must(t, p.getAdmin(t.Context(), "/dicomweb-oauth/live"))
 	p.idp.RevokeAll()
 	if err := p.get(t.Context()); err != nil {
-		t.Errorf("a kept connection, and a token that has to be renewed: %v", err)
+		t.Errorf("a request on a kept-alive connection that needs a new token: %v", err)
 	}
 	if err := p.get(t.Context()); !errors.Is(err, syscall.ECONNREFUSED) {
-		t.Errorf("its connection has not ended with the answer: %v", err)
+		t.Errorf("the connection stayed open after the response: %v", err)
 	}
 	if err := u.finish(); err != nil {
 		t.Errorf("the upload under way: %v", err)
@@ -80,7 +80,7 @@ func TestServe_FinishesItsTransfersBeforeItStops(t *testing.T) {
 
 func TestServe_CancelsTransfersBeforeItIsKilled(t *testing.T) {
 	t.Parallel()
-	for name, secondSignal := range map[string]bool{"its time is over": false, "a second signal": true} {
+	for name, secondSignal := range map[string]bool{"the stop timeout expires": false, "a second signal": true} {
 		t.Run(name, func(t *testing.T) {
 			section := map[string]any{"StopTimeoutSeconds": 4}
 			if secondSignal {
@@ -155,7 +155,7 @@ func TestServe_LosesNoUploadInARestartBehindASocketUnit(t *testing.T) {
 
 // A socket from systemd whose port is not in the configuration would accept connections that are
 // never served. The sidecar must refuse to start.
-func TestServe_RefusesASocketThatIsNotItsOwn(t *testing.T) {
+func TestServe_RefusesASystemdSocketWithAnotherAddress(t *testing.T) {
 	t.Parallel()
 	unit, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	must(t, err)
@@ -165,7 +165,7 @@ func TestServe_RefusesASocketThatIsNotItsOwn(t *testing.T) {
 	defer socket.Close()
 	p := newSocketActivatedProcess(t, socket, "127.0.0.1:0")
 	if err := p.cmd.Run(); err == nil {
-		t.Error("it runs")
+		t.Error("the sidecar started")
 	}
 	must(t, p.hasLogged("systemd listens on "+unit.Addr().String())())
 }

@@ -166,7 +166,7 @@ func TestHostileText_InInitAnswersNeverReachesPrintedCommands(t *testing.T) {
 	n := newInitEnv(t)
 	got := runCommand(t, "", "init", "generic", "--with", "key", "--token-endpoint", n.token, "--url", n.archive, "--client-id", "x"+injection, "-o", output)
 	if wantNoInjectedCommand(t, "init", got.out); !strings.Contains(got.out, "--client-id CLIENT-ID ") || !strings.Contains(got.out, "cp -pi CONFIGURATION-FILE ") {
-		t.Errorf("nothing says what to put there:\n%s%s", got.out, got.errOut)
+		t.Errorf("the printed commands lack their placeholders:\n%s%s", got.out, got.errOut)
 	}
 }
 
@@ -177,7 +177,7 @@ func wantNoInjectedCommand(t *testing.T, where, text string) {
 	wantPlainText(t, where, text)
 	for line := range strings.Lines(text) {
 		if strings.HasPrefix(line, "    ") && strings.Contains(line, "harm") {
-			t.Errorf("%s: a command of others in %s", where, line)
+			t.Errorf("%s: an injected command in %s", where, line)
 		}
 	}
 }
@@ -201,7 +201,7 @@ func TestHostileText_FromProvidersAndArchivesLeaksNoNames(t *testing.T) {
 		})
 	}
 	p := newProcess(t, nil)
-	section := p.sectionWith("refuses")
+	section := p.sectionWithServerCopy("refuses")
 	servers := section["Servers"].(map[string]any)
 	for name, key := range map[string]string{"refuses": "Url", "grants-not": "TokenEndpoint"} {
 		one := maps.Clone(servers["pacs"].(map[string]any))
@@ -218,7 +218,7 @@ func TestHostileText_FromProvidersAndArchivesLeaksNoNames(t *testing.T) {
 		req.SetBasicAuth(user, password)
 		req.Header.Set("X-Request-Id", byCaller)
 		if err := p.do(req); err == nil || !strings.Contains(err.Error(), wantName) {
-			t.Errorf("the caller is not told: %v", err)
+			t.Errorf("the caller does not get the error text: %v", err)
 		}
 	}
 	bundle := filepath.Join(t.TempDir(), "b.tar.gz")

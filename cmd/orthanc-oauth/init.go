@@ -165,7 +165,7 @@ func (o initOptions) run(cmd *cobra.Command, p setup.Provider, given []string) e
 		d.removeBackups()
 	}
 	r.Next = d.nextSteps(r)
-	return r.finish(cmd, o.json)
+	return r.printFinalResult(cmd, o.json)
 }
 
 // newDraft returns an empty draft. It checks that the output file can be written, so that init does
@@ -183,7 +183,7 @@ func (o initOptions) newDraft(cmd *cobra.Command, p setup.Provider) (*configDraf
 	if o.dryRun {
 		return d, nil
 	}
-	if err := d.loadExistingFile(); err != nil {
+	if err := d.planForExistingFile(); err != nil {
 		return nil, err
 	}
 	if err := d.rejectSectionInOtherFile(); err != nil {

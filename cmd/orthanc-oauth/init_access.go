@@ -44,7 +44,7 @@ const accessTimeout = 10 * time.Second
 // testFailsForOrthanc runs test(1) with the given option as Orthanc's user, and reports whether the
 // test fails. Running it as that user takes parent folders, links and access control lists into
 // account. The result is false if there is no such user, or if this process may not switch to it.
-func isDeniedToOrthanc(option, path string) bool {
+func testFailsForOrthanc(option, path string) bool {
 	user := orthancUser()
 	if user == nil {
 		return false
@@ -57,11 +57,11 @@ func isDeniedToOrthanc(option, path string) bool {
 	return ok && exit.ExitCode() == 1
 }
 
-func orthancCannotRead(file string) bool { return isDeniedToOrthanc("-r", file) }
+func orthancCannotRead(file string) bool { return testFailsForOrthanc("-r", file) }
 
 // orthancCannotReach reports whether Orthanc's user may not enter a folder on the path to file. In
 // that case, changing the permissions of the file itself would not help.
-func orthancCannotReach(file string) bool { return isDeniedToOrthanc("-e", file) }
+func orthancCannotReach(file string) bool { return testFailsForOrthanc("-e", file) }
 
 // prepareForOrthancUser checks, before anything is written, whether Orthanc can read the files that
 // the user has named. If it cannot read the CA file, a copy is prepared. If it cannot reach a
@@ -109,7 +109,7 @@ func (d *configDraft) prepareCACopy(original string) error {
 // about any file that this user still cannot read. If init has only added a server to an existing
 // configuration file, that file keeps its owner.
 func (d *configDraft) giveFilesToOrthanc() {
-	files := d.ownSecretFiles()
+	files := d.secretFilesCreatedByInit()
 	for _, f := range d.newFiles {
 		if f.mode == secretMode {
 			files = append(files, f.name)
@@ -136,7 +136,7 @@ func (d *configDraft) giveFilesToOrthanc() {
 func (d *configDraft) accessSteps(configFile string) (steps []setup.Step) {
 	var toChown []string
 	if d.needsChown {
-		toChown = append([]string{configFile}, d.ownSecretFiles()...)
+		toChown = append([]string{configFile}, d.secretFilesCreatedByInit()...)
 	}
 	for _, file := range d.sharedFiles() {
 		switch {

@@ -22,9 +22,9 @@ type pendingFile struct {
 	mode    fs.FileMode
 }
 
-// loadExistingFile decides what happens to an output file that exists: it is replaced, the server
+// planForExistingFile decides what happens to an output file that exists: it is replaced, the server
 // is added to it, or init fails.
-func (d *configDraft) loadExistingFile() error {
+func (d *configDraft) planForExistingFile() error {
 	if !fileExists(d.output) {
 		return nil
 	}
@@ -165,11 +165,11 @@ func (d *configDraft) writeConfig() error {
 	}
 	d.conf = conf
 	if d.existing == nil {
-		if err = d.backUpOtherServers(); err == nil {
+		if err = d.backUpIfOtherServersAreDropped(); err == nil {
 			err = writeFileDurably(d.output, text, settingsMode, d.replace)
 		}
 	} else {
-		if text, err = d.addToExistingFile(); err != nil {
+		if text, err = d.existingTextWithServer(); err != nil {
 			return fmt.Errorf("%s was not changed: %w", d.output, err)
 		}
 		err = rewriteFileDurably(d.output, text)
@@ -182,9 +182,9 @@ func (d *configDraft) writeConfig() error {
 	return err
 }
 
-// backUpOtherServers keeps a copy of the output file if --force is about to drop other servers from
+// backUpIfOtherServersAreDropped keeps a copy of the output file if --force is about to drop other servers from
 // it.
-func (d *configDraft) backUpOtherServers() error {
+func (d *configDraft) backUpIfOtherServersAreDropped() error {
 	old, err := readConfigFile(d.output)
 	if hasOthers := err == nil && (old.ServerCount() > 1 || old.ServerCount() == 1 && !old.HasServer(d.server)); !hasOthers {
 		return nil
@@ -196,10 +196,10 @@ func (d *configDraft) backUpOtherServers() error {
 	return err
 }
 
-// addToExistingFile returns the text of the existing file with the server in it. It fails if the
+// existingTextWithServer returns the text of the existing file with the server in it. It fails if the
 // change would add an error to the file. Errors that the file already has are only warnings. They
 // may not occur in Orthanc, whose environment variables this shell lacks.
-func (d *configDraft) addToExistingFile() (string, error) {
+func (d *configDraft) existingTextWithServer() (string, error) {
 	edited, err := d.existing.WithServer(d.server, d.method, d.answers, d.update)
 	if err != nil {
 		return "", err
@@ -245,8 +245,8 @@ func (d *configDraft) renderAndValidate(section map[string]any) (string, *config
 	return text.String(), conf, err
 }
 
-// ownSecretFiles returns the secret files that init has created in this run or an earlier one.
-func (d *configDraft) ownSecretFiles() (files []string) {
+// secretFilesCreatedByInit returns the secret files that init has created in this run or an earlier one.
+func (d *configDraft) secretFilesCreatedByInit() (files []string) {
 	for _, q := range d.method.Questions {
 		if file := d.answers[q.Name]; q.Kind >= setup.Secret && file != "" && file == d.answers.Expand(q.Default) {
 			files = append(files, file)

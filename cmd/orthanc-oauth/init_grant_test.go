@@ -173,7 +173,7 @@ func TestInitGrant_UsesTheSeparateCertificateFile(t *testing.T) {
 }
 
 // An answer that is not a plain shell word becomes a placeholder, which the tools reject.
-func TestInitGrant_AnswersNeverRun(t *testing.T) {
+func TestInitGrant_AnswersCannotInjectCommands(t *testing.T) {
 	t.Parallel()
 	a := newAdminShell(t)
 	seen := make(map[string]bool)

@@ -86,7 +86,7 @@ func (d *configDraft) deploymentSteps() (steps []setup.Step) {
 		where = "on each instance, "
 		add(fmt.Sprintf("open port %d, TCP and UDP, between the instances", d.conf.Gossip.BindPort), "")
 	}
-	for _, host := range slices.DeleteFunc(otherHosts(d.conf.Gossip), isSelfOrService) {
+	for _, host := range slices.DeleteFunc(otherPeerHosts(d.conf.Gossip), isSelfOrService) {
 		add("install the packages on "+host+", then copy the files there",
 			"tar -chP "+shellArgs(append([]string{file}, d.sharedFiles()...)...)+" | ssh "+sanitize.ShellArgOrPlaceholder(host, "host")+" tar -xP")
 	}

@@ -51,7 +51,7 @@ type testFailure struct {
 func (d *configDraft) newReport() *initReport {
 	r := &initReport{
 		File: d.output, Configuration: d.method.Section(d.server, d.answers), Provider: d.provider.Title,
-		Grant: d.answers.ExpandSteps(d.method.GrantSteps), server: d.server, Secrets: d.ownSecretFiles(),
+		Grant: d.answers.ExpandSteps(d.method.GrantSteps), server: d.server, Secrets: d.secretFilesCreatedByInit(),
 	}
 	if keys := json.RawMessage(d.answers["jwks"]); json.Valid(keys) {
 		r.PublicKeys = keys
@@ -155,8 +155,8 @@ func tokenFailure(server string, err error) *testFailure {
 	return failure
 }
 
-// finish prints the test result and the remaining steps. It returns errReported if the test failed.
-func (r *initReport) finish(cmd *cobra.Command, asJSON bool) error {
+// printFinalResult prints the test result and the remaining steps. It returns errReported if the test failed.
+func (r *initReport) printFinalResult(cmd *cobra.Command, asJSON bool) error {
 	var err error
 	if asJSON {
 		err = writeJSON(cmd.OutOrStdout(), r)

@@ -243,7 +243,7 @@ func TestInit_MakesAKeyToRegister(t *testing.T) {
 	var report initReport
 	must(t, json.Unmarshal([]byte(got.out), &report))
 	if got.code != exitOK || report.OK || report.Test != nil || len(n.idp.Requests()) != 0 {
-		t.Fatalf("a key that nobody knows was tried: code %d\n%s", got.code, got.out)
+		t.Fatalf("an unregistered key was tested: code %d\n%s", got.code, got.out)
 	}
 	private, err := os.ReadFile(filepath.Join(n.dir, "archive.key"))
 	must(t, err)
@@ -323,12 +323,12 @@ func TestInit_NamesTheFlagThatIsWrong(t *testing.T) {
 	all := n.runInit("", "generic")
 	for _, flag := range []string{"url", "token-endpoint", "client-id"} {
 		if strings.Count(all.errOut, "error: --"+flag+" is missing: ") != 1 || strings.Count(all.errOut, "\n") != 3 {
-			t.Errorf("no flag at all, and not said at once:\n%s", all.errOut)
+			t.Errorf("not all missing flags are reported at once:\n%s", all.errOut)
 		}
 	}
 	two := n.runInit("secret-of-a-newcomer", append([]string{"generic", "--peers", "a:b,b:c"}, good...)...)
 	if strings.Count(two.errOut, "error: --peers[") != 2 {
-		t.Errorf("each error has a line of its own:\n%s", two.errOut)
+		t.Errorf("want one line for each error:\n%s", two.errOut)
 	}
 	if left, err := os.ReadDir(n.dir); err != nil || len(left) != 0 {
 		t.Errorf("left behind: %v, %v", left, err)
@@ -365,7 +365,7 @@ func TestInit_KeepsExistingFiles(t *testing.T) {
 }
 
 // The package installs an example file that sets nothing. Init replaces it without --force.
-func TestInit_FillsThePackagesFile(t *testing.T) {
+func TestInit_ReplacesThePackagedExampleFile(t *testing.T) {
 	t.Parallel()
 	n := newInitEnv(t)
 	example, err := os.ReadFile("../../deploy/debian/dicomweb-oauth.json")
@@ -416,7 +416,7 @@ func TestInit_DryRunWritesAndSendsNothing(t *testing.T) {
 
 // There is no test service for a provider that requires client certificates, or for STS, whose
 // address follows from the region. This test only checks that the configuration for them is valid.
-func TestInit_WithoutAService(t *testing.T) {
+func TestInit_DryRunIsValidForMethodsWithoutATestService(t *testing.T) {
 	t.Parallel()
 	n := newInitEnv(t)
 	_, text := signingKey(t)

@@ -111,7 +111,7 @@ each step on all instances before you start the next. After each step, check tha
 	cmd.AddCommand(
 		newKeyringSubcommand("show FILE", "List the fingerprints of the secrets, starting with the one in use", func(r *keyRing, _ []string) error { return nil }),
 		newKeyringSubcommand("add FILE NEWKEYFILE", "Add a secret, so that instances accept it", (*keyRing).add),
-		newKeyringSubcommand("use FILE FINGERPRINT", "Make instances send with this secret", (*keyRing).use),
+		newKeyringSubcommand("use FILE FINGERPRINT", "Make instances send with this secret", (*keyRing).moveToFront),
 		newKeyringSubcommand("remove FILE FINGERPRINT", "Remove a secret, so that instances stop accepting it", (*keyRing).remove),
 	)
 	return cmd
@@ -133,7 +133,7 @@ func newKeyringSubcommand(use, short string, change func(r *keyRing, args []stri
 			}
 			before := slices.Clone(r.lines)
 			if err = change(r, args[1:]); err == nil && !slices.Equal(r.lines, before) {
-				err = r.write(cmd, args[0])
+				err = r.replaceFile(cmd, args[0])
 			}
 			if err != nil {
 				return err
@@ -205,7 +205,7 @@ func (r *keyRing) add(args []string) error {
 	return nil
 }
 
-func (r *keyRing) use(args []string) error {
+func (r *keyRing) moveToFront(args []string) error {
 	i, err := r.indexOf(args[0])
 	if err == nil {
 		r.lines = slices.Concat(r.lines[i:i+1], r.lines[:i], r.lines[i+1:])
@@ -227,7 +227,7 @@ func (r *keyRing) remove(args []string) error {
 
 // replaceFile writes the ring to its file. The file keeps its owner and group, because the service
 // that reads it rarely runs as root.
-func (r *keyRing) write(cmd *cobra.Command, file string) error {
+func (r *keyRing) replaceFile(cmd *cobra.Command, file string) error {
 	old, err := os.Stat(file)
 	if err == nil {
 		err = writeFileDurably(file, strings.Join(r.lines, "\n")+"\n", secretMode, true)

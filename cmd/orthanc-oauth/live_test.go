@@ -14,7 +14,7 @@ func TestLive_SucceedsWhileTheProcessWorks(t *testing.T) {
 	p.writeFile("client.secret", "a-secret-that-nobody-knows")
 	p.start()
 	if p.get(t.Context()) == nil {
-		t.Fatal("the provider takes a wrong secret")
+		t.Fatal("the provider accepts a wrong secret")
 	}
 	wantResult(t, runCommand(t, "", "live", "http://"+p.admin), commandResult{exitOK, "", ""})
 	p.stop()

@@ -50,7 +50,7 @@ func TestCheck_PrintsWhatIsInEffect(t *testing.T) {
 	}
 	again := runCommand(t, got.out, "check", "-")
 	if again.code != exitOK || again.out != got.out || again.errOut != want {
-		t.Errorf("the output is no configuration: code %d\n%s\n%s", again.code, again.errOut, again.out)
+		t.Errorf("the output is not a valid configuration: code %d\n%s\n%s", again.code, again.errOut, again.out)
 	}
 }
 
@@ -125,7 +125,7 @@ func TestCheck_SaysThatThePluginStaysIdle(t *testing.T) {
 			t.Errorf("%s: %+v, %v", text, report, err)
 		}
 		if got := runCommand(t, text, "check", "--sidecar", "-"); got.code != exitFailed {
-			t.Errorf("%s: nothing to serve, and code %d\n%s", text, got.code, got.errOut)
+			t.Errorf("%s: a sidecar accepts an idle configuration: code %d\n%s", text, got.code, got.errOut)
 		}
 	}
 }
@@ -310,15 +310,15 @@ func TestHelp_ListsCommandsInTheOrderOfTheirUse(t *testing.T) {
 	for _, cmd := range subcommands() {
 		_, after, found := strings.Cut(help, "\n  "+cmd.Name()+" ")
 		if !found {
-			t.Errorf("%s stands before the one above it, or nowhere", cmd.Name())
+			t.Errorf("%s is missing from the help or out of order", cmd.Name())
 			continue
 		}
 		help = after
 	}
 }
 
-// TestHelp_TeachesByExample checks that every command has a summary and an example.
-func TestHelp_TeachesByExample(t *testing.T) {
+// TestHelp_EveryCommandHasASummaryAndAnExample checks that every command has a summary and an example.
+func TestHelp_EveryCommandHasASummaryAndAnExample(t *testing.T) {
 	t.Parallel()
 	root, _ := newRootCommand()
 	for _, cmd := range append([]*cobra.Command{root}, root.Commands()...) {

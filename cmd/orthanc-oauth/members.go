@@ -37,27 +37,27 @@ type membersResult struct {
 }
 
 func (c *instanceClient) fetchMembers(ctx context.Context, url string) membersResult {
-	f := membersResult{ClusterStatus: new(admin.ClusterStatus)}
-	if f.resultHeader = c.get(ctx, url, "cluster", f.ClusterStatus); !f.ok() {
-		f.ClusterStatus = nil
+	view := membersResult{ClusterStatus: new(admin.ClusterStatus)}
+	if view.resultHeader = c.get(ctx, url, "cluster", view.ClusterStatus); !view.ok() {
+		view.ClusterStatus = nil
 	}
-	return f
+	return view
 }
 
 func printMembers(w io.Writer, instances []membersResult) error {
 	t := newTable(w, "INSTANCE", "MEMBER", "ADDRESS", "VERSION", "IMAGES", "ROUND TRIP", "SECRETS", "LEADS")
-	for _, f := range instances {
+	for _, view := range instances {
 		switch {
-		case !t.checkResponded(f.resultHeader):
+		case !t.checkResponded(view.resultHeader):
 			continue
-		case !f.Enabled:
-			t.addRow(f.URL, "none")
-			t.addNote(f.URL + ": there is no member list, because CacheBackend is not gossip")
-		case !f.Joined:
-			t.addNote(f.URL + ": " + strings.TrimSuffix("no other instance has responded yet; "+f.LastJoinError, "; "))
+		case !view.Enabled:
+			t.addRow(view.URL, "none")
+			t.addNote(view.URL + ": there is no member list, because CacheBackend is not gossip")
+		case !view.Joined:
+			t.addNote(view.URL + ": " + strings.TrimSuffix("no other instance has responded yet; "+view.LastJoinError, "; "))
 		}
-		for _, m := range f.Members {
-			t.addRow(f.URL, m.Name, m.Address, m.Version, string(m.Sending), formatRoundTrip(m), strings.Join(m.KeyFingerprints, " "), serversLedBy(f.Leaders, m))
+		for _, m := range view.Members {
+			t.addRow(view.URL, m.Name, m.Address, m.Version, string(m.Sending), formatRoundTrip(m), strings.Join(m.KeyFingerprints, " "), serversLedBy(view.Leaders, m))
 		}
 	}
 	return t.print(nil)

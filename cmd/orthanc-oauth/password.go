@@ -58,7 +58,7 @@ func readPassword(cmd *cobra.Command) (string, error) {
 	defer s.restore()
 	var typed [2]string
 	for i, prompt := range []string{"Password: ", "Password again: "} {
-		if typed[i], err = s.checkInput(s.term.ReadPassword(prompt)); err != nil {
+		if typed[i], err = s.translateReadError(s.term.ReadPassword(prompt)); err != nil {
 			return "", err
 		}
 	}

@@ -79,7 +79,7 @@ func linkToHungMount(t *testing.T, path string) {
 func (p *sidecarProcess) hasLogged(text string) func() error {
 	return func() error {
 		if !strings.Contains(p.logs.String(), text) {
-			return fmt.Errorf("has not said %q", text)
+			return fmt.Errorf("has not logged %q", text)
 		}
 		return nil
 	}
@@ -96,7 +96,7 @@ func (p *sidecarProcess) checkBlockedOnMount() error {
 			return nil
 		}
 	}
-	return errors.New("waits for no file system")
+	return errors.New("no thread is blocked on the mount")
 }
 
 // SIGTERM stops the process even while its startup is blocked on reading a secret.

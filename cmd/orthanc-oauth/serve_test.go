@@ -236,7 +236,7 @@ func eventually(t *testing.T, check func() error) {
 
 // A request whose body stalls gets a response and its connection is closed. This holds on both
 // listeners, with and without credentials, and for valid and invalid paths.
-func TestServe_StalledBodyHoldsNothing(t *testing.T) {
+func TestServe_RespondsToAStalledBodyAndClosesTheConnection(t *testing.T) {
 	t.Parallel()
 	p := startProcess(t, nil)
 	must(t, p.get(t.Context()))
@@ -270,13 +270,13 @@ func TestServe_StalledBodyHoldsNothing(t *testing.T) {
 		}
 	}
 	deadline := time.Now().Add(13 * time.Second) // an admin request has 10 s in total
-	held, mute := 0, 0
+	held, unanswered := 0, 0
 	for _, o := range all {
 		must(t, o.conn.SetReadDeadline(deadline))
 		lines := bufio.NewReader(o.conn)
 		first, err := lines.ReadString('\n')
 		if err != nil {
-			mute++
+			unanswered++
 			t.Errorf("%s: no answer: %v", o.what, err)
 		}
 		if _, err := io.Copy(io.Discard, lines); err != nil && !strings.Contains(err.Error(), "reset") {
@@ -284,7 +284,7 @@ func TestServe_StalledBodyHoldsNothing(t *testing.T) {
 			t.Errorf("%s: still open after %q: %v", o.what, first, err)
 		}
 	}
-	t.Logf("%d stalled requests: %d not answered, %d still open after 13 s", len(all), mute, held)
+	t.Logf("%d stalled requests: %d not answered, %d still open after 13 s", len(all), unanswered, held)
 	must(t, p.get(t.Context()))
 }
 
@@ -306,7 +306,7 @@ func TestServe_OutlivesTheReaderOfItsLog(t *testing.T) {
 func TestServe_DoesNotBlockOnAStalledLogReader(t *testing.T) {
 	t.Parallel()
 	p := newProcess(t, nil)
-	section := p.sectionWith("down")
+	section := p.sectionWithServerCopy("down")
 	down := maps.Clone(section["Servers"].(map[string]any)["pacs"].(map[string]any))
 	down["Url"] = "http://127.0.0.1:1/"
 	section["Servers"].(map[string]any)["down"] = down

@@ -48,8 +48,8 @@ func (s serversResult) ok() bool { return s.resultHeader.ok() && !s.failed }
 
 func (c *instanceClient) fetchServers(ctx context.Context, url string) serversResult {
 	var data struct{ Servers []admin.ServerStatus }
-	a := c.get(ctx, url, "servers", &data)
-	return serversResult{resultHeader: a, Servers: data.Servers}
+	header := c.get(ctx, url, "servers", &data)
+	return serversResult{resultHeader: header, Servers: data.Servers}
 }
 
 func printServers(w io.Writer, instances []serversResult) error {

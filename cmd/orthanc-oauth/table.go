@@ -39,12 +39,12 @@ func (t *resultTable) addNote(text string) { t.notes = append(t.notes, sanitize.
 
 // checkResponded reports whether the instance responded. If it did not, checkResponded adds a row
 // and a note with the error.
-func (t *resultTable) checkResponded(a resultHeader) bool {
-	if a.Error != "" {
-		t.addRow(a.URL, "no answer")
-		t.addNote(a.URL + ": " + a.Error)
+func (t *resultTable) checkResponded(header resultHeader) bool {
+	if header.Error != "" {
+		t.addRow(header.URL, "no answer")
+		t.addNote(header.URL + ": " + header.Error)
 	}
-	return a.Error == ""
+	return header.Error == ""
 }
 
 // print writes the table, then the notes, then any advice.
@@ -62,9 +62,9 @@ func (t *resultTable) print(todo adviceList) error {
 // adviceList collects advice for each cause of a problem, without duplicates.
 type adviceList []string
 
-func (a *adviceList) add(cause, fix string) {
+func (header *adviceList) add(cause, fix string) {
 	text := sanitize.Line(cause) + ":\n  " + sanitize.Line(fix)
-	if fix != "" && !slices.Contains(*a, text) {
-		*a = append(*a, text)
+	if fix != "" && !slices.Contains(*header, text) {
+		*header = append(*header, text)
 	}
 }

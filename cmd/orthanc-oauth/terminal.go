@@ -91,7 +91,7 @@ func (p *terminalPrompter) promptLine(prompt, defaultAnswer string) (string, err
 	if defaultAnswer != "" {
 		p.term.SetPrompt("[" + sanitize.Line(defaultAnswer) + "] ")
 	}
-	text, err := p.checkInput(p.term.ReadLine())
+	text, err := p.translateReadError(p.term.ReadLine())
 	return cmp.Or(strings.TrimSpace(text), defaultAnswer), err
 }
 
@@ -104,7 +104,7 @@ func (p *terminalPrompter) promptSecret(q setup.Question, file string, fileExist
 	}
 	p.printLine("")
 	for {
-		text, err := p.checkInput(p.term.ReadPassword(prompt))
+		text, err := p.translateReadError(p.term.ReadPassword(prompt))
 		if err != nil || fileExists || strings.TrimSpace(text) != "" {
 			return text, err
 		}
@@ -113,7 +113,7 @@ func (p *terminalPrompter) promptSecret(q setup.Question, file string, fileExist
 
 // translateReadError passes on the result of a terminal read. It converts EOF to errPromptAborted,
 // and drops the error that only signals pasted text.
-func (p *terminalPrompter) checkInput(text string, err error) (string, error) {
+func (p *terminalPrompter) translateReadError(text string, err error) (string, error) {
 	switch {
 	case errors.Is(err, io.EOF):
 		p.printLine("")

@@ -80,21 +80,21 @@ func (c *instanceClient) fetchTokenInfo(ctx context.Context, url, server string)
 		return tokenResult{resultHeader: resultHeader{url, cmp.Or(all.Error, "no server of this name is configured; to list the servers, run: orthanc-oauth servers")}}
 	}
 	s := all.Servers[i]
-	h := tokenResult{
+	result := tokenResult{
 		resultHeader: all.resultHeader, Valid: s.TokenValid, ExpiresIn: s.ExpiresIn, Lifetime: s.Lifetime, Source: s.Source,
 		Key: s.KeyPrefix, Generation: s.Generation, Claims: s.Claims, state: tokenState(s),
 	}
 	if s.Problem != nil && s.Problem.Side == "token" {
-		h.Trouble = s.Problem
+		result.Trouble = s.Problem
 	}
-	return h
+	return result
 }
 
 func printTokens(w io.Writer, instances []tokenResult) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	for _, h := range instances {
-		fmt.Fprintln(t, h.URL) // a line without a tab resets the column widths
-		h.emitFields(func(name, text string) { fmt.Fprintf(t, "  %s\t%s\n", name, sanitize.Line(cmp.Or(text, "none"))) })
+	for _, result := range instances {
+		fmt.Fprintln(t, result.URL) // a line without a tab resets the column widths
+		result.emitFields(func(name, text string) { fmt.Fprintf(t, "  %s\t%s\n", name, sanitize.Line(cmp.Or(text, "none"))) })
 	}
 	return t.Flush()
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // A browser cannot send a sidecar's admin token, so it logs in with a single-use link.
-func TestUI_ALinkLogsInOneBrowser(t *testing.T) {
+func TestUI_LoginLinkIsSingleUse(t *testing.T) {
 	t.Parallel()
 	p := startProcess(t, nil)
 	var out, errOut bytes.Buffer
@@ -47,20 +47,20 @@ func TestUI_ALinkLogsInOneBrowser(t *testing.T) {
 		header      []string
 		want        int
 	}{
-		{"the operator looks", operator, "GET", root + "servers", nil, 200},
-		{"the operator tests", operator, "POST", root + "servers/pacs/test", nil, 200},
-		{"another page tests", operator, "POST", root + "servers/pacs/test", []string{"Sec-Fetch-Site", "same-site"}, 403},
-		{"a session makes a link", operator, "POST", root + "ui/link", nil, 401},
-		{"the link again", anonymous, "GET", link, nil, 401},
-		{"a stranger looks", anonymous, "GET", root + "ui/", nil, 401},
-		{"a stranger makes a link", anonymous, "POST", root + "ui/link", nil, 401},
+		{"the operator reads", operator, "GET", root + "servers", nil, 200},
+		{"the operator starts a test", operator, "POST", root + "servers/pacs/test", nil, 200},
+		{"a test started from another site's page", operator, "POST", root + "servers/pacs/test", []string{"Sec-Fetch-Site", "same-site"}, 403},
+		{"a browser session requests a new link", operator, "POST", root + "ui/link", nil, 401},
+		{"the link is used a second time", anonymous, "GET", link, nil, 401},
+		{"an anonymous client reads", anonymous, "GET", root + "ui/", nil, 401},
+		{"an anonymous client requests a link", anonymous, "POST", root + "ui/link", nil, 401},
 	} {
 		if code, body := request(c.who, c.method, c.url, c.header...); code != c.want {
 			t.Errorf("%s: %d %s", c.what, code, body)
 		}
 	}
 	if strings.Contains(p.logs.String(), "code=") && strings.Contains(p.logs.String(), strings.Split(link, "code=")[1]) {
-		t.Error("the link stands in the log")
+		t.Error("the log contains the login link")
 	}
 	if got := strings.Count(p.logs.String(), "event=session_began address=127.0.0.1"); got != 1 {
 		t.Errorf("%d sessions in the log", got)

@@ -14,9 +14,9 @@ import (
 	"orthanc-oauth/internal/util/safefile"
 )
 
-// withClient returns an orthanc.json whose server has an OAuth2 client without a secret, and the
+// withSecretlessClient returns an orthanc.json whose server has an OAuth2 client without a secret, and the
 // given keys.
-func withClient(keys string) string {
+func withSecretlessClient(keys string) string {
 	return `{"DicomWeb": {"OAuth": {"CacheBackend": "memory", "Servers": [{"Name": "pacs", "Url": "https://dicom.example.com/v2/",
 		"TokenEndpoint": "https://idp.example.com/token", "ClientId": "orthanc"` + keys + `}]}}}`
 }
@@ -56,18 +56,18 @@ func TestServers_ClientWithoutASecret(t *testing.T) {
 		`, "AssertionFile": "` + jwt + `"`:                                                      styleFile,
 		`, "AuthStyle": "client_secret_jwt", "ClientSecret": "` + strings.Repeat("s", 40) + `"`: styleSecret,
 	} {
-		cfg := mustParse(t, withClient(keys), Options{})
+		cfg := mustParse(t, withSecretlessClient(keys), Options{})
 		s := cfg.Servers[0]
-		by, err := s.Asserter(NewSecret(strings.Repeat("s", 40)), new(safefile.Reader).Read)
-		if s.AuthStyle != style || err != nil || by == nil {
-			t.Errorf("%s: style %s, %v, %v", keys, s.AuthStyle, by, err)
+		asserter, err := s.Asserter(NewSecret(strings.Repeat("s", 40)), new(safefile.Reader).Read)
+		if s.AuthStyle != style || err != nil || asserter == nil {
+			t.Errorf("%s: style %s, %v, %v", keys, s.AuthStyle, asserter, err)
 		}
 	}
 }
 
 func TestServers_ClientWithoutASecretIsChecked(t *testing.T) {
 	key := writePrivateKey(t)
-	for keys, why := range map[string]string{
+	for keys, wantError := range map[string]string{
 		`, "AuthStyle": "private_key_jwt"`:                                 "PrivateKeyFile: is missing",
 		`, "AuthStyle": "assertion_file"`:                                  "AssertionFile: is missing",
 		`, "AuthStyle": "tls_client_auth"`:                                 "CertificateFile: is empty",
@@ -79,8 +79,8 @@ func TestServers_ClientWithoutASecretIsChecked(t *testing.T) {
 
 		`, "AuthStyle": "post", "PrivateKeyFile": "` + key + `", "ClientSecret": "12345678901234567890"`: "cannot be used with AuthStyle",
 	} {
-		if _, err := Parse([]byte(withClient(keys)), Options{}); err == nil || strings.Count(err.Error(), why) != 1 {
-			t.Errorf("%s: got %v, want %s, once", keys, err, why)
+		if _, err := Parse([]byte(withSecretlessClient(keys)), Options{}); err == nil || strings.Count(err.Error(), wantError) != 1 {
+			t.Errorf("%s: got %v, want %s, once", keys, err, wantError)
 		}
 	}
 }
@@ -99,13 +99,13 @@ func TestServers_Accounts(t *testing.T) {
 	if s := cfg.Servers[0]; s.Account.Email != "a@b" {
 		t.Errorf("%+v", s)
 	}
-	for keys, why := range map[string]string{
+	for keys, wantError := range map[string]string{
 		`, "ProviderType": "google", "ServiceAccountFile": "/none"`:                                       "no such file",
 		`, "ProviderType": "google", "ClientId": "a"`:                                                     "Google does not issue tokens for a client id",
 		`, "ProviderType": "azuremanagedidentity", "ManagedIdentity": {"ClientId": "a", "ObjectId": "b"}`: "more than one",
 	} {
-		if _, err := Parse([]byte(withAccount(keys)), Options{}); err == nil || !strings.Contains(err.Error(), why) {
-			t.Errorf("%s: got %v, want %s", keys, err, why)
+		if _, err := Parse([]byte(withAccount(keys)), Options{}); err == nil || !strings.Contains(err.Error(), wantError) {
+			t.Errorf("%s: got %v, want %s", keys, err, wantError)
 		}
 	}
 }
@@ -130,7 +130,7 @@ func TestServers_LeftoverKeysAreReported(t *testing.T) {
 
 // Version 1.0.0 identified a certificate by its SHA-256 thumbprint and signed with PS256, even for
 // AD FS. The current version does not, so only an AD FS client with a certificate needs a fallback.
-func TestAsserters_FallBackOnlyIfTheFormHasChanged(t *testing.T) {
+func TestAsserters_FallBackOnlyIfTheHeaderDiffersFromVersion1(t *testing.T) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)

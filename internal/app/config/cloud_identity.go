@@ -100,7 +100,7 @@ func readAccount(c *checker, e jsonObject, s *Server) {
 		identity.decode(&s.Account.ManagedIdentity)
 		if s.Scope == "" {
 			s.Scope = dicomScope
-			warnAzureGovernment(c, e.path.child("Scope"), s.URL, "the audience of the DICOM service, followed by /.default")
+			warnIfAzureGovernment(c, e.path.child("Scope"), s.URL, "the audience of the DICOM service, followed by /.default")
 		}
 	case ProviderGoogle:
 		readGoogle(c, e, &s.Account)

@@ -57,7 +57,7 @@ func TestServers_AzureGovernmentWarnsAboutPublicCloudDefaults(t *testing.T) {
 
 // Each mistake causes exactly one error, which names the key and the fix.
 func TestServers_WrongTenants(t *testing.T) {
-	for keys, why := range map[string]string{
+	for keys, wantError := range map[string]string{
 		`"TenantId": "common"`:   `TenantId: found "common"; allowed: the tenant's id`,
 		`"TenantId": ""`:         `TenantId: is empty; enter a value, or check that its ${VAR} is set`,
 		`"TenantId": "../x.com"`: `TenantId: found "../x.com"`,
@@ -67,8 +67,8 @@ func TestServers_WrongTenants(t *testing.T) {
 		`"AuthorityHost": "https://login.microsoftonline.us"`:                                                                  `TenantId: is empty`,
 		`"TenantId": "` + tenant + `", "TokenEndpoint": "https://login.microsoftonline.com/` + tenant[:35] + `0/oauth2/token"`: `differs from the tenant in TokenEndpoint`,
 	} {
-		if _, err := Parse([]byte(withEntraClient(keys)), Options{}); err == nil || !strings.Contains(err.Error(), why) || strings.Contains(err.Error(), "\n") {
-			t.Errorf("%s: got\n%v\nwant %s", keys, err, why)
+		if _, err := Parse([]byte(withEntraClient(keys)), Options{}); err == nil || !strings.Contains(err.Error(), wantError) || strings.Contains(err.Error(), "\n") {
+			t.Errorf("%s: got\n%v\nwant %s", keys, err, wantError)
 		}
 	}
 }
@@ -82,7 +82,7 @@ func TestServers_WorkloadIdentity(t *testing.T) {
 		t.Errorf("%+v", s)
 	}
 	if _, err := Parse([]byte(withAccount(``)), pod); err == nil {
-		t.Error("the environment counts without being asked for")
+		t.Error("the environment is used without UseWorkloadIdentity")
 	}
 	pod.Getenv = fakeEnv("AZURE_TENANT_ID", tenant, "AZURE_CLIENT_ID", "pod")
 	_, err := Parse([]byte(withAccount(`, "UseWorkloadIdentity": true`)), pod)
@@ -155,7 +155,7 @@ func TestParse_OldTemplateForGoogle(t *testing.T) {
 
 func TestServers_SmartConfigurationLeadsToTheTokenEndpoint(t *testing.T) {
 	const document = "https://fhir.example.com/r4/.well-known/smart-configuration"
-	text := strings.Replace(withClient(`, "ClientSecret": "a-secret-of-more-than-20-characters"`), `"TokenEndpoint": "https://idp.example.com/token"`, `"SmartConfiguration": "`+document+`"`, 1)
+	text := strings.Replace(withSecretlessClient(`, "ClientSecret": "a-secret-of-more-than-20-characters"`), `"TokenEndpoint": "https://idp.example.com/token"`, `"SmartConfiguration": "`+document+`"`, 1)
 	if s := mustParse(t, text, Options{}).Servers[0]; s.Discovery != BySMART || s.TokenEndpoint != document {
 		t.Errorf("%+v", s)
 	}

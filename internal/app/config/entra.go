@@ -30,7 +30,7 @@ func readTenant(c *checker, e jsonObject, s *Server) {
 		c.addError(e.path.child("TenantId"), InvalidValue, "cannot be used with ProviderType %q; remove one of the two settings", s.Provider)
 	}
 	if authority == "" {
-		warnAzureGovernment(c, e.path.child("AuthorityHost"), s.URL, "https://login.microsoftonline.us")
+		warnIfAzureGovernment(c, e.path.child("AuthorityHost"), s.URL, "https://login.microsoftonline.us")
 	}
 	host, ok := parseEndpointURL(cmp.Or(authority, publicAuthority))
 	e.values["TokenEndpoint"] = publicAuthority // a placeholder that avoids a second error about a missing endpoint
@@ -51,7 +51,7 @@ func readTenant(c *checker, e jsonObject, s *Server) {
 
 // warnIfAzureGovernment warns about an unset key if the archive is in Azure Government, where the
 // key's default is wrong. The warning recommends the value want.
-func warnAzureGovernment(c *checker, at keyPath, archive, want string) {
+func warnIfAzureGovernment(c *checker, at keyPath, archive, want string) {
 	if u, err := url.Parse(strings.ToLower(archive)); err == nil && strings.HasSuffix(u.Hostname(), ".azurehealthcareapis.us") {
 		c.warn(at, "is not set, so the default for Azure's public cloud is used, but Url is in Azure Government; set it to %s", want)
 	}
@@ -86,10 +86,10 @@ func parseEndpointURL(text string) (*url.URL, bool) {
 	return u, ok && (u.Scheme == "https" || netutil.IsLoopback(u.Hostname()))
 }
 
-// readWorkloadIdentity implements UseWorkloadIdentity: it fills in settings from the environment
+// fillFromWorkloadIdentity implements UseWorkloadIdentity: it fills in settings from the environment
 // variables that Azure's webhook injects into a pod. Explicit settings take precedence. It returns
 // false if a required variable is missing.
-func readWorkloadIdentity(c *checker, e jsonObject) (complete bool) {
+func fillFromWorkloadIdentity(c *checker, e jsonObject) (complete bool) {
 	kind := e.values["ProviderType"]
 	if kind != "auto" && kind != "azure" || e.take("UseWorkloadIdentity") != true {
 		return true

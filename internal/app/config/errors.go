@@ -104,7 +104,7 @@ func (p *keyPath) lastPart() *string {
 
 // newMessage returns a message about the value at p. Its type is Warning, which Error embeds, so it
 // serves for errors too.
-func (p keyPath) newWarning(format string, args ...any) Warning {
+func (p keyPath) newMessage(format string, args ...any) Warning {
 	return Warning{Path: p.path, Server: p.server, Key: p.key, Message: fmt.Sprintf(format, args...)}
 }
 
@@ -137,7 +137,7 @@ func (c *checker) suppressErrors(at keyPath) { c.suppressed[at] = true }
 // addError records an error, unless errors about its path are suppressed.
 func (c *checker) addError(at keyPath, code Code, format string, args ...any) {
 	if !c.suppressed[at] {
-		c.errs = append(c.errs, &Error{code, at.newWarning(format, args...)})
+		c.errs = append(c.errs, &Error{code, at.newMessage(format, args...)})
 	}
 }
 
@@ -147,7 +147,7 @@ func (c *checker) addInvalidValue(at keyPath, found, allowed string) {
 }
 
 func (c *checker) warn(at keyPath, format string, args ...any) {
-	c.warnings = append(c.warnings, at.newWarning(format, args...))
+	c.warnings = append(c.warnings, at.newMessage(format, args...))
 }
 
 // warnUnsafe warns about a setting that weakens the protection of secrets, tokens or images.
@@ -160,7 +160,7 @@ func (c *checker) warnUnsafe(at keyPath, format string, args ...any) {
 // The instance's status becomes "degraded".
 func (c *checker) warnDegraded(at keyPath, message string) {
 	c.warnUnsafe(at, "%s", message)
-	c.degraded = append(c.degraded, at.newWarning("%s", message).String())
+	c.degraded = append(c.degraded, at.newMessage("%s", message).String())
 }
 
 // warnOrFailSidecar reports a mistake that Orthanc silently tolerates. For the plugin it is a

@@ -23,12 +23,12 @@ func TestParse_BadInputs(t *testing.T) {
 		{"saved by PowerShell", "\xff\xfe{\x00}\x00", []string{`the file is UTF-16; save it as UTF-8 (PowerShell: Set-Content -Encoding ascii)`}},
 		{"column counts characters", "{\"ä\": x}", []string{`malformed JSON at line 1, column 7: expected a value, such as text in straight double quotes, but found 'x'`}},
 		{"unquoted variable", `{"DicomWeb": {"OAuth": {"Redis": {"Port": ${PORT}}}}}`, []string{`malformed JSON at line 1, column 43: expected a value, such as text in straight double quotes, but found '$'`}},
-		{"endless comment", "{\n/* ", []string{`malformed JSON at line 2, column 1: a comment is not closed with */`}},
+		{"unclosed comment", "{\n/* ", []string{`malformed JSON at line 2, column 1: a comment is not closed with */`}},
 		{"only a comma", `[,]`, []string{`malformed JSON at line 1, column 2: expected a value, such as text in straight double quotes, but found ','`}},
 		{"number out of range", `{"A": 1e999999999}`, []string{`malformed JSON at line 1, column 17: a number is out of range`}},
 		{"no object", `[]`, []string{`the file does not contain a JSON object; it must start with {`}},
 		{"too deep", strings.Repeat("[", 2000) + strings.Repeat("]", 2000), []string{`malformed JSON at line 1, column 1001: objects and arrays are nested more than 1000 levels deep`}},
-		{"a number that Orthanc does not take", `{"A": .5}`, []string{`malformed JSON at line 1, column 7: expected a value, such as text in straight double quotes, but found '.'`}},
+		{"a number that Orthanc rejects", `{"A": .5}`, []string{`malformed JSON at line 1, column 7: expected a value, such as text in straight double quotes, but found '.'`}},
 		{"two sections", `{"DicomWeb": {"OAuth": {}}, "DicomWebOAuth": {}}`, []string{`found both "DicomWeb.OAuth" and "DicomWebOAuth"; keep one`}},
 		{"two sections, one of them off", `{"DicomWeb": {"OAuth": {"Enabled": false}}, "DicomWebOAuth": {}}`, []string{`found both "DicomWeb.OAuth" and "DicomWebOAuth"; keep one`}},
 		{"two sections that differ in case", `{"DicomWeb": {"OAuth": {}, "Oauth": {}}}`, []string{`found both "DicomWeb.OAuth" and "DicomWeb.Oauth"; keep one`}},
@@ -42,14 +42,14 @@ func TestParse_BadInputs(t *testing.T) {
 		{"unknown key in Redis", withServer(``, `"Redis": {"Hots": "x"}, `), []string{`DicomWeb.OAuth.Redis: unknown key "Hots", did you mean "Host"?`}},
 		{"unknown key in TLS", withServer(``, `"Gossip": {"TLS": {"CAFiles": "x"}}, `), []string{`DicomWeb.OAuth.Gossip.TLS: unknown key "CAFiles", did you mean "CAFile"?`}},
 		{"unknown key in resilience", withServer(`"ResilienceConfig": {"RetryMaxAttempt": 2}, `, ``), []string{pacs + `ResilienceConfig: unknown key "RetryMaxAttempt", did you mean "RetryMaxAttempts"?`}},
-		{"key like no other", withServer(``, `"Proxy": {"Frobnicate": 1}, `), []string{`DicomWeb.OAuth.Proxy: unknown key "Frobnicate"; allowed: ReplayBytes, ReplayTotalBytes, TimeoutSeconds`}},
+		{"key without a near match", withServer(``, `"Proxy": {"Frobnicate": 1}, `), []string{`DicomWeb.OAuth.Proxy: unknown key "Frobnicate"; allowed: ReplayBytes, ReplayTotalBytes, TimeoutSeconds`}},
 		{"server key in the section", withServer(``, `"ClientSecret": "hush", `), []string{`DicomWeb.OAuth: unknown key "ClientSecret"; move it into an entry of Servers`}},
 		{"Redis key in the section", withServer(``, `"MasterName": "m", `), []string{`DicomWeb.OAuth: unknown key "MasterName"; move it into Redis`}},
 		{"key of Orthanc's own servers", withServer(`"Username": "x", `, ``), []string{pacs + `unknown key "Username"; run "orthanc-oauth schema" to list the keys of a server`}},
 		{"server in the section", withSection(`"archive": {"Url": "https://d.example.com"}`), []string{`DicomWeb.OAuth: unknown key "archive"; if this is a server, move it into Servers`}},
 		{"section key in a server", withServer(`"CacheBackend": "redis", `, ``), []string{pacs + `unknown key "CacheBackend"; move it to the same level as Servers`}},
 		{"both spellings", withServer(``, `"CacheType": "redis", "CacheBackend": "redis", `), []string{`DicomWeb.OAuth: found both "CacheBackend" and its old name "CacheType"; remove the old one`}},
-		{"both switches", withServer(``, `"Enable": true, "Enabled": true, `), []string{`DicomWeb.OAuth: found both "Enabled" and "Enable"; keep one`}},
+		{"Enable and Enabled", withServer(``, `"Enable": true, "Enabled": true, `), []string{`DicomWeb.OAuth: found both "Enabled" and "Enable"; keep one`}},
 		{"RedisUrl and Redis", withServer(``, `"RedisUrl": "redis://h", "Redis": {}, `), []string{`DicomWeb.OAuth: found both "Redis" and its old name "RedisUrl"; remove the old one`}},
 
 		// Types.
@@ -61,8 +61,8 @@ func TestParse_BadInputs(t *testing.T) {
 		{"fraction", withServer(`"TokenRefreshBufferSeconds": 1.5, `, ``), []string{pacs + `TokenRefreshBufferSeconds: found 1.5; allowed: an integer from 0 to 86400`}},
 		{"string for a boolean", withServer(``, `"EnableMetrics": "yes", `), []string{`DicomWeb.OAuth.EnableMetrics: found "yes"; allowed: true or false`}},
 		{"null", withServer(``, `"Proxy": null, `), []string{`DicomWeb.OAuth.Proxy: found null; allowed: an object`}},
-		{"word of no list", withServer(`"AuthStyle": "Digest", `, ``), []string{pacs + `AuthStyle: found "Digest"; allowed: "auto", "basic", "post", "basic_raw", "private_key_jwt", "client_secret_jwt", "assertion_file", "tls_client_auth"`}},
-		{"raw Basic cannot say a colon", withSection(`"Servers": {"pacs": {"Url": "https://d.example.com", "TokenEndpoint": "https://i.example.com", "ClientId": "a:b", "ClientSecret": "hush-hush-hush-hush-hush", "AuthStyle": "basic_raw"}}`), []string{
+		{"value outside the enum", withServer(`"AuthStyle": "Digest", `, ``), []string{pacs + `AuthStyle: found "Digest"; allowed: "auto", "basic", "post", "basic_raw", "private_key_jwt", "client_secret_jwt", "assertion_file", "tls_client_auth"`}},
+		{"colon in a client id with raw Basic", withSection(`"Servers": {"pacs": {"Url": "https://d.example.com", "TokenEndpoint": "https://i.example.com", "ClientId": "a:b", "ClientSecret": "hush-hush-hush-hush-hush", "AuthStyle": "basic_raw"}}`), []string{
 			`DicomWeb.OAuth.Servers "pacs": AuthStyle: "basic_raw" cannot send a ClientId that contains a colon; use "basic" or "post"`,
 		}},
 		{"secret of a wrong type", withSection(`"Servers": {"pacs": {"Url": "https://d.example.com", "ClientSecret": true}}`), []string{
@@ -100,7 +100,7 @@ func TestParse_BadInputs(t *testing.T) {
 			`DicomWeb.OAuth.Servers "b": ClientId: is missing`,
 			`DicomWeb.OAuth.Servers "b": Url: found "x"; allowed: an absolute http or https URL without user, query or fragment`,
 		}},
-		{"a key like no other hides nothing", withSection(`"Servers": {"pacs": {"Url": "https://d.example.com", "TokenEndpoint": "https://i.example.com", "ClientId": "c", "Frobnicate": 1, "Quux": 2}}`), []string{
+		{"an unknown key hides no other error", withSection(`"Servers": {"pacs": {"Url": "https://d.example.com", "TokenEndpoint": "https://i.example.com", "ClientId": "c", "Frobnicate": 1, "Quux": 2}}`), []string{
 			`DicomWeb.OAuth.Servers "pacs": unknown key "Frobnicate"; run "orthanc-oauth schema" to list the keys of a server`,
 			`DicomWeb.OAuth.Servers "pacs": unknown key "Quux"; run "orthanc-oauth schema" to list the keys of a server`,
 			`DicomWeb.OAuth.Servers "pacs": one of "ClientSecret", "ClientSecretFile", "ClientSecretEnv" is required`,
@@ -122,7 +122,7 @@ func TestParse_BadInputs(t *testing.T) {
 		{"empty CA", withServer(`"VerifySSL": "", `, ``), []string{pacs + `VerifySSL: is empty; enter a value, or check that its ${VAR} is set`}},
 
 		// Servers.
-		{"two of one name", withSection(`"Servers": [{"Name": "pacs", ` + minimalServer + `}, {"Name": "pacs", ` + minimalServer + `}]`), []string{`DicomWeb.OAuth.Servers[1] "pacs": Name: two servers have this name; rename one of them`}},
+		{"duplicate server name", withSection(`"Servers": [{"Name": "pacs", ` + minimalServer + `}, {"Name": "pacs", ` + minimalServer + `}]`), []string{`DicomWeb.OAuth.Servers[1] "pacs": Name: two servers have this name; rename one of them`}},
 		{"slash in a name", withSection(`"Servers": {"a/b": {` + minimalServer + `}}`), []string{`DicomWeb.OAuth.Servers "a/b": Name: found "a/b"; allowed: 1 to 64 of the characters A-Z a-z 0-9 - _ . and the space, without a dot at the start or a space at either end`}},
 		{"dot segment as a name", withSection(`"Servers": {"..": {` + minimalServer + `}}`), []string{`DicomWeb.OAuth.Servers "..": Name: found ".."; allowed: 1 to 64 of the characters A-Z a-z 0-9 - _ . and the space, without a dot at the start or a space at either end`}},
 		{"key and name differ", withSection(`"Servers": {"a": {"Name": "b", ` + minimalServer + `}}`), []string{`DicomWeb.OAuth.Servers "a": Name: differs from the name under which this server is listed; remove Name`}},
@@ -146,10 +146,10 @@ func TestParse_BadInputs(t *testing.T) {
 		}},
 		{"cluster with a database", withServer(``, `"CacheBackend": "redis", "Redis": {"Mode": "cluster", "DB": 1}, `), []string{`DicomWeb.OAuth.Redis.DB: found 1; allowed: 0 in Mode "cluster"`}},
 		{"addresses of a single Redis", withServer(``, `"CacheBackend": "redis", "Redis": {"Addrs": ["127.0.0.1:1"]}, `), []string{`DicomWeb.OAuth.Redis.Addrs: can only be used with Mode "sentinel" or "cluster"; change Mode, or use Host and Port`}},
-		{"open cluster", withServer(``, `"CacheBackend": "redis", "Redis": {"Mode": "cluster", "Addrs": ["r:6379"]}, `), []string{`DicomWeb.OAuth.Redis: Redis is on another machine and is used without TLS or a password; set SSL and Password, or set AllowInsecure to accept the risk`}},
-		{"open Redis, a default written out", withServer(``, `"CacheBackend": "redis", "Redis": {"Host": "10.0.0.3", "Mode": "single"}, `), []string{`DicomWeb.OAuth.Redis: Redis is on another machine and is used without TLS or a password; set SSL and Password, or set AllowInsecure to accept the risk`}},
-		{"open Redis, a newer timeout", withServer(``, `"CacheBackend": "redis", "Redis": {"Host": "10.0.0.3", "Port": 6379, "ReadTimeoutMs": 500}, `), []string{`DicomWeb.OAuth.Redis: Redis is on another machine and is used without TLS or a password; set SSL and Password, or set AllowInsecure to accept the risk`}},
-		{"open Redis, a user and no password", withServer(``, `"CacheBackend": "redis", "Redis": {"Host": "10.0.0.3", "Username": "u"}, `), []string{`DicomWeb.OAuth.Redis: Redis is on another machine and is used without TLS or a password; set SSL and Password, or set AllowInsecure to accept the risk`}},
+		{"unprotected cluster", withServer(``, `"CacheBackend": "redis", "Redis": {"Mode": "cluster", "Addrs": ["r:6379"]}, `), []string{`DicomWeb.OAuth.Redis: Redis is on another machine and is used without TLS or a password; set SSL and Password, or set AllowInsecure to accept the risk`}},
+		{"unprotected Redis, a default written out", withServer(``, `"CacheBackend": "redis", "Redis": {"Host": "10.0.0.3", "Mode": "single"}, `), []string{`DicomWeb.OAuth.Redis: Redis is on another machine and is used without TLS or a password; set SSL and Password, or set AllowInsecure to accept the risk`}},
+		{"unprotected Redis, a newer timeout", withServer(``, `"CacheBackend": "redis", "Redis": {"Host": "10.0.0.3", "Port": 6379, "ReadTimeoutMs": 500}, `), []string{`DicomWeb.OAuth.Redis: Redis is on another machine and is used without TLS or a password; set SSL and Password, or set AllowInsecure to accept the risk`}},
+		{"unprotected Redis, a user and no password", withServer(``, `"CacheBackend": "redis", "Redis": {"Host": "10.0.0.3", "Username": "u"}, `), []string{`DicomWeb.OAuth.Redis: Redis is on another machine and is used without TLS or a password; set SSL and Password, or set AllowInsecure to accept the risk`}},
 		{"CA without TLS", withServer(``, `"CacheBackend": "redis", "Redis": {"ServerName": "x"}, `), []string{`DicomWeb.OAuth.Redis.SSL: is false, but CAFile, CertFile, KeyFile or ServerName is set; set SSL to true, or remove those settings`}},
 		{"half a client certificate", withServer(``, `"CacheBackend": "redis", "Redis": {"SSL": true, "CertFile": "x"}, `), []string{`DicomWeb.OAuth.Redis: CertFile and KeyFile must both be set, but one of them is missing or empty`}},
 
@@ -168,18 +168,18 @@ func TestParse_BadInputs(t *testing.T) {
 			`DicomWeb.OAuth.Gossip.Peers[4]: found "_gossip._tcp.x:1"; allowed: an SRV name without a port, because its DNS records supply the port`,
 		}},
 		{"prefixes", withServer(``, `"CacheBackend": "gossip", "Gossip": {"BindAddr": "::1", "AllowedCIDRs": ["10.0.0.1"]}, `), []string{`DicomWeb.OAuth.Gossip.AllowedCIDRs[0]: found "10.0.0.1"; allowed: a network such as 10.0.0.0/8`}},
-		{"half a PKI", withServer(``, `"CacheBackend": "gossip", "Gossip": {"BindAddr": "::1", "TLS": {"CAFile": "x"}}, `), []string{`DicomWeb.OAuth.Gossip.TLS: CAFile, CertFile and KeyFile must all be set, but one of them is missing or empty`}},
+		{"incomplete PKI", withServer(``, `"CacheBackend": "gossip", "Gossip": {"BindAddr": "::1", "TLS": {"CAFile": "x"}}, `), []string{`DicomWeb.OAuth.Gossip.TLS: CAFile, CertFile and KeyFile must all be set, but one of them is missing or empty`}},
 
 		// The rest.
 		{"replay bounds", withServer(``, `"Proxy": {"ReplayBytes": 100, "ReplayTotalBytes": 10}, `), []string{`DicomWeb.OAuth.Proxy.ReplayTotalBytes: found 10; allowed: at least ReplayBytes (100)`}},
-		{"no version", withServer(``, `"ConfigVersion": "3.0", `), []string{`DicomWeb.OAuth.ConfigVersion: found "3.0"; allowed: "1.0", "2.0"`}},
+		{"unknown version", withServer(``, `"ConfigVersion": "3.0", `), []string{`DicomWeb.OAuth.ConfigVersion: found "3.0"; allowed: "1.0", "2.0"`}},
 		{"legacy section in messages", `{"DicomWebOAuth": {"Servers": {"pacs": {"Url": true}}}}`, []string{
 			`DicomWebOAuth.Servers "pacs": Url: found true; allowed: an absolute http or https URL without user, query or fragment`,
 			`DicomWebOAuth.Servers "pacs": TokenEndpoint: is missing`,
 			`DicomWebOAuth.Servers "pacs": ClientId: is missing`,
 			`DicomWebOAuth.Servers "pacs": one of "ClientSecret", "ClientSecretFile", "ClientSecretEnv" is required`,
 		}},
-		{"section alone in messages", `{"Servers": {"pacs": {"Url": true}}, "Servres": 1}`, []string{
+		{"bare section in messages", `{"Servers": {"pacs": {"Url": true}}, "Servres": 1}`, []string{
 			`unknown key "Servres", did you mean "Servers"?`,
 			`Servers "pacs": Url: found true; allowed: an absolute http or https URL without user, query or fragment`,
 			`Servers "pacs": TokenEndpoint: is missing`,

@@ -40,9 +40,9 @@ func ReadAgain(paths ...string) ([]File, error) { return readPaths(paths, readRe
 
 // readPaths reads files and folders. If paths names just one file, it reads that file with
 // readSingleFile.
-func readPaths(paths []string, readOnlyFile func(path string) ([]byte, error)) (files []File, err error) {
+func readPaths(paths []string, readSingleFile func(path string) ([]byte, error)) (files []File, err error) {
 	if len(paths) == 1 && !isFolder(paths[0]) {
-		text, err := readOnlyFile(paths[0])
+		text, err := readSingleFile(paths[0])
 		return []File{{Text: text}}, err
 	}
 	for _, path := range paths {
@@ -108,7 +108,7 @@ func mergeFiles(files []File, opts Options) (parsedJSON, error) {
 		return readJSON(files[0].Text, opts)
 	}
 	whole, from := map[string]any{}, map[string]string{}
-	var newer, tolerated []string
+	var rejected, tolerated []string
 	for _, f := range files {
 		part, err := readJSON(f.Text, opts)
 		if err != nil {
@@ -118,8 +118,8 @@ func mergeFiles(files []File, opts Options) (parsedJSON, error) {
 		if !ok {
 			return parsedJSON{}, fmt.Errorf("file %q does not contain a JSON object; it must start with {", f.Name)
 		}
-		for _, text := range part.rejectedByNewer {
-			newer = append(newer, fmt.Sprintf("file %q: %s", f.Name, text))
+		for _, text := range part.rejectedByNewerOrthanc {
+			rejected = append(rejected, fmt.Sprintf("file %q: %s", f.Name, text))
 		}
 		for _, text := range part.tolerated {
 			tolerated = append(tolerated, fmt.Sprintf("file %q: %s", f.Name, text))
@@ -131,7 +131,7 @@ func mergeFiles(files []File, opts Options) (parsedJSON, error) {
 			whole[key], from[key] = object[key], f.Name
 		}
 	}
-	return parsedJSON{tree: whole, rejectedByNewer: newer, toleratedInParts: tolerated}, nil
+	return parsedJSON{tree: whole, rejectedByNewerOrthanc: rejected, toleratedInParts: tolerated}, nil
 }
 
 // SetsNothing reports whether a file is readable and has no keys, such as a packaged example that

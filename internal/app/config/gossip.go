@@ -35,7 +35,7 @@ type PeerTLS struct {
 func readGossip(c *checker, e jsonObject) (g Gossip) {
 	e.decode(&g)
 	g.Secrets = readKeyRing(c, e)
-	g.AllowedCIDRs = readPrefixes(c, e.path.child("AllowedCIDRs"), stringsOf(e.take("AllowedCIDRs")))
+	g.AllowedCIDRs = parseCIDRs(c, e.path.child("AllowedCIDRs"), stringsOf(e.take("AllowedCIDRs")))
 	checkIP(c, e.path.child("BindAddr"), g.BindAddr)
 	if g.AdvertiseAddr != "" {
 		checkIP(c, e.path.child("AdvertiseAddr"), g.AdvertiseAddr)
@@ -66,7 +66,7 @@ func readKeyRing(c *checker, e jsonObject) (ring KeyRing) {
 	return ring
 }
 
-func readPrefixes(c *checker, at keyPath, texts []string) (prefixes []netip.Prefix) {
+func parseCIDRs(c *checker, at keyPath, texts []string) (prefixes []netip.Prefix) {
 	for i, text := range texts {
 		prefix, err := netip.ParsePrefix(text)
 		if err != nil {
@@ -86,7 +86,7 @@ func checkIP(c *checker, at keyPath, addr string) {
 
 func checkPeers(c *checker, at keyPath, peers []string) {
 	for i, peer := range peers {
-		host, ok := splitAddr(peer)
+		host, ok := hostOfAddr(peer)
 		switch {
 		case ok && netutil.IsSRVName(host):
 			c.addInvalidValue(at.item(i), quoteTruncated(peer), "an SRV name without a port, because its DNS records supply the port")

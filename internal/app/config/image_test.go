@@ -18,7 +18,7 @@ const imageFile = "../../../deploy/image/orthanc/env-var-non-standards-oauth.jso
 func TestDocs_ImageKnowsEveryKey(t *testing.T) {
 	root := sectionSchema
 	names := map[string]string{"ORTHANC__DICOM_WEB_OAUTH": topLevelSectionPath}
-	nameVariables(names, "ORTHANC__DICOM_WEB_OAUTH", topLevelSectionPath, root)
+	addVariableNames(names, "ORTHANC__DICOM_WEB_OAUTH", topLevelSectionPath, root)
 	table, err := json.MarshalIndent(names, "", "  ")
 	if err != nil {
 		t.Fatal(err)
@@ -34,14 +34,14 @@ func TestDocs_ImageKnowsEveryKey(t *testing.T) {
 	}
 }
 
-func nameVariables(names map[string]string, variable, path string, p *schemaProperty) {
+func addVariableNames(names map[string]string, variable, path string, p *schemaProperty) {
 	for key, sub := range p.Properties {
 		if sub.Sidecar {
 			continue
 		}
-		variable, path := variable+"__"+variableOf(key), path+"."+key
+		variable, path := variable+"__"+upperSnakeCase(key), path+"."+key
 		names[variable] = path
-		nameVariables(names, variable, path, sub)
+		addVariableNames(names, variable, path, sub)
 	}
 }
 
@@ -50,8 +50,8 @@ var (
 	wordBegins = regexp.MustCompile(`([A-Z])([A-Z][a-z]{2})`)
 )
 
-// variableOf converts a key to upper snake case: CAFile becomes CA_FILE, and AllowedCIDRs becomes
+// upperSnakeCase converts a key to upper snake case: CAFile becomes CA_FILE, and AllowedCIDRs becomes
 // ALLOWED_CIDRS.
-func variableOf(key string) string {
+func upperSnakeCase(key string) string {
 	return strings.ToUpper(wordBegins.ReplaceAllString(wordEnds.ReplaceAllString(key, "${1}_$2"), "${1}_$2"))
 }

@@ -25,8 +25,8 @@ const (
 // parsedJSON is a parsed file, with messages about its mistakes. tolerated lists the mistakes that
 // every Orthanc silently accepts, and rejectedByNewerOrthanc those that only older versions accept.
 type parsedJSON struct {
-	tree                       any
-	tolerated, rejectedByNewer []string
+	tree                              any
+	tolerated, rejectedByNewerOrthanc []string
 	// toleratedInParts is used instead of tolerated if the configuration has several files. For a
 	// sidecar, the mistakes in tolerated are errors. These are only warnings, because released
 	// sidecars accept them in such a configuration.
@@ -61,7 +61,7 @@ func readJSON(raw []byte, opts Options) (parsedJSON, error) {
 	if problems := r.problems.all(); len(problems) > 0 {
 		return parsedJSON{tree: tree}, errors.New(strings.Join(problems, "; "))
 	}
-	return parsedJSON{tree: tree, tolerated: r.tolerated.all(), rejectedByNewer: r.rejectedByNewer}, nil
+	return parsedJSON{tree: tree, tolerated: r.tolerated.all(), rejectedByNewerOrthanc: r.rejectedByNewerOrthanc}, nil
 }
 
 // checkSyntax cuts off any text after the top-level value, and returns other syntax errors with
@@ -85,7 +85,7 @@ func (r *treeReader) checkSyntax(opts Options) error {
 		}
 		return errors.New(problem)
 	}
-	r.report(&r.tolerated, at, "there is text after the end of the JSON, which Orthanc ignores; remove it, or check for an extra closing brace")
+	r.addMessageAt(&r.tolerated, at, "there is text after the end of the JSON, which Orthanc ignores; remove it, or check for an extra closing brace")
 	r.current = r.current[:at]
 	return nil
 }

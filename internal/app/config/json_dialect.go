@@ -23,7 +23,7 @@ func (t *sourceText) toStrictJSON() {
 		case isJSONSpace(first):
 			continue
 		case isComment(token):
-			overwrite(token, nil)
+			overwritePadded(token, nil)
 			continue
 		case first == '"':
 			if bytes.ContainsFunc(token, isControl) && isClosedString(token) {
@@ -33,11 +33,11 @@ func (t *sourceText) toStrictJSON() {
 		case (first == ']' || first == '}') && trailingComma >= 0:
 			text[trailingComma] = ' '
 		case startsNumber(first):
-			overwrite(token, strictNumber(token))
+			overwritePadded(token, strictNumber(token))
 		case bytes.HasPrefix(token, []byte(unsetMarker)):
 			// Orthanc substitutes nothing for an unset variable outside a string, so the value is missing.
-			t.report(&t.problems, start, "%s", unsetVariableMessage(strings.Trim(string(token), unsetMarker)))
-			overwrite(token, []byte("null"))
+			t.addMessageAt(&t.problems, start, "%s", unsetVariableMessage(strings.Trim(string(token), unsetMarker)))
+			overwritePadded(token, []byte("null"))
 		}
 		if trailingComma = -1; first == ',' && previous != '[' && previous != '{' && previous != ',' {
 			trailingComma = start
@@ -105,9 +105,9 @@ func isControl(r rune) bool { return r < ' ' }
 
 func startsNumber(b byte) bool { return b == '-' || b == '+' || '0' <= b && b <= '9' }
 
-// overwrite replaces token in place by replacement, which must not be longer, and pads it with
+// overwritePadded replaces token in place by replacement, which must not be longer, and pads it with
 // spaces.
-func overwrite(token, replacement []byte) {
+func overwritePadded(token, replacement []byte) {
 	for i := copy(token, replacement); i < len(token); i++ {
 		token[i] = ' '
 	}
@@ -130,8 +130,8 @@ func strictNumber(token []byte) []byte {
 // noteControlCharacter records that the string at offset start contains a control character. Only
 // the first such string in a file is recorded.
 func (t *sourceText) noteControlCharacter(start int) {
-	if len(t.rejectedByNewer) == 0 {
-		t.rejectedByNewer = []string{t.malformedMessage(start, `a string contains a line break or a tab, which newer versions of Orthanc reject; write \n or \t instead`)}
+	if len(t.rejectedByNewerOrthanc) == 0 {
+		t.rejectedByNewerOrthanc = []string{t.malformedMessage(start, `a string contains a line break or a tab, which newer versions of Orthanc reject; write \n or \t instead`)}
 	}
 }
 

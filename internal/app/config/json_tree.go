@@ -70,7 +70,7 @@ func (r *treeReader) consume(bracket byte) bool {
 
 func (r *treeReader) readValue(depth int) any {
 	if depth == maxDepth+1 {
-		r.report(&r.problems, r.offset-1, "objects and arrays are nested more than %d levels deep", maxDepth)
+		r.addMessageAt(&r.problems, r.offset-1, "objects and arrays are nested more than %d levels deep", maxDepth)
 	}
 	switch {
 	case r.consume('{'):
@@ -81,7 +81,7 @@ func (r *treeReader) readValue(depth int) any {
 	value := r.readScalar()
 	// Reject a huge exponent here, before other code computes with the number.
 	if n, ok := value.(json.Number); ok && math.IsInf(toFloat(n), 0) {
-		r.report(&r.problems, r.offset-1, "a number is out of range")
+		r.addMessageAt(&r.problems, r.offset-1, "a number is out of range")
 	}
 	return value
 }
@@ -100,7 +100,7 @@ func (r *treeReader) readObject(depth int) map[string]any {
 	for !r.consume('}') {
 		key := stripUnsetVariables(valueOr(r.readScalar(), ""))
 		if _, twice := object[key]; twice {
-			r.report(&r.tolerated, r.offset-1, "key %v appears twice in the same object; Orthanc uses the last one, so remove the other", quotedText(key))
+			r.addMessageAt(&r.tolerated, r.offset-1, "key %v appears twice in the same object; Orthanc uses the last one, so remove the other", quotedText(key))
 		}
 		object[key] = r.readValue(depth)
 	}

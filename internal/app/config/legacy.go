@@ -163,10 +163,10 @@ func parseRedisURL(text string) (map[string]any, bool) {
 		redis["Username"] = name
 	}
 	redis["Password"], _ = u.User.Password()
-	return redis, setNumber(redis, "Port", u.Port()) && setNumber(redis, "DB", db)
+	return redis, setNumberIfGiven(redis, "Port", u.Port()) && setNumberIfGiven(redis, "DB", db)
 }
 
-func setNumber(object map[string]any, key, text string) bool {
+func setNumberIfGiven(object map[string]any, key, text string) bool {
 	if text == "" {
 		return true
 	}

@@ -15,7 +15,7 @@ import (
 func migrateLegacyCloudServer(c *checker, e jsonObject) {
 	switch strings.ToLower(valueOr(e.values["ProviderType"], "")) {
 	case ProviderManagedIdentity:
-		if dropEndpoint(e, "microsoftonline.com") {
+		if dropEndpointInDomain(e, "microsoftonline.com") {
 			c.warn(e.path.child("TokenEndpoint"), "has no effect, because a managed identity gets its tokens from Azure directly; remove it")
 		}
 	case ProviderAWS:
@@ -29,7 +29,7 @@ func migrateLegacyCloudServer(c *checker, e jsonObject) {
 var healthImagingNativeURL = regexp.MustCompile(`^https://(?:runtime-)?medical-imaging\.([a-z0-9-]+)\.amazonaws\.com/datastore/([0-9a-z]{32})(?:/imageSet)?/?$`)
 
 func migrateLegacyAWS(c *checker, e jsonObject) {
-	if dropEndpoint(e, "amazonaws.com") {
+	if dropEndpointInDomain(e, "amazonaws.com") {
 		c.warn(e.path.child("TokenEndpoint"), "has no effect, because requests to AWS are signed and need no token endpoint; remove it")
 	}
 	for _, key := range [][2]string{{"ClientId", "AccessKeyId"}, {"ClientSecret", "SecretAccessKey"}, {"ClientSecretFile", "SecretAccessKeyFile"}} {
@@ -47,7 +47,7 @@ func migrateLegacyAWS(c *checker, e jsonObject) {
 }
 
 func migrateLegacyGoogle(c *checker, e jsonObject) {
-	dropEndpoint(e, "googleapis.com")
+	dropEndpointInDomain(e, "googleapis.com")
 	if client := append([]string{"ClientId"}, clientSecretKeys...); slices.ContainsFunc(client, e.has) {
 		e.deleteKeys(client...)
 		c.addError(e.path.child("ClientId"), InvalidValue,
@@ -57,7 +57,7 @@ func migrateLegacyGoogle(c *checker, e jsonObject) {
 
 // dropEndpointInDomain removes TokenEndpoint if its host is in the given domain, and reports
 // whether it did. Callers pass the domain of a cloud whose kind of login needs no token endpoint.
-func dropEndpoint(e jsonObject, domain string) bool {
+func dropEndpointInDomain(e jsonObject, domain string) bool {
 	u, err := url.Parse(valueOr(e.values["TokenEndpoint"], ""))
 	if err != nil || !strings.HasSuffix("."+u.Hostname(), "."+domain) {
 		return false

@@ -45,7 +45,7 @@ func TestParse_OwnServersOverrideGoogleCloudPluginAccounts(t *testing.T) {
 		t.Errorf("%+v", cfg.Servers)
 	}
 	if cfg = mustParse(t, withGooglePlugin(authorizedUserJSON, `"DicomWebOAuth": {"Enabled": false}, `), Options{}); cfg.IdleReason == "" {
-		t.Error("a section that is off serves")
+		t.Error("a disabled section is not idle")
 	}
 }
 

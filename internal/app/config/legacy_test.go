@@ -49,7 +49,7 @@ func TestParse_AcceptsThePythonPluginsDocumentedExamples(t *testing.T) {
 			BackendMemory, nil,
 		},
 		{
-			"a root level of somebody else", `{"LogLevel": {"core": 1}, "DicomWeb": {"OAuth": {"Servers": {"a": {` + server + `}}}}}`,
+			"a root LogLevel for another program", `{"LogLevel": {"core": 1}, "DicomWeb": {"OAuth": {"Servers": {"a": {` + server + `}}}}}`,
 			BackendMemory,
 			[]string{`LogLevel: found an object at the top level of the file, which is ignored; allowed: "debug", "info", "warn", "warning", "error", "critical", "default"`},
 		},
@@ -72,7 +72,7 @@ func TestParse_AcceptsThePythonPluginsDocumentedExamples(t *testing.T) {
 			},
 		},
 		{
-			"values that ask for nothing", `{"DicomWeb": {"OAuth": {"DisableJWTValidation": true, "Servers": {"a": {` + server + `,
+			"values that enable no feature", `{"DicomWeb": {"OAuth": {"DisableJWTValidation": true, "Servers": {"a": {` + server + `,
 			"UseManagedIdentity": false, "TenantId": "", "Mode": "proxy"}}}}}`,
 			BackendMemory,
 			[]string{
@@ -114,11 +114,11 @@ func TestParse_RefusesUnsupportedFeatures(t *testing.T) {
 
 // wantParseError checks that parsing text fails with exactly one error, which starts with where and
 // ends with why.
-func wantParseError(t *testing.T, text, where, why string) {
+func wantParseError(t *testing.T, text, wantPrefix, wantSuffix string) {
 	t.Helper()
 	_, err := Parse([]byte(text), Options{})
-	if err == nil || !strings.HasPrefix(err.Error(), where) || !strings.HasSuffix(err.Error(), why) || strings.Contains(err.Error(), "\n") {
-		t.Errorf("got\n%v\nwant\n%s...%s", err, where, why)
+	if err == nil || !strings.HasPrefix(err.Error(), wantPrefix) || !strings.HasSuffix(err.Error(), wantSuffix) || strings.Contains(err.Error(), "\n") {
+		t.Errorf("got\n%v\nwant\n%s...%s", err, wantPrefix, wantSuffix)
 	}
 }
 

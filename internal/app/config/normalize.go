@@ -61,7 +61,7 @@ func (n normalizer) convertServersToArray() {
 // checkStrings reports unset variables and removes them, as Orthanc does. It also warns about
 // invalid UTF-8, which older editors produce, because the intended characters cannot be recovered.
 func (n normalizer) checkStrings() {
-	n.visitStrings(n.section.values, n.section.path, isDamaged, func(text string, at keyPath) {
+	n.visitStrings(n.section.values, n.section.path, hasUnsetVariableOrBadUTF8, func(text string, at keyPath) {
 		for _, variable := range unsetVariable.FindAllStringSubmatch(text, -1) {
 			n.warnOrFailSidecar(at, MissingVariable, unsetVariableMessage(variable[1]))
 		}
@@ -76,8 +76,8 @@ func (n normalizer) checkStrings() {
 	stripUnsetVariablesIn(n.root)
 }
 
-// isDamaged reports whether a string contains an unset variable or invalid UTF-8.
-func isDamaged(text string) bool {
+// hasUnsetVariableOrBadUTF8 reports whether a string contains an unset variable or invalid UTF-8.
+func hasUnsetVariableOrBadUTF8(text string) bool {
 	return strings.Contains(text, unsetMarker) || strings.ContainsRune(text, utf8.RuneError)
 }
 

@@ -36,16 +36,16 @@ func readOrthanc(c *checker, root map[string]any) Orthanc {
 	port := valueOr(root["HttpPort"], json.Number("8042")).String()
 	return Orthanc{
 		DicomWebEnabled:     valueOr(dicomWeb["Enable"], true),
-		DicomWebRoot:        withSlashes(valueOr(dicomWeb["Root"], "/dicom-web/")),
+		DicomWebRoot:        withOuterSlashes(valueOr(dicomWeb["Root"], "/dicom-web/")),
 		ServersInDatabase:   valueOr(dicomWeb["ServersInDatabase"], false),
-		DicomWebServers:     dicomWebServers(objectAt(dicomWeb, "Servers")),
+		DicomWebServers:     dicomWebServerURLs(objectAt(dicomWeb, "Servers")),
 		HTTPProxy:           NewSecret(valueOr(root["HttpProxy"], "")),
 		HTTPSVerifyPeers:    valueOr(root["HttpsVerifyPeers"], true),
 		HTTPSCACertificates: c.resolveAndTrack(keyPath{path: "HttpsCACertificates"}, valueOr(root["HttpsCACertificates"], ""), publicFile),
 		StorageDirectory:    c.resolvePath(keyPath{path: "StorageDirectory"}, valueOr(root["StorageDirectory"], "")),
 		HTTPPort:            port,
 		Page:                remoteSchemeAndPort(root, port),
-		TokenNames:          tokenNames(objectAt(root, "Authorization")),
+		TokenNames:          authorizationTokenNames(objectAt(root, "Authorization")),
 	}
 }
 
@@ -60,9 +60,9 @@ func remoteSchemeAndPort(root map[string]any, port string) string {
 	return "http:" + port
 }
 
-// tokenNames returns the names of the headers and query arguments that carry tokens for Orthanc's
+// authorizationTokenNames returns the names of the headers and query arguments that carry tokens for Orthanc's
 // authorization plugin, or nil if that plugin has no section.
-func tokenNames(section map[string]any) []string {
+func authorizationTokenNames(section map[string]any) []string {
 	if section == nil {
 		return nil
 	}
@@ -70,17 +70,17 @@ func tokenNames(section map[string]any) []string {
 	return slices.Concat(stringsOf(listAt(section, "TokenHttpHeaders")), stringsOf(listAt(section, "TokenGetArguments")), []string{standard})
 }
 
-func withSlashes(root string) string {
+func withOuterSlashes(root string) string {
 	if root = strings.Trim(root, "/"); root == "" {
 		return "/"
 	}
 	return "/" + root + "/"
 }
 
-// dicomWebServers returns the URL of each of Orthanc's DICOMweb servers, without credentials. It
+// dicomWebServerURLs returns the URL of each of Orthanc's DICOMweb servers, without credentials. It
 // accepts both forms that the DICOMweb plugin accepts: an array that begins with the URL, or an
 // object with Url.
-func dicomWebServers(servers map[string]any) map[string]string {
+func dicomWebServerURLs(servers map[string]any) map[string]string {
 	urls := make(map[string]string, len(servers))
 	for name, server := range servers {
 		text := cmp.Or(valueOr(objectAt(server)["Url"], ""), valueOr(objectAt(server)["URL"], ""))

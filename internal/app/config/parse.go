@@ -29,7 +29,7 @@ func ParseFiles(files []File, opts Options) (*Config, error) {
 		return &Config{IdleReason: err.Error(), Warnings: c.warnings, effective: map[string]any{}, printable: map[string]any{}}, nil
 	}
 	if err != nil {
-		return &Config{}, Errors{{InvalidValue, keyPath{}.newWarning("%v", err)}}
+		return &Config{}, Errors{{InvalidValue, keyPath{}.newMessage("%v", err)}}
 	}
 	cfg := readDocument(c, doc)
 	if len(c.errs) > 0 {
@@ -46,7 +46,7 @@ func (c *checker) readFiles(files []File) (*configDocument, error) {
 		return nil, err
 	}
 	if !c.opts.Sidecar {
-		read.tolerated = append(read.tolerated, read.rejectedByNewer...)
+		read.tolerated = append(read.tolerated, read.rejectedByNewerOrthanc...)
 	}
 	for _, note := range read.tolerated {
 		c.warnOrFailSidecar(keyPath{}, InvalidValue, note)
@@ -110,7 +110,7 @@ func handleDisabledSection(c *checker, at keyPath) string {
 func readSection(c *checker, cfg *Config, doc *configDocument) {
 	section := doc.section
 	// Explicit settings can be told apart from defaults only before fillDefaults.
-	newerRedis := hasNewerRedisKeys(objectAt(section.values, "Redis"))
+	redisBeyondPythonGuide := hasRedisKeysBeyondPythonGuide(objectAt(section.values, "Redis"))
 	_, cfg.Proxy.TimeoutIsSet = objectAt(section.values, "Proxy")["TimeoutSeconds"]
 	warnPastedValues(c, doc, section.path, "", section.values)
 	canonicalizeSecretExpiries(doc.serverObjects())
@@ -128,7 +128,7 @@ func readSection(c *checker, cfg *Config, doc *configDocument) {
 	}
 	c.requireNonEmpty(section.path.child("SecurityLog"), cfg.SecurityLog)
 	readProxy(c, section.takeObject("Proxy"), &cfg.Proxy)
-	readBackend(c, cfg, section, newerRedis)
+	readBackend(c, cfg, section, redisBeyondPythonGuide)
 	warnPeerPorts(c, section.path.child("Gossip").child("Peers"), cfg.Gossip, doc.root)
 	readServers(c, cfg, section.path.child("Servers"), doc.serverObjects())
 	cfg.Redis.checkIdentity(c, section.path.child("Redis"), cfg.Servers)
@@ -137,10 +137,10 @@ func readSection(c *checker, cfg *Config, doc *configDocument) {
 	}
 }
 
-func readBackend(c *checker, cfg *Config, section jsonObject, newerRedis bool) {
+func readBackend(c *checker, cfg *Config, section jsonObject, redisBeyondPythonGuide bool) {
 	switch cfg.Backend {
 	case BackendRedis:
-		cfg.Redis = readRedis(c, section.takeObject("Redis"), newerRedis)
+		cfg.Redis = readRedis(c, section.takeObject("Redis"), redisBeyondPythonGuide)
 	case BackendGossip:
 		cfg.Gossip = readGossip(c, section.takeObject("Gossip"))
 	}

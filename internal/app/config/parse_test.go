@@ -134,12 +134,12 @@ func TestParse_IsIdleWithoutASectionOrSwitchedOff(t *testing.T) {
 			t.Errorf("%s\nidle %q, want %q", text, cfg.IdleReason, want)
 		}
 		if _, err := Parse([]byte(text), Options{Sidecar: true}); want != "" && err == nil {
-			t.Errorf("%s\nis nothing to serve, and yet a sidecar's configuration", text)
+			t.Errorf("%s\nis idle, but a sidecar accepts it", text)
 		}
 	}
 }
 
-func TestParse_EnableIsEnabled(t *testing.T) {
+func TestParse_EnableIsASynonymOfEnabled(t *testing.T) {
 	for text, idle := range map[string]bool{
 		withServer(``, `"Enable": true, `):  false,
 		withServer(``, `"Enable": false, `): true,
@@ -200,7 +200,7 @@ DicomWeb.OAuth.Servers[0] "pacs": ResilienceConfig.RetryInitialDelay: found 0s, 
 	}
 }
 
-func TestParse_ProviderBySuffixOfTheHost(t *testing.T) {
+func TestParse_DetectsTheProviderByDomainSuffix(t *testing.T) {
 	for endpoint, want := range map[string]string{
 		"https://login.microsoftonline.com/t/oauth2/token":                 "azure",
 		"https://LOGIN.microsoftonline.com./t/oauth2/token":                "azure",

@@ -24,11 +24,11 @@ func PasteWarnings(key, value string) (warnings []string) {
 	var warning string
 	switch value = strings.TrimSpace(value); key {
 	case "Url":
-		warning = archiveURLWarning(urlPath(value))
+		warning = archiveURLWarning(normalizedURLPath(value))
 	case "TokenEndpoint":
-		warning = tokenEndpointWarning(urlPath(value))
+		warning = tokenEndpointWarning(normalizedURLPath(value))
 	case "Issuer":
-		warning = issuerWarning(urlPath(value))
+		warning = issuerWarning(normalizedURLPath(value))
 	case "Peers":
 		warning = peerPortWarning(value, wellKnownPorts)
 	}
@@ -62,9 +62,9 @@ func describeHiddenCharacter(text string) string {
 	return ""
 }
 
-// urlPath returns the path of a URL in lower case and without a final slash, or "" if the URL is
+// normalizedURLPath returns the path of a URL in lower case and without a final slash, or "" if the URL is
 // invalid.
-func urlPath(text string) string {
+func normalizedURLPath(text string) string {
 	u, err := url.Parse(text)
 	if err != nil {
 		return ""

@@ -49,15 +49,15 @@ func (c *checker) hidePastedSecrets(value any, p *schemaProperty) any {
 		}
 		return array
 	case string:
-		if c.mustHide(v, p) {
+		if c.mayBeSecretInWrongSetting(v, p) {
 			return secret.Redacted
 		}
 	}
 	return value
 }
 
-// mustHide reports whether value may be a secret although its setting expects a name or a date.
-func (c *checker) mustHide(value string, p *schemaProperty) bool {
+// mayBeSecretInWrongSetting reports whether value may be a secret although its setting expects a name or a date.
+func (c *checker) mayBeSecretInWrongSetting(value string, p *schemaProperty) bool {
 	switch {
 	case value == "":
 	case p == sectionSchema.Properties["SecurityLog"]: // the log file may not exist yet, so only the form of the name counts

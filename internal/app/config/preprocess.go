@@ -13,11 +13,11 @@ import (
 // sourceText is the text of a file while it is rewritten into strict JSON. It can map each offset
 // back to the original file, so that messages have the right line and column.
 type sourceText struct {
-	original        []byte
-	current         []byte
-	offsetMaps      [][]offsetMapping // one list for each call of apply that changed the text
-	problems        messageList       // errors, such as variables that leave the JSON invalid
-	rejectedByNewer []string          // mistakes that newer versions of Orthanc refuse
+	original               []byte
+	current                []byte
+	offsetMaps             [][]offsetMapping // one list for each call of apply that changed the text
+	problems               messageList       // errors, such as variables that leave the JSON invalid
+	rejectedByNewerOrthanc []string          // mistakes that newer versions of Orthanc refuse
 }
 
 // offsetMapping records where a replaced span ends in the new text and in the old text.
@@ -83,8 +83,8 @@ func (l messageList) all() []string {
 	return append(l.first, fmt.Sprintf("only the first %d mistakes in the JSON are listed; there are %d more", maxListed, l.omitted))
 }
 
-// report adds a message about the given offset in the current text to a list.
-func (t *sourceText) report(list *messageList, at int, format string, args ...any) {
+// addMessageAt adds a message about the given offset in the current text to a list.
+func (t *sourceText) addMessageAt(list *messageList, at int, format string, args ...any) {
 	if len(list.first) == maxListed {
 		list.omitted++
 		return
@@ -165,7 +165,7 @@ func (t *sourceText) expandVariables(sidecar bool, getenv func(string) (string, 
 		t.replaceMatches(orthancVariable, func(p [][]byte, start int) []byte {
 			name := string(p[1]) + string(p[2])
 			if name == "" {
-				t.report(&t.problems, start, "the variable name after ${ is missing, so Orthanc will not start")
+				t.addMessageAt(&t.problems, start, "the variable name after ${ is missing, so Orthanc will not start")
 			}
 			return value(name, len(p[3]) > 0, slices.Concat(p[4], p[5], p[6]))
 		})

@@ -38,7 +38,7 @@ func TestReadme_ExamplesAreAccepted(t *testing.T) {
 			t.Errorf("%s: %d JSON blocks", doc.file, len(blocks))
 		}
 		for i, block := range blocks {
-			text := withFiles(t, block[1])
+			text := withTempSecretFiles(t, block[1])
 			if keys, found := strings.CutPrefix(text, `{"CacheBackend"`); found && !strings.Contains(text, `"Servers"`) {
 				text = withServer("", `"CacheBackend"`+strings.TrimSuffix(strings.TrimSpace(keys), "}")+", ")
 			}
@@ -53,8 +53,8 @@ func TestReadme_ExamplesAreAccepted(t *testing.T) {
 	}
 }
 
-// withFiles replaces the secret files that a configuration names by temporary files that exist.
-func withFiles(t *testing.T, text string) string {
+// withTempSecretFiles replaces the secret files that a configuration names by temporary files that exist.
+func withTempSecretFiles(t *testing.T, text string) string {
 	t.Helper()
 	dir := t.TempDir()
 	return namedFile.ReplaceAllStringFunc(text, func(pair string) string {

@@ -35,22 +35,22 @@ func TestCompare_ListsChangedServersAndRestartKeys(t *testing.T) {
 		edits []string
 		want  Change
 	}{
-		"nothing":               {nil, Change{}},
-		"a port of Orthanc's":   {[]string{`8042`, `8043`}, Change{}},
-		"the spelling of a key": {[]string{`"LogLevel": "info"`, `"LogLevel": "INFO"`, `3600`, `3600.0`}, Change{}},
-		"a secret":              {[]string{`canary-b`, `canary-B`}, Change{Changed: []string{"b"}}},
-		"a server off":          {[]string{`"b": {`, `"b": {"Enabled": false, `}, Change{Removed: []string{"b"}}},
-		"a server's name":       {[]string{`"b": {`, `"d": {`}, Change{Added: []string{"d"}, Removed: []string{"b"}}},
-		"what all servers have": {[]string{`3600`, `60`}, Change{Changed: []string{"a", "b", "c"}}},
-		"a budget for all":      {[]string{`"RateLimitRequests": 10`, `"RateLimitRequests": 10, "TokenBudget": {"PerDay": 5}`}, Change{Changed: []string{"a", "b", "c"}}},
-		"the log's level":       {[]string{`"info"`, `"debug"`}, Change{}},
+		"nothing":                   {nil, Change{}},
+		"a port of Orthanc's":       {[]string{`8042`, `8043`}, Change{}},
+		"the spelling of a key":     {[]string{`"LogLevel": "info"`, `"LogLevel": "INFO"`, `3600`, `3600.0`}, Change{}},
+		"a secret":                  {[]string{`canary-b`, `canary-B`}, Change{Changed: []string{"b"}}},
+		"a server disabled":         {[]string{`"b": {`, `"b": {"Enabled": false, `}, Change{Removed: []string{"b"}}},
+		"a server's name":           {[]string{`"b": {`, `"d": {`}, Change{Added: []string{"d"}, Removed: []string{"b"}}},
+		"a timeout for all servers": {[]string{`3600`, `60`}, Change{Changed: []string{"a", "b", "c"}}},
+		"a budget for all":          {[]string{`"RateLimitRequests": 10`, `"RateLimitRequests": 10, "TokenBudget": {"PerDay": 5}`}, Change{Changed: []string{"a", "b", "c"}}},
+		"the log's level":           {[]string{`"info"`, `"debug"`}, Change{}},
 		"what needs a restart": {
 			[]string{`7946`, `7947`, `"HttpProxy": ""`, `"HttpProxy": "p:1"`, `"RateLimitRequests": 10`, `"RateLimitRequests": 11`},
 			Change{Restart: []string{"Gossip.BindPort", "HttpProxy", "RateLimitRequests"}},
 		},
 		"another backend":         {[]string{`"gossip"`, `"memory"`}, Change{Restart: []string{"CacheBackend"}}},
 		"a backend with its keys": {[]string{`"gossip"`, `"redis", "Redis": {"Host": "localhost"}`}, Change{Restart: []string{"CacheBackend"}}},
-		"the end":                 {[]string{`"LogLevel"`, `"Enabled": false, "LogLevel"`}, Change{Restart: []string{"DicomWeb.OAuth.Enabled is false"}}},
+		"section disabled":        {[]string{`"LogLevel"`, `"Enabled": false, "LogLevel"`}, Change{Restart: []string{"DicomWeb.OAuth.Enabled is false"}}},
 	} {
 		if got := parseEditedConfig(t).Compare(parseEditedConfig(t, c.edits...)); fmt.Sprint(got) != fmt.Sprint(c.want) {
 			t.Errorf("%s: got %+v, want %+v", what, got, c.want)

@@ -37,7 +37,7 @@ type Redis struct {
 
 // readRedis reads the Redis object. beyondPythonGuide is the result of
 // hasRedisKeysBeyondPythonGuide.
-func readRedis(c *checker, e jsonObject, hasNewerKeys bool) (r Redis) {
+func readRedis(c *checker, e jsonObject, beyondPythonGuide bool) (r Redis) {
 	e.decode(&r)
 	r.checkModeKeys(c, e.path)
 	r.Password = readRedisPassword(c, e)
@@ -45,7 +45,7 @@ func readRedis(c *checker, e jsonObject, hasNewerKeys bool) (r Redis) {
 	r.SentinelPassword = SecretRef{at: e.path.child("SentinelPassword"), inline: NewSecret(valueOr(e.take("SentinelPassword"), ""))}
 	c.loadKeyPair(e.path, &r.CertFile, &r.KeyFile)
 	r.readAddrs(c, e)
-	r.checkSafety(c, e.path, hasNewerKeys)
+	r.checkSafety(c, e.path, beyondPythonGuide)
 	return r
 }
 
@@ -86,7 +86,7 @@ func (r Redis) checkIdentity(c *checker, at keyPath, servers []Server) {
 func (r *Redis) readAddrs(c *checker, e jsonObject) {
 	host, port := valueOr(e.take("Host"), ""), valueOr(e.take("Port"), json.Number(""))
 	for i, addr := range r.Addrs {
-		if host, ok := splitAddr(addr); !ok || host == "" {
+		if host, ok := hostOfAddr(addr); !ok || host == "" {
 			c.addInvalidValue(e.path.child("Addrs").item(i), quoteTruncated(addr), "host:port")
 		}
 	}
@@ -123,14 +123,14 @@ func (r Redis) checkModeKeys(c *checker, at keyPath) {
 
 func (r Redis) isLocal() bool {
 	return r.Network == "unix" || !slices.ContainsFunc(r.Addrs, func(addr string) bool {
-		host, _ := splitAddr(addr)
+		host, _ := hostOfAddr(addr)
 		return !netutil.IsLoopback(host)
 	})
 }
 
 // hasRedisKeysBeyondPythonGuide reports whether the Redis object has a key that the Python plugin's
 // guide does not mention. Such a key shows that the configuration was written for this product.
-func hasNewerRedisKeys(given map[string]any) bool {
+func hasRedisKeysBeyondPythonGuide(given map[string]any) bool {
 	for key := range given {
 		if !slices.Contains([]string{"Host", "Port", "DB", "Password", "Prefix", "SSL"}, key) {
 			return true
@@ -145,7 +145,7 @@ func hasNewerRedisKeys(given map[string]any) bool {
 // If one protection is missing, the status becomes degraded. If both are missing, that is an error,
 // with two exceptions that also only degrade the status: AllowInsecure is set, or the configuration
 // follows the Python plugin's guide and so must still start.
-func (r Redis) checkSafety(c *checker, at keyPath, hasNewerKeys bool) {
+func (r Redis) checkSafety(c *checker, at keyPath, beyondPythonGuide bool) {
 	var missing []string
 	if !r.TLS {
 		missing = append(missing, "TLS")
@@ -156,7 +156,7 @@ func (r Redis) checkSafety(c *checker, at keyPath, hasNewerKeys bool) {
 	message := "Redis is on another machine and is used without " + strings.Join(missing, " or ")
 	switch {
 	case r.isLocal() || len(missing) == 0:
-	case len(missing) == 2 && hasNewerKeys && !c.allowInsecure:
+	case len(missing) == 2 && beyondPythonGuide && !c.allowInsecure:
 		c.addError(at, InvalidValue, "%s; set SSL and Password, or set AllowInsecure to accept the risk", message)
 	default:
 		c.warnDegraded(at, message+"; protect it with SSL and Password")

@@ -17,7 +17,7 @@ func TestRedis_WrongIdentities(t *testing.T) {
 			t.Errorf("%s: %s", good, warningsOf(cfg))
 		}
 	}
-	for redis, why := range map[string]string{
+	for redis, wantError := range map[string]string{
 		`"IdentityOf": "x", "Username": "id"`:                      `IdentityOf: found "x"; allowed: the name of an enabled server`,
 		`"IdentityOf": "pacs", "Username": "id"`:                   `IdentityOf: found "pacs"; allowed: the name of a server that uses an Azure or AWS identity`,
 		`"IdentityOf": "azure"`:                                    `Username: is missing; with IdentityOf`,
@@ -27,11 +27,11 @@ func TestRedis_WrongIdentities(t *testing.T) {
 		`"IdentityOf": "azure", "Username": "id", "SSL": false`:    ``,
 	} {
 		text := with(redis)
-		if why == "" {
-			text, why = strings.Replace(text, `"SSL": true, `, ``, 1), "SSL: must be true with IdentityOf"
+		if wantError == "" {
+			text, wantError = strings.Replace(text, `"SSL": true, `, ``, 1), "SSL: must be true with IdentityOf"
 		}
-		if _, err := Parse([]byte(text), Options{}); err == nil || !strings.Contains(err.Error(), why) || strings.Contains(err.Error(), "\n") {
-			t.Errorf("%s: got\n%v\nwant %s", redis, err, why)
+		if _, err := Parse([]byte(text), Options{}); err == nil || !strings.Contains(err.Error(), wantError) || strings.Contains(err.Error(), "\n") {
+			t.Errorf("%s: got\n%v\nwant %s", redis, err, wantError)
 		}
 	}
 }

@@ -6,13 +6,13 @@ import (
 	"testing"
 )
 
-// everyKey returns an object with a value for each key of a schema.
-func everyKey(p *schemaProperty) map[string]any {
+// objectWithEveryKey returns an object with a value for each key of a schema.
+func objectWithEveryKey(p *schemaProperty) map[string]any {
 	object := map[string]any{}
 	for key, child := range p.Properties {
 		switch {
 		case child.allowsType("object"):
-			object[key] = everyKey(child)
+			object[key] = objectWithEveryKey(child)
 		case child.allowsType("array"):
 			object[key] = []any{}
 		case child.allowsType("boolean"):
@@ -28,7 +28,7 @@ func everyKey(p *schemaProperty) map[string]any {
 
 // unreadKeys reads a section with every key, and returns those that were not read.
 func unreadKeys(backend, provider string) (paths []string) {
-	section, server := everyKey(sectionSchema), everyKey(serverSchema)
+	section, server := objectWithEveryKey(sectionSchema), objectWithEveryKey(serverSchema)
 	section["CacheBackend"], section["Servers"], server["ProviderType"] = backend, []any{server}, provider
 	jsonObject{values: section}.deleteKeys(inheritedObjects...) // each server reads a copy; see below
 	objects := map[string]map[string]any{}
@@ -48,7 +48,7 @@ func unreadKeys(backend, provider string) (paths []string) {
 		"ResilienceConfig": func(e jsonObject) { readResilience(c, e) },
 		"TokenBudget":      func(e jsonObject) { e.decode(new(Budget)) },
 	} {
-		objects["Servers."+key+"."] = everyKey(serverSchema.Properties[key])
+		objects["Servers."+key+"."] = objectWithEveryKey(serverSchema.Properties[key])
 		read(jsonObject{values: objects["Servers."+key+"."]})
 	}
 	readSection(c, cfg, doc)

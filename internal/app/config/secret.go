@@ -122,7 +122,7 @@ func (r SecretRef) loadIfSet() (Secret, error) {
 const emptyHint = "is empty; enter a value, or check that its ${VAR} is set"
 
 func (r SecretRef) newError(code Code, format string, args ...any) error {
-	return &Error{code, r.at.newWarning(format, args...)}
+	return &Error{code, r.at.newMessage(format, args...)}
 }
 
 // LoadKey loads the secret and decodes it as a base64 key of at least 32 bytes. It accepts the

@@ -217,7 +217,7 @@ func TestParse_WarnsOfAWeakSecret(t *testing.T) {
 	}
 }
 
-func TestKeyRing_ReadsOneKeyALine(t *testing.T) {
+func TestKeyRing_ReadsOneKeyPerLine(t *testing.T) {
 	one, two := strings.Repeat("A", 43)+"=", strings.Repeat("_", 43)
 	path := writeFile(t, "keys", one+"\n\n"+two+"\n")
 	ring := KeyRing{refs: []SecretRef{{file: path}}}
@@ -312,7 +312,7 @@ func must(t *testing.T, err error) {
 }
 
 // Notepad writes a byte order mark at the start of the files that it saves as UTF-8.
-func TestSecretRef_AByteOrderMarkIsNoPartOfIt(t *testing.T) {
+func TestSecretRef_StripsAByteOrderMark(t *testing.T) {
 	secret, err := SecretRef{file: writeFile(t, "secret", "\xef\xbb\xbfhush\r\n")}.Load()
 	if err != nil || secret.Reveal() != "hush" {
 		t.Errorf("read as %q, %v", secret.Reveal(), err)

@@ -99,7 +99,7 @@ func (p Proxy) stallTimeout() time.Duration {
 // readServer reads the settings that the server's provider type needs. Any key that remains belongs
 // to another provider type and is an error.
 func readServer(c *checker, cfg *Config, e jsonObject) Server {
-	if !readWorkloadIdentity(c, e) {
+	if !fillFromWorkloadIdentity(c, e) {
 		return Server{}
 	}
 	s := Server{Timeout: cfg.Proxy.Timeout}
@@ -163,7 +163,7 @@ func (s *Server) validate(c *checker, at keyPath) {
 		c.warnUnsafe(at.child("Url"), "the URL uses http, so tokens and images are sent unencrypted; use https")
 	}
 	if s.TokenEndpoint != "" { // a cloud account has no token endpoint
-		s.checkEndpoint(c, at)
+		s.checkEndpointAndDetectProvider(c, at)
 	}
 	if !scopePattern.MatchString(s.Scope) {
 		c.addInvalidValue(at.child("Scope"), quoteTruncated(s.Scope), "scopes separated by single spaces")
@@ -230,9 +230,9 @@ func readClientSecret(c *checker, e jsonObject, shared bool) (ref SecretRef) {
 	return ref
 }
 
-// checkEndpoint validates the token endpoint, and detects the provider type from it if the type is
+// checkEndpointAndDetectProvider validates the token endpoint, and detects the provider type from it if the type is
 // "auto".
-func (s *Server) checkEndpoint(c *checker, at keyPath) {
+func (s *Server) checkEndpointAndDetectProvider(c *checker, at keyPath) {
 	endpoint, ok := parseEndpointURL(s.TokenEndpoint)
 	if s.Provider == "auto" && ok {
 		s.Provider = detectProvider(endpoint)

@@ -28,7 +28,7 @@ func (t TLSFiles) IsSet() bool { return t != TLSFiles{} }
 // are required, because without them every local user could access patient data.
 func readSidecar(c *checker, section jsonObject) (s Sidecar) {
 	section.decode(&s)
-	checkHosts(c, section.path.child("Hosts"), s.Hosts)
+	normalizeHosts(c, section.path.child("Hosts"), s.Hosts)
 	s.Users = readRequiredFile(c, section, "UsersFile", maxUsersFileBytes, "that lists the users who may send DICOMweb requests (create each line with \"orthanc-oauth hash-password\")")
 	s.AdminToken = readRequiredFile(c, section, "AdminTokenFile", maxSecretBytes, "that contains the bearer token for the admin routes")
 	c.warnHiddenWhitespace(s.AdminToken)
@@ -59,7 +59,7 @@ func readRequiredFile(c *checker, e jsonObject, key string, limit int64, content
 // checkListener validates a listen address. It refuses an address at which credentials would cross
 // the network unencrypted, unless AllowInsecure is set.
 func checkListener(c *checker, at keyPath, addr string, tls bool) {
-	host, ok := splitAddr(addr)
+	host, ok := hostOfAddr(addr)
 	switch {
 	case !ok:
 		c.addInvalidValue(at, quoteTruncated(addr), "host:port")
@@ -71,9 +71,9 @@ func checkListener(c *checker, at keyPath, addr string, tls bool) {
 	}
 }
 
-// checkHosts validates host names and normalizes them in place for comparison. Wildcards are not
+// normalizeHosts validates host names and normalizes them in place for comparison. Wildcards are not
 // allowed, because they would let a web page on any domain reach the sidecar through DNS rebinding.
-func checkHosts(c *checker, at keyPath, names []string) {
+func normalizeHosts(c *checker, at keyPath, names []string) {
 	for i, name := range names {
 		if c.requireNonEmpty(at.item(i), name) && !isHost(name) {
 			c.addInvalidValue(at.item(i), quoteTruncated(name), "a host name without a port or a wildcard")

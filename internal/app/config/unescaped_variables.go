@@ -25,7 +25,7 @@ func unescapedVariables(file []byte, opts Options) (names []string) {
 		}
 		for _, variable := range sidecarVariable.FindAllSubmatch(token, -1) {
 			name := string(variable[1])
-			if value, _ := opts.Getenv(name); breaksString(value) && !slices.Contains(names, name) {
+			if value, _ := opts.Getenv(name); breaksJSONString(value) && !slices.Contains(names, name) {
 				names = append(names, name)
 			}
 		}
@@ -33,9 +33,9 @@ func unescapedVariables(file []byte, opts Options) (names []string) {
 	return names
 }
 
-// breaksString reports whether a value has a quote or a backslash that is not a valid escape
+// breaksJSONString reports whether a value has a quote or a backslash that is not a valid escape
 // sequence of JSON.
-func breaksString(value string) bool {
+func breaksJSONString(value string) bool {
 	return !json.Valid([]byte(`"` + string(escapeControlCharacters([]byte(value))) + `"`))
 }
 

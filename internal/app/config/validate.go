@@ -197,8 +197,8 @@ func isHost(s string) bool {
 
 var hostNamePattern = regexp.MustCompile(`^[A-Za-z0-9._-]{1,253}$`)
 
-// splitAddr splits host:port; the host may be empty, the port must be a number.
-func splitAddr(s string) (host string, ok bool) {
+// hostOfAddr splits host:port; the host may be empty, the port must be a number.
+func hostOfAddr(s string) (host string, ok bool) {
 	host, port, err := net.SplitHostPort(s)
 	if err != nil || host != "" && !isHost(host) {
 		return "", false

@@ -31,13 +31,13 @@ func TestProviders_TemplatesUseOnlyKnownAnswers(t *testing.T) {
 					t.Errorf("%s, %s: --%s does not explain itself", p.Name, m.Name, q.Name)
 				}
 				if q.Pattern != nil && q.Kind <= URL && !q.Pattern.MatchString(q.Example) {
-					t.Errorf("%s, %s: the example of --%s is none", p.Name, m.Name, q.Name)
+					t.Errorf("%s, %s: the example of --%s does not match its pattern", p.Name, m.Name, q.Name)
 				}
 				if strings.HasSuffix(q.Example, ".json") {
 					t.Errorf("%s, %s: Orthanc would read the file of --%s as configuration", p.Name, m.Name, q.Name)
 				}
 				if q.Alternative != "" && !m.hasQuestion(q.Alternative) {
-					t.Errorf("%s, %s: nobody asks for --%s", p.Name, m.Name, q.Alternative)
+					t.Errorf("%s, %s: the alternative --%s is not a question", p.Name, m.Name, q.Alternative)
 				}
 			}
 			used := fmt.Sprint(m.Questions, m.Settings, m.GrantSteps)
@@ -70,22 +70,22 @@ func TestAddPublicKey_SetsTheKeyIDOnlyIfNeeded(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, tt := range []struct {
-		provider  Provider
-		isOurs    bool
-		algorithm string // expected signing algorithm
-		isNamed   bool
+		provider        Provider
+		generatedByInit bool
+		algorithm       string // expected signing algorithm
+		wantKeyID       bool
 	}{{smart, false, "RS384", true}, {smart, true, "RS384", true}, {keycloak, true, "RS256", true}, {keycloak, false, "", false}} {
 		method, err := tt.provider.FindMethod("", []string{"private-key-file"})
 		if err != nil {
 			t.Fatal(err)
 		}
 		a := Answers{"client-id": "orthanc"}
-		name, err := method.AddPublicKey(a, []byte(private.Reveal()), tt.isOurs)
+		name, err := method.AddPublicKey(a, []byte(private.Reveal()), tt.generatedByInit)
 		if err != nil || !strings.Contains(a["jwks"], `"kid":"`+name+`"`) || strings.Contains(a["jwks"], `"d":`) {
 			t.Errorf("%s: %s, %q, %v", tt.provider.Name, a["jwks"], name, err)
 		}
-		if a["algorithm"] != tt.algorithm || (a["key-id"] == name) != tt.isNamed {
-			t.Errorf("%s, made here: %v: signs as %q with %s", tt.provider.Name, tt.isOurs, a["key-id"], a["algorithm"])
+		if a["algorithm"] != tt.algorithm || (a["key-id"] == name) != tt.wantKeyID {
+			t.Errorf("%s, made here: %v: signs as %q with %s", tt.provider.Name, tt.generatedByInit, a["key-id"], a["algorithm"])
 		}
 	}
 }

@@ -53,16 +53,16 @@ func Run(ctx context.Context, opts Options) (err error) {
 		return err
 	}
 	defer f.Close()
-	s := &demoRun{opts: opts, fleet: f, progressPrinter: newProgressPrinter(opts.Out, opts.JSON), close: func() {}}
-	defer func() { s.close() }() // a closure, because prepare replaces s.close
-	if err := s.prepare(ctx, tools); err != nil {
+	dr := &demoRun{opts: opts, fleet: f, progressPrinter: newProgressPrinter(opts.Out, opts.JSON), close: func() {}}
+	defer func() { dr.close() }() // a closure, because prepare replaces s.close
+	if err := dr.prepare(ctx, tools); err != nil {
 		return explainFailure(ctx, err)
 	}
-	if err := s.runSteps(ctx); err != nil {
-		s.printLogTails(ctx, err)
+	if err := dr.runSteps(ctx); err != nil {
+		dr.printLogTails(ctx, err)
 		return explainFailure(ctx, err)
 	}
-	return s.tearDown()
+	return dr.tearDown()
 }
 
 // validate refuses options that cannot work, before anything is started.
@@ -124,7 +124,7 @@ func (dr *demoRun) runSteps(ctx context.Context) error {
 		{dr.startFleetTitle(), dr.startFleet},
 		{"Each instance sends, queries and retrieves a study", dr.exchangeStudies},
 		{dr.killAndReplaceTitle(), dr.killAndReplace},
-		{"The token is renewed in the background while uploads continue", dr.rollOver},
+		{"The token is renewed in the background while uploads continue", dr.sendDuringRenewal},
 		{"The token is revoked, and the next uploads still succeed", dr.revokeTokens},
 		{"Summary", dr.summarize},
 	} {

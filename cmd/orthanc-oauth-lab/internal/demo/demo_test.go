@@ -49,7 +49,9 @@ type cachedToken struct {
 func (d *fakeDeployment) instanceKind() string    { return "fake" }
 func (d *fakeDeployment) instanceNames() []string { return []string{"a", "b", "c", "d"} }
 
-func (d *fakeDeployment) studies() []proctest.Study { return newSidecarDeployment(nil, "").made }
+func (d *fakeDeployment) studies() []proctest.Study {
+	return newSidecarDeployment(nil, "").generatedStudies
+}
 
 func (d *fakeDeployment) startArchive(context.Context) (idptest.GateConfig, error) {
 	return idptest.GateConfig{}, nil
@@ -294,11 +296,11 @@ func TestDemo_FailsOnInjectedFaults(t *testing.T) {
 		faults injectedFaults
 		want   string
 	}{
-		"an acquisition too many":   {injectedFaults{extraRequest: true}, "counted 2 token requests, expected 1"},
-		"a 401 reaches the caller":  {injectedFaults{noReplay: true}, "the token is revoked"},
-		"an instance does not come": {injectedFaults{lostInstance: true}, "images (expected"},
-		"counters that do not add":  {injectedFaults{wrongCounters: true}, "the instances report 0 token requests"},
-		"leaders that differ":       {injectedFaults{disagree: true}, "as the leader, but another instance reports"},
+		"an extra token request":   {injectedFaults{extraRequest: true}, "counted 2 token requests, expected 1"},
+		"a 401 reaches the caller": {injectedFaults{noReplay: true}, "the token is revoked"},
+		"an image is lost":         {injectedFaults{lostInstance: true}, "images (expected"},
+		"wrong counters":           {injectedFaults{wrongCounters: true}, "the instances report 0 token requests"},
+		"leaders that differ":      {injectedFaults{disagree: true}, "as the leader, but another instance reports"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			output, err := runFakeDemo(t, gossipBackend, false, c.faults)

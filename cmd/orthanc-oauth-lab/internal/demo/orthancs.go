@@ -11,10 +11,10 @@ import (
 
 // orthancDeployment runs real Orthancs, each with the DICOMweb plugin and the OAuth plugin.
 type orthancDeployment struct {
-	fleet  *proctest.Fleet
-	tools  proctest.Tools
-	plugin string
-	chosen []proctest.Study
+	fleet         *proctest.Fleet
+	tools         proctest.Tools
+	plugin        string
+	sampleStudies []proctest.Study
 }
 
 func newOrthancDeployment(f *proctest.Fleet, tools proctest.Tools, plugin string) (*orthancDeployment, error) {
@@ -25,11 +25,11 @@ func newOrthancDeployment(f *proctest.Fleet, tools proctest.Tools, plugin string
 	c := &orthancDeployment{fleet: f, tools: tools, plugin: plugin}
 	for _, s := range all {
 		if n := len(s.Instances); n >= 2 && n <= 20 { // small enough to keep the demo fast
-			c.chosen = append(c.chosen, s)
+			c.sampleStudies = append(c.sampleStudies, s)
 		}
 	}
-	if len(c.chosen) < len(c.instanceNames()) {
-		return nil, fmt.Errorf("only %d suitable studies in %s", len(c.chosen), tools.Dicom)
+	if len(c.sampleStudies) < len(c.instanceNames()) {
+		return nil, fmt.Errorf("only %d suitable studies in %s", len(c.sampleStudies), tools.Dicom)
 	}
 	return c, nil
 }
@@ -38,7 +38,7 @@ func (d *orthancDeployment) instanceKind() string { return "Orthanc" }
 func (d *orthancDeployment) instanceNames() []string {
 	return []string{"orthanc-a", "orthanc-b", "orthanc-c", "orthanc-d"}
 }
-func (d *orthancDeployment) studies() []proctest.Study { return d.chosen }
+func (d *orthancDeployment) studies() []proctest.Study { return d.sampleStudies }
 
 // startArchive starts another Orthanc as the archive, with a password that only the gate knows.
 func (d *orthancDeployment) startArchive(ctx context.Context) (idptest.GateConfig, error) {

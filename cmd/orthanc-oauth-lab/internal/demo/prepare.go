@@ -39,25 +39,25 @@ func (dr *demoRun) prepare(ctx context.Context, tools proctest.Tools) error {
 	dr.deployment = d
 	dr.printf("", "orthanc-oauth demo with local %s processes and the %s backend; logs are in %s", d.instanceKind(), dr.opts.Backend, dr.fleet.Dir())
 	client := idptest.Client{ID: "radiology", Secrets: []string{newSecret()}, Scopes: []string{"dicom"}}
-	x := sharedSettings{backend: dr.opts.Backend, client: client, gossipSecret: newSecret(), ports: make(map[string]int)}
-	if x.tokenEndpoint, x.archiveURL, err = dr.startArchiveAndProvider(ctx, client); err != nil {
+	settings := sharedSettings{backend: dr.opts.Backend, client: client, gossipSecret: newSecret(), ports: make(map[string]int)}
+	if settings.tokenEndpoint, settings.archiveURL, err = dr.startArchiveAndProvider(ctx, client); err != nil {
 		return err
 	}
-	if x.secretFile, err = dr.fleet.WriteFile("client-secret", []byte(client.Secrets[0])); err != nil {
+	if settings.secretFile, err = dr.fleet.WriteFile("client-secret", []byte(client.Secrets[0])); err != nil {
 		return err
 	}
 	for _, name := range d.instanceNames() {
-		if x.ports[name], err = freeport.Take(); err != nil {
+		if settings.ports[name], err = freeport.Take(); err != nil {
 			return err
 		}
 	}
 	if dr.opts.Backend == redisBackend {
-		if x.redis, err = dr.fleet.StartRedis(ctx, tools, "redis"); err != nil {
+		if settings.redis, err = dr.fleet.StartRedis(ctx, tools, "redis"); err != nil {
 			return err
 		}
-		dr.printf("redis", "started (process %d)", x.redis.Pid)
+		dr.printf("redis", "started (process %d)", settings.redis.Pid)
 	}
-	dr.settings = x
+	dr.settings = settings
 	return nil
 }
 
@@ -78,13 +78,13 @@ func (dr *demoRun) newDeployment(tools proctest.Tools) (deployment, error) {
 
 // startArchiveAndProvider starts the archive behind its gate, and the identity provider. It returns
 // the token endpoint and the archive's URL.
-func (dr *demoRun) startArchiveAndProvider(ctx context.Context, client idptest.Client) (token, remote string, err error) {
+func (dr *demoRun) startArchiveAndProvider(ctx context.Context, client idptest.Client) (tokenURL, archiveURL string, err error) {
 	gate, err := dr.deployment.startArchive(ctx)
 	if err != nil {
 		return "", "", err
 	}
 	dr.idp = idptest.New(idptest.Options{Clients: []idptest.Client{client}})
-	dr.setLifetime(maxLifetime)
+	dr.setTokenLifetime(maxLifetime)
 	gate.State = dr.idp.State
 	dr.gate = idptest.NewGate(gate)
 	front, err := idptest.Listen(dr.gate, idptest.ServerOptions{})
@@ -102,6 +102,6 @@ func (dr *demoRun) startArchiveAndProvider(ctx context.Context, client idptest.C
 	return issuer.URL + "/token", front.URL + "/dicom-web/", nil
 }
 
-func (dr *demoRun) setLifetime(life time.Duration) {
+func (dr *demoRun) setTokenLifetime(life time.Duration) {
 	dr.idp.Always(idptest.Response{Delay: idpLatency, Lifetime: life})
 }

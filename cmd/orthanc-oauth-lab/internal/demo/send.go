@@ -37,13 +37,13 @@ func (m *maxDuration) get() time.Duration {
 
 // sendUntil sends from every live instance until done returns true, and then for sendAfterRollOver.
 // It prints each token request that the identity provider receives.
-func (dr *demoRun) sendUntil(ctx context.Context, slow *maxDuration, done func() bool) error {
+func (dr *demoRun) sendUntil(ctx context.Context, slowest *maxDuration, done func() bool) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	g, gctx := errgroup.WithContext(ctx)
 	stopSending := make(chan struct{}) // closed when sends should end
 	for _, m := range dr.liveMembers() {
-		g.Go(func() error { return m.sendRepeatedly(gctx, stopSending, slow) })
+		g.Go(func() error { return m.sendRepeatedly(gctx, stopSending, slowest) })
 	}
 	g.Go(func() error {
 		defer close(stopSending)
@@ -53,7 +53,7 @@ func (dr *demoRun) sendUntil(ctx context.Context, slow *maxDuration, done func()
 }
 
 // sendRepeatedly sends the member's study until stopSending is closed.
-func (m *fleetMember) sendRepeatedly(ctx context.Context, stopSending <-chan struct{}, slow *maxDuration) error {
+func (m *fleetMember) sendRepeatedly(ctx context.Context, stopSending <-chan struct{}, slowest *maxDuration) error {
 	pause := time.NewTicker(sendPause)
 	defer pause.Stop()
 	for {
@@ -61,7 +61,7 @@ func (m *fleetMember) sendRepeatedly(ctx context.Context, stopSending <-chan str
 		if err := m.sendStudy(ctx); err != nil {
 			return err
 		}
-		slow.add(time.Since(begin))
+		slowest.add(time.Since(begin))
 		select {
 		case <-stopSending:
 			return nil

@@ -12,10 +12,10 @@ import (
 // sidecarDeployment is for machines without Orthanc. It runs sidecars as real processes, and a
 // small DICOMweb server as the archive.
 type sidecarDeployment struct {
-	fleet  *proctest.Fleet
-	binary string
-	target *idptest.Target
-	made   []proctest.Study
+	fleet            *proctest.Fleet
+	binary           string
+	target           *idptest.Target
+	generatedStudies []proctest.Study
 
 	// All sidecars share one user, because hashing a password is deliberately slow.
 	user, password, users string
@@ -24,7 +24,7 @@ type sidecarDeployment struct {
 func newSidecarDeployment(f *proctest.Fleet, binary string) *sidecarDeployment {
 	c := &sidecarDeployment{fleet: f, binary: binary, target: idptest.NewTarget(idptest.TargetConfig{})}
 	for n := range c.instanceNames() {
-		c.made = append(c.made, makeStudy(n+1, 3+n))
+		c.generatedStudies = append(c.generatedStudies, makeStudy(n+1, 3+n))
 	}
 	return c
 }
@@ -54,7 +54,7 @@ func (d *sidecarDeployment) instanceKind() string { return "sidecar" }
 func (d *sidecarDeployment) instanceNames() []string {
 	return []string{"sidecar-a", "sidecar-b", "sidecar-c", "sidecar-d"}
 }
-func (d *sidecarDeployment) studies() []proctest.Study { return d.made }
+func (d *sidecarDeployment) studies() []proctest.Study { return d.generatedStudies }
 
 func (d *sidecarDeployment) startArchive(context.Context) (idptest.GateConfig, error) {
 	d.user, d.password = "modality", newPassword()

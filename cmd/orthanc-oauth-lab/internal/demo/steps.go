@@ -68,7 +68,7 @@ func (dr *demoRun) startFleet(ctx context.Context) error {
 		}
 	}
 	life := tokenLifetime(time.Since(begin))
-	dr.setLifetime(life)
+	dr.setTokenLifetime(life)
 	dr.printf("idp", "tokens expire after %v in this demo; token requests so far: %d", life, dr.idp.Counts().Total)
 	return dr.checkTokenRequests()
 }
@@ -121,8 +121,8 @@ func (c clusterStatus) leader() string {
 	return ""
 }
 
-// checkSeesAll returns an error if c, the cluster status of m, lacks a live member.
-func (dr *demoRun) checkSeesAll(m *fleetMember, c clusterStatus) error {
+// checkSeesAllLiveMembers returns an error if c, the cluster status of m, lacks a live member.
+func (dr *demoRun) checkSeesAllLiveMembers(m *fleetMember, c clusterStatus) error {
 	for _, other := range dr.liveMembers() {
 		if !slices.Contains(c.aliveNames(), other.name) {
 			return fmt.Errorf("%s does not see %s", m.name, other.name)
@@ -139,7 +139,7 @@ func (dr *demoRun) awaitJoin(ctx context.Context, m *fleetMember) error {
 		if err != nil {
 			return err
 		}
-		return dr.checkSeesAll(m, c)
+		return dr.checkSeesAllLiveMembers(m, c)
 	})
 	if err == nil {
 		dr.printf(m.name, "joined the fleet")
@@ -169,7 +169,7 @@ func (dr *demoRun) agreedLeader(ctx context.Context) (leader string, err error) 
 		if err != nil {
 			return "", err
 		}
-		if err := dr.checkSeesAll(m, c); err != nil {
+		if err := dr.checkSeesAllLiveMembers(m, c); err != nil {
 			return "", err
 		}
 		if i == 0 {
@@ -207,15 +207,15 @@ func (dr *demoRun) roundTripStudy(ctx context.Context, m *fleetMember) error {
 	if err != nil {
 		return fmt.Errorf("%s could not query the archive: %w", m.name, err)
 	}
-	back, err := m.retrieve(ctx, m.study)
+	retrieved, err := m.retrieve(ctx, m.study)
 	if err != nil {
 		return fmt.Errorf("%s could not retrieve the study: %w", m.name, err)
 	}
 	n := len(m.study.Instances)
-	if found != 1 || back != n {
-		return fmt.Errorf("%s found %d studies (expected 1) and retrieved %d images (expected %d)", m.name, found, back, n)
+	if found != 1 || retrieved != n {
+		return fmt.Errorf("%s found %d studies (expected 1) and retrieved %d images (expected %d)", m.name, found, retrieved, n)
 	}
-	dr.printf(m.name, "sent %d %s images of %s in %s, found the study, and retrieved %d images", n, m.study.Modality, patientName(m.study), formatMillis(sent), back)
+	dr.printf(m.name, "sent %d %s images of %s in %s, found the study, and retrieved %d images", n, m.study.Modality, patientName(m.study), formatMillis(sent), retrieved)
 	return nil
 }
 
@@ -316,9 +316,9 @@ func (dr *demoRun) checkTokenSource(ctx context.Context, m *fleetMember) error {
 	return nil
 }
 
-// rollOver keeps sending from every instance until the token has been renewed in the background,
+// sendDuringRenewal keeps sending from every instance until the token has been renewed in the background,
 // and checks that no send was rejected.
-func (dr *demoRun) rollOver(ctx context.Context) error {
+func (dr *demoRun) sendDuringRenewal(ctx context.Context) error {
 	before, gateBefore := dr.idp.Counts().Total, dr.gate.Counts()
 	if err := dr.checkTokenRequests(); err != nil {
 		return err
@@ -333,8 +333,8 @@ func (dr *demoRun) rollOver(ctx context.Context) error {
 		return err
 	}
 	after := dr.gate.Counts()
-	if refused := after.Rejected() - gateBefore.Rejected(); refused > 0 {
-		return fmt.Errorf("the archive rejected %d requests during the renewal", refused)
+	if rejected := after.Rejected() - gateBefore.Rejected(); rejected > 0 {
+		return fmt.Errorf("the archive rejected %d requests during the renewal", rejected)
 	}
 	dr.printf("", "the archive accepted %d requests and rejected none; the slowest upload took %s", after.Accepted-gateBefore.Accepted, formatMillis(slowest.get()))
 	dr.printf("idp", "token requests so far: %d", dr.idp.Counts().Total)
@@ -356,12 +356,12 @@ func (dr *demoRun) revokeTokens(ctx context.Context) error {
 		if err := m.sendStudy(ctx); err != nil {
 			return err
 		}
-		refused := dr.gate.Counts().Revoked - before.Revoked
-		dr.printf(m.name, "upload succeeded in %s; uploads retried after a 401 so far: %d", formatMillis(time.Since(begin)), refused)
+		rejected := dr.gate.Counts().Revoked - before.Revoked
+		dr.printf(m.name, "upload succeeded in %s; uploads retried after a 401 so far: %d", formatMillis(time.Since(begin)), rejected)
 	}
-	refused := dr.gate.Counts().Revoked - before.Revoked
-	if refused == 0 || refused > len(dr.liveMembers()) {
-		return fmt.Errorf("the archive rejected %d requests, expected at least one and at most one per instance", refused)
+	rejected := dr.gate.Counts().Revoked - before.Revoked
+	if rejected == 0 || rejected > len(dr.liveMembers()) {
+		return fmt.Errorf("the archive rejected %d requests, expected at least one and at most one per instance", rejected)
 	}
 	dr.printf("idp", "token requests so far: %d", dr.idp.Counts().Total)
 	return dr.checkTokenRequests()

@@ -42,7 +42,7 @@ func (dr *demoRun) summarize(ctx context.Context) error {
 	if err := dr.checkTokenRequests(); err != nil {
 		return err
 	}
-	return dr.searchLogs()
+	return dr.checkLogsForSecrets()
 }
 
 // formatTable formats the final table as text.
@@ -68,7 +68,7 @@ func (dr *demoRun) formatTable(rows []summaryRow, total int) string {
 
 // checkLogsForSecrets returns an error if the log of any process contains one of the demo's tokens
 // or secrets.
-func (dr *demoRun) searchLogs() error {
+func (dr *demoRun) checkLogsForSecrets() error {
 	secrets := append(dr.idp.Tokens(), dr.settings.gossipSecret)
 	secrets = append(secrets, dr.settings.client.Secrets...)
 	lines := 0
