@@ -29,9 +29,9 @@ func IsUTF16(content []byte) bool {
 // UTF16Advice is the error text for a UTF-16 file. It is meant to follow the name of the file.
 const UTF16Advice = "is UTF-16; save it as UTF-8 (PowerShell: Set-Content -Encoding ascii)"
 
-// describeInvalidBytes returns an error text if content has bytes that no secret contains but that
-// an editor or a redirection may have added. Otherwise it returns "". Such bytes would invisibly
-// change the secret.
+// describeInvalidBytes returns an error text if content is UTF-16 or has a control character, and
+// "" otherwise. No secret contains such bytes. An editor or a shell redirection may have added
+// them, and they would invisibly change the secret.
 func describeInvalidBytes(content []byte) string {
 	if IsUTF16(content) {
 		return UTF16Advice

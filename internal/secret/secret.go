@@ -16,9 +16,9 @@ const Redacted = "[redacted]"
 // Text is a secret string. fmt, slog and JSON print it as "[redacted]", or as an empty string if it
 // is empty. It can be decoded from JSON and text.
 //
-// The value is stored behind a pointer, because fmt prints the unexported fields of a struct
-// without calling their methods. It then prints only an address. As a consequence, two Texts must
-// not be compared with ==.
+// The value is stored behind a pointer. If a Text is in an unexported field of a struct, fmt prints
+// it without calling its methods, and the pointer ensures that only an address appears. As a
+// consequence, two Texts must not be compared with ==.
 type Text struct{ p *string }
 
 // New wraps text.

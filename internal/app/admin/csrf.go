@@ -112,7 +112,7 @@ func isOwnOrigin(r *http.Request, origin string) bool {
 
 func sameHost(origin *url.URL, host string) bool {
 	h := &url.URL{Scheme: origin.Scheme, Host: host}
-	return h.Hostname() != "" && netutil.SameHost(origin, h)
+	return h.Hostname() != "" && netutil.SameHostPort(origin, h)
 }
 
 // CheckHost protects a listener that browsers can reach against DNS rebinding, in which an attacker

@@ -13,8 +13,9 @@ import (
 )
 
 const (
-	// LookupTimeout is long enough for a lookup while DNS servers are down. Resolvers query the
-	// second server after 5 s and the third after 10 s, and repeat this for each search domain.
+	// LookupTimeout is long enough for a lookup to succeed although some DNS servers are down.
+	// Resolvers query the second server after 5 s and the third after 10 s, and repeat this for
+	// each search domain.
 	LookupTimeout = 30 * time.Second
 	// maxWaitIfCached is how long a caller waits for a lookup if an earlier result is cached.
 	maxWaitIfCached = 50 * time.Millisecond
@@ -23,8 +24,8 @@ const (
 )
 
 // Cache resolves names in the background and remembers the last result for each name. A DNS server
-// that is down therefore delays callers only briefly, and a caller that retries gets the result of
-// the slow lookup.
+// that is down therefore delays callers only briefly. A slow lookup continues after its caller has
+// given up, so that a later call can use the result.
 type Cache struct {
 	// Go runs a task in the background. It has the signature of taskgroup.Group.Go.
 	Go func(task string, run func(context.Context)) bool
@@ -56,8 +57,9 @@ type pendingLookup struct {
 }
 
 // Resolve returns the addresses of a name. It starts a lookup or joins the one that is running. If
-// the lookup is too slow, Resolve returns the cached addresses; if the lookup fails, it returns
-// them together with the error. They are forgotten once DNS reports that the name does not exist.
+// the lookup is too slow, Resolve returns the cached addresses. If the lookup fails, it returns the
+// cached addresses together with the error. They are dropped from the cache only once DNS reports
+// that the name has no addresses.
 func (c *Cache) Resolve(ctx context.Context, name string) ([]netip.AddrPort, error) {
 	pending, last := c.joinOrStartLookup(name)
 	maxWait := c.MaxWait

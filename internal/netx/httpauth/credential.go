@@ -71,7 +71,7 @@ func newCredentialDigester() *credentialDigester {
 }
 
 func (d *credentialDigester) digest(user, password string) [32]byte {
-	digest := sha256.Sum256([]byte(user)) // the fixed length keeps "a"+"bc" distinct from "ab"+"c"
+	digest := sha256.Sum256([]byte(user)) // hashing gives the name a fixed length, so that "a"+"bc" differs from "ab"+"c"
 	text := make([]byte, 0, 128)
 	text = append(append(append(text, d.key[:]...), digest[:]...), password...)
 	return sha256.Sum256(text)

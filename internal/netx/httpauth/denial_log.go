@@ -8,9 +8,9 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// The rate limit of the denial log. The burst is large enough to tell password guessing from a
-// typo. After it, one denial a minute is logged, so that unauthenticated clients cannot fill the
-// disk.
+// These constants are the rate limit of the denial log. The first 20 denials are logged, which is
+// enough to tell password guessing from a typo. After that, one denial a minute is logged, so that
+// unauthenticated clients cannot fill the disk.
 const (
 	denialBurst = 20
 	denialRate  = rate.Limit(1.0 / 60) // per second

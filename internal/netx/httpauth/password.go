@@ -25,8 +25,8 @@ type passwordHash struct {
 	salt, sum  []byte
 }
 
-// The cost parameters of hashes. Checking a hash from HashPassword takes about 0.2 s on one core.
-// The upper limits keep checks of other hashes to a few seconds.
+// These are the cost parameters of hashes. Checking a hash from HashPassword takes about 0.2 s on
+// one core. The upper limits ensure that a hash from another tool takes at most a few seconds.
 const (
 	bcryptCost    = 12
 	minBcryptCost = 5 // the default of htpasswd
@@ -63,7 +63,7 @@ func pbkdf2Hash(password string, iterations int) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("hash password: %w", err)
 	}
-	return fmt.Sprintf("$%s$%d$%s$%s", hashScheme, iterations, encodeHash(salt), encodeHash(sum)), nil
+	return fmt.Sprintf("$%s$%d$%s$%s", hashScheme, iterations, encodePasslibBase64(salt), encodePasslibBase64(sum)), nil
 }
 
 func (h passwordHash) matches(password string) bool {
@@ -103,21 +103,21 @@ func parsePBKDF2(text string, parts []string) (passwordHash, error) {
 	if err != nil || iterations < minIterations || iterations > maxIterations {
 		return passwordHash{}, fmt.Errorf("iterations: expected %d to %d", minIterations, maxIterations)
 	}
-	salt, err := decodeHash(parts[3])
+	salt, err := decodePasslibBase64(parts[3])
 	if err != nil || len(salt) < 8 {
 		return passwordHash{}, errors.New("salt: expected at least 8 bytes in base64")
 	}
-	sum, err := decodeHash(parts[4])
+	sum, err := decodePasslibBase64(parts[4])
 	if err != nil || len(sum) != sha256.Size {
 		return passwordHash{}, errors.New("hash: expected 32 bytes in base64")
 	}
 	return passwordHash{text: text, work: iterations, iterations: iterations, salt: salt, sum: sum}, nil
 }
 
-func encodeHash(b []byte) string {
+func encodePasslibBase64(b []byte) string {
 	return strings.ReplaceAll(base64.RawStdEncoding.EncodeToString(b), "+", ".")
 }
 
-func decodeHash(s string) ([]byte, error) {
+func decodePasslibBase64(s string) ([]byte, error) {
 	return base64.RawStdEncoding.DecodeString(strings.ReplaceAll(s, ".", "+"))
 }

@@ -45,9 +45,10 @@ type Users struct {
 	hashCount    atomic.Int64
 }
 
-// The limits on checks that are running or waiting. Eight checks take two seconds, which a client
-// tolerates. One address may use a quarter of them, so that a single attacker cannot lock out
-// everyone else. Loopback is exempt from that limit, because all local clients share its address.
+// These constants limit the password checks that are running or waiting. Eight checks take two
+// seconds, which a client tolerates. One address may have only two of them, so that a single
+// attacker cannot lock out everyone else. Loopback is exempt from the limit per address, because
+// all local clients share it.
 const (
 	maxChecks        = 8
 	maxChecksPerAddr = 2
@@ -56,7 +57,7 @@ const (
 // userTable is one version of the users file, with the passwords verified so far.
 type userTable struct {
 	hashes  map[string]passwordHash
-	slowest passwordHash // checked for unknown user names, so that the timing does not reveal them
+	slowest passwordHash // used for unknown user names, so that the timing does not reveal which names exist
 
 	mu       sync.Mutex
 	verified map[string][32]byte // by user: the digest of the last correct credentials

@@ -66,7 +66,7 @@ func TestUsers_RightPasswordIsHashedOnce(t *testing.T) {
 	}
 }
 
-func TestUsers_WhatWasVerifiedSurvivesAReload(t *testing.T) {
+func TestUsers_VerifiedPasswordsSurviveAReload(t *testing.T) {
 	ann, err := pbkdf2Hash("ann's", minIterations)
 	must(t, err)
 	bob, err := pbkdf2Hash("bob's", minIterations)
@@ -141,7 +141,7 @@ func TestUsers_WrongPasswordsDoNotDelayRightOnes(t *testing.T) {
 }
 
 // One client opens fifty connections at once.
-func TestUsers_ManyRequestsOfOneUserAreOneHash(t *testing.T) {
+func TestUsers_ConcurrentRequestsOfOneUserShareOneCheck(t *testing.T) {
 	hash, err := HashPassword("right")
 	must(t, err)
 	users, err := NewUsers([]byte("ann:" + hash))
@@ -196,7 +196,7 @@ func TestHashPassword_UsesHtpasswdsBcryptFormat(t *testing.T) {
 			t.Errorf("%d bytes: %v", len(password), err)
 		}
 		if users.Authorize(basicAuthRequest(t, "ann", password+"z", local)) == nil {
-			t.Errorf("%d bytes: accepted with another end", len(password))
+			t.Errorf("%d bytes: accepted with an extra character", len(password))
 		}
 	}
 }
@@ -214,8 +214,8 @@ func TestUsers_RefusesUnusableFiles(t *testing.T) {
 		"short bcrypt": "ann:$2y$05$canarycanarycanary", "few rounds": "ann:" + strings.Replace(good, "600000", "1", 1),
 		"rounds": "ann:" + strings.Replace(good, "600000", "99999999999", 1), "salt": "ann:" + strings.Replace(good, "MDEyMzQ1Njc4OWFiY2RlZg", "MDE", 1),
 		"sum": "ann:" + good[:len(good)-4], "twice": "ann:" + good + "\nann:" + good,
-		"cheap": "ann:" + strings.Replace(crypt, "$05$", "$04$", 1), "dear": "ann:" + strings.Replace(crypt, "$05$", "$31$", 1),
-		"sign in bcrypt": "ann:" + strings.Replace(crypt, "abc", "a!c", 1), "md5": "ann:$apr1$canary$canarycanarycanarycana", "sha": "ann:{SHA}canarycanarycanarycanarycan=",
+		"cheap": "ann:" + strings.Replace(crypt, "$05$", "$04$", 1), "too costly": "ann:" + strings.Replace(crypt, "$05$", "$31$", 1),
+		"bad character": "ann:" + strings.Replace(crypt, "abc", "a!c", 1), "md5": "ann:$apr1$canary$canarycanarycanarycana", "sha": "ann:{SHA}canarycanarycanarycanarycan=",
 	} {
 		_, err := NewUsers([]byte(file))
 		if err == nil || strings.Contains(err.Error(), "canary") {

@@ -31,7 +31,7 @@ type trackedConn struct {
 
 	readingHeader  atomic.Bool   // the next bytes belong to a request header, not a body
 	header         headerScanner // measures that header; used only by the reading goroutine
-	evictableSince atomic.Int64  // tracker time since the server has waited for the client or has responded; 0 while the client waits
+	evictableSince atomic.Int64  // the tracker's time at which the server began to wait for the client or finished its response; 0 while the server is working
 
 	untrackOnce sync.Once
 	mu          sync.Mutex
@@ -56,7 +56,7 @@ func (c *trackedConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	c.evictableSince.Store(0)
 	c.header.scan(p[:n])
-	if limit := c.header.exceededLimit(); limit != "" {
+	if limit := c.header.describeExceededLimit(); limit != "" {
 		c.refuseHeader(limit, p)
 		return 0, io.EOF
 	}
@@ -112,12 +112,13 @@ func (c *trackedConn) CloseWrite() error {
 	return nil
 }
 
-// abortAfter aborts the connection after d, or earlier if net/http would keep it alive.
+// abortAfter aborts the connection after d. If net/http marks the connection as idle before that,
+// onConnState aborts it at once.
 //
-// A read deadline would not be enough: net/http clears the deadline when it interrupts a pending
-// read, and then continues to read. Also, if a handler responded while it was reading the body,
-// net/http keeps a connection whose body broke off, and would parse the rest of the body as the
-// next request.
+// A read deadline would not be enough, for two reasons. First, net/http clears the deadline when it
+// interrupts a pending read, and then continues to read. Second, if a handler responded while it
+// was reading the body, net/http keeps the connection even if that body broke off. It would then
+// parse the rest of the body as the next request.
 func (c *trackedConn) abortAfter(d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -30,7 +30,7 @@ type connTracker struct {
 	draining              bool
 	unauthenticatedByAddr map[netip.Addr]int // the number of unauthenticated connections of each address
 	sweeper               *time.Timer        // nil while no connection is in excess
-	slotFreed             chan struct{}      // holds a value after a slot has become free
+	slotFreed             chan struct{}      // receives a value when a slot becomes free; has a buffer of one
 }
 
 func newConnTracker(limits Limits, onLimit func(*trackedConn, string)) *connTracker {
@@ -67,8 +67,9 @@ func (t *connTracker) tryAdmit(c *trackedConn) (wait time.Duration) {
 	return max(wait, 0)
 }
 
-// makeRoom makes a slot available for one more unauthenticated connection. It returns the
-// connection that it removed for this, if any, or else how long to wait for a slot.
+// makeRoom makes a slot available for one more unauthenticated connection. If it had to evict a
+// connection, it returns that victim, which the caller must close. If it cannot free a slot yet, it
+// returns how long to wait.
 func (t *connTracker) makeRoom() (victim *trackedConn, reason string, wait time.Duration) {
 	full := t.unauthenticated.Len()+t.idle.Len()+t.busy >= t.limits.Total
 	switch {
@@ -191,9 +192,9 @@ func (t *connTracker) signalSlotFreed() {
 func (t *connTracker) elapsedNanos() int64 { return int64(time.Since(t.startedAt)) + 1 }
 
 // pickUnauthenticatedVictim returns the unauthenticated connection to evict, or nil. A connection
-// qualifies if, for at least minWait, the server has been waiting for it or has finished responding
-// to it. A connection that is waiting for the server, because this machine is busy, may be a
-// legitimate client and is never picked.
+// qualifies if the server has had no work for it for at least minWait: the server is either waiting
+// for the request, or has finished the response. A connection for which the server still has work
+// is never picked. It may be a legitimate client that a busy machine has delayed.
 //
 // The victim is the oldest such connection of the address that has the most unauthenticated
 // connections. A flood therefore evicts its own connections, and an address that many clients

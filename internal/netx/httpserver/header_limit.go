@@ -59,8 +59,8 @@ func (h *headerScanner) endLine() {
 	}
 }
 
-// exceededLimit describes the limit that the header has exceeded, or returns "".
-func (h *headerScanner) exceededLimit() string {
+// describeExceededLimit describes the limit that the header has exceeded, or returns "".
+func (h *headerScanner) describeExceededLimit() string {
 	switch {
 	case h.lines > maxHeaderLines:
 		return fmt.Sprintf("the request header exceeds the limit of %d lines", maxHeaderLines)
@@ -85,8 +85,9 @@ func (h *headerScanner) partialRequest(remoteAddr string) *http.Request {
 	return &http.Request{Method: method, URL: u, Header: http.Header{"Authorization": {string(h.authorization)}}, Body: http.NoBody, RemoteAddr: remoteAddr}
 }
 
-// refuseHeader responds with 431 and names the limit. If the request has credentials, it first
-// reports the request, so that an operator can find the refusal as soon as the caller has seen it.
+// refuseHeader responds with 431, names the limit, and closes the connection. If the request has
+// credentials, it calls onOversized before it responds. The refusal is then already recorded when
+// the caller sees it.
 func (c *trackedConn) refuseHeader(limit string, buffer []byte) {
 	h := &c.header
 	c.evictableSince.Store(c.tracker.elapsedNanos())

@@ -41,14 +41,15 @@ func shareOfOpenFiles(divisor, minimum, maximum int) int {
 // The timeouts for connections that are unauthenticated or inactive.
 const (
 	// excessTimeout is how long an unauthenticated connection beyond Limits.SlowUnauthenticated, or
-	// an idle connection beyond Limits.Idle, may stay open. Closing one just as a request arrives
-	// would fail an upload. On a machine with four times the load that it can handle, some clients
-	// took a second to send their header.
+	// an idle connection beyond Limits.Idle, may stay open. It is generous, because closing a
+	// connection just as its request arrives would fail an upload. On a machine with four times the
+	// load that it can handle, some clients took a second to send their header.
 	excessTimeout = 5 * time.Second
-	// evictionGrace is the minimum time that the server waits for an unauthenticated connection's
-	// request; a legitimate client sends it right after connecting. New connections wait meanwhile.
-	// So 512 slots admit 10,000 connections a second, and a client behind a full kernel queue
-	// (4,096) waits less than half a second.
+	// evictionGrace is how long the server waits for an unauthenticated connection's request before
+	// that connection may be evicted. A legitimate client sends its request right after connecting.
+	// If all slots are taken, new connections wait for this time. 512 slots thus admit 10,000
+	// connections a second, so even a client at the end of a full kernel queue (4,096) waits less
+	// than half a second.
 	evictionGrace = 50 * time.Millisecond
 
 	// drainSettleTime is how long a draining server waits for a request on a connection that has
@@ -60,8 +61,8 @@ const (
 	// packets in a row cost a client 3 s, and three cost 7 s.
 	headerTimeout = 10 * time.Second
 	// idleTimeout limits how long a keep-alive connection may be idle. It exceeds the timeouts of
-	// clients and proxies (libcurl 118 s, nginx 60 s, Go 90 s), so that the connection is closed by
-	// the side that knows whether it is about to send.
+	// clients and proxies (libcurl 118 s, nginx 60 s, Go 90 s), so that they close the connection
+	// first. If the server closed it, it could do so just as the client sends a request.
 	idleTimeout = 2 * time.Minute
 	// lingerTimeout limits the time for the rest of a body that the handler did not read. It allows
 	// one second for the client to see the response and stop sending, plus the half second that
@@ -75,8 +76,8 @@ const (
 
 // maxHeaderBytes and maxHeaderLines limit a request header. Orthanc's header has about 300 bytes in
 // ten lines. A browser's header can reach 16 KiB, because it includes the cookies of every service
-// on the host. Apache allows 100 fields. The lines need their own limit, because net/http needs ten
-// times as much memory for a header that consists of short lines.
+// on the host. For comparison, Apache allows 100 fields. The number of lines needs its own limit,
+// because net/http needs ten times as much memory for a header that consists of short lines.
 const (
 	maxHeaderBytes = 24 << 10
 	maxHeaderLines = 128

@@ -14,8 +14,8 @@ const deferAcceptSeconds = 10
 
 // Listen opens a listener for a Server. Like Apache, it sets TCP_DEFER_ACCEPT, so that the kernel
 // hands over a connection only once its first bytes have arrived. A client that connects and sends
-// nothing then costs this process nothing, and the server need not wait for an accepted client,
-// however busy the machine is.
+// nothing then costs this process nothing. A legitimate client that is slow to send, because its
+// machine is busy, cannot be evicted before its request has begun.
 func Listen(ctx context.Context, network, address string) (net.Listener, error) {
 	config := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) error {
 		return raw.Control(func(fd uintptr) {

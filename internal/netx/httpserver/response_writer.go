@@ -32,13 +32,14 @@ type responseWriter struct {
 	headerStarted bool
 }
 
-// beforeHeader runs before the response header is sent. It sets "Connection: close" if the
+// decideKeepAlive runs before the response header is sent. It sets "Connection: close" if the
 // connection is unauthenticated, if the server is draining, or if the request body is unread.
 //
-// On a keep-alive connection, net/http would read the rest of a small body before it sends the
-// header, and again afterwards, for as long as the client takes. Instead the connection is closed,
-// and finish aborts it if that takes too long.
-func (w *responseWriter) beforeHeader() {
+// The last condition is needed because, on a keep-alive connection, net/http reads the rest of a
+// small body before it sends the header, and again afterwards. A slow client could make that take
+// forever. With "Connection: close" the response is sent at once, and finish limits the time for
+// the rest of the body.
+func (w *responseWriter) decideKeepAlive() {
 	if w.headerStarted {
 		return
 	}
@@ -54,7 +55,7 @@ func (w *responseWriter) hasUnreadBody() bool { return w.body != nil && !w.body.
 // finish runs after the handler has returned or panicked. It limits the time for the rest of an
 // unread body.
 func (w *responseWriter) finish() {
-	w.beforeHeader()
+	w.decideKeepAlive()
 	if w.conn == nil {
 		return
 	}
@@ -67,20 +68,20 @@ func (w *responseWriter) finish() {
 // WriteHeader implements http.ResponseWriter.
 func (w *responseWriter) WriteHeader(status int) {
 	if status >= http.StatusOK { // 1xx responses may precede the final header
-		w.beforeHeader()
+		w.decideKeepAlive()
 	}
 	w.ResponseWriter.WriteHeader(status)
 }
 
 // Write implements io.Writer.
 func (w *responseWriter) Write(p []byte) (int, error) {
-	w.beforeHeader()
+	w.decideKeepAlive()
 	return w.ResponseWriter.Write(p)
 }
 
 // FlushError is called by http.ResponseController.
 func (w *responseWriter) FlushError() error {
-	w.beforeHeader()
+	w.decideKeepAlive()
 	return http.NewResponseController(w.ResponseWriter).Flush()
 }
 

@@ -27,9 +27,10 @@ type Config struct {
 	// Context, if not nil, is the parent of every request's context.
 	Context context.Context //nolint:containedctx // http.Server.BaseContext wants one
 	Log     *slog.Logger
-	// OnOversized, if not nil, is called for a request with credentials that is refused because its
-	// header exceeds the limit described. The request has only its method, its path and its
-	// Authorization header, which has not been verified. Handler never sees such a request.
+	// OnOversized, if not nil, is called when a request with credentials is refused because its
+	// header is too large. limit describes the limit that was exceeded. The request has only its
+	// method, its path and its Authorization header, which has not been verified. Handler never
+	// sees such a request.
 	OnOversized func(r *http.Request, limit string)
 }
 

@@ -477,7 +477,7 @@ type fakeRemoteConn struct{ addr netip.AddrPort }
 
 func (r fakeRemoteConn) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(r.addr) }
 
-func TestServer_HeaderOfManyLinesIsNotKept(t *testing.T) {
+func TestServer_RefusesAHeaderWithTooManyLines(t *testing.T) {
 	withTestServer(t, Config{}, func(t *testing.T, w *testServer) {
 		c := w.dial(hostA, "POST / HTTP/1.1\r\nHost: a\r\n"+strings.Repeat("A:\r\n", maxHeaderLines))
 		if took := closedAfter(t, c); took > 0 {
@@ -519,7 +519,7 @@ func TestHeaderScanner_SeesOnlyTheHeader(t *testing.T) {
 	}
 }
 
-func TestServer_TLSIsBoundedInTheSameWay(t *testing.T) {
+func TestServer_LimitsAlsoApplyToTLS(t *testing.T) {
 	ca, err := idptest.NewCA()
 	must(t, err)
 	secure, err := ca.Server("localhost")

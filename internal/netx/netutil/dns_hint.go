@@ -31,7 +31,7 @@ const hostNameChars = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz01234
 // lookupCommand returns a shell command that looks up name.
 func lookupCommand(name string) string {
 	if strings.Trim(name, hostNameChars) != "" || strings.HasPrefix(name, "-") {
-		name = "HOST" // a placeholder: people paste the command into a shell
+		name = "HOST" // the name is not safe in a shell, into which people will paste the command
 	}
 	if IsSRVName(name) {
 		return "dig srv " + name

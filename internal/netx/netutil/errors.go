@@ -17,10 +17,10 @@ import (
 // version or cipher, a plaintext response, or an alert from either side. A timeout during the
 // handshake does not count.
 func IsTLS(err error) bool {
-	_, caSetting := errors.AsType[*tls.CertificateVerificationError](err)
+	_, verification := errors.AsType[*tls.CertificateVerificationError](err)
 	_, record := errors.AsType[tls.RecordHeaderError](err)
 	_, quic := errors.AsType[tls.AlertError](err)
-	return caSetting || record || quic || isX509Error(err) || isTLSAlert(err) || isUntypedTLSError(err) || errors.Is(err, http.ErrSchemeMismatch)
+	return verification || record || quic || isX509Error(err) || isTLSAlert(err) || isUntypedTLSError(err) || errors.Is(err, http.ErrSchemeMismatch)
 }
 
 // isUntypedTLSError recognizes, by their prefix, the errors of crypto/tls that have no type, such

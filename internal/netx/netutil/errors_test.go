@@ -97,7 +97,7 @@ func TestErrors_AreClassified(t *testing.T) {
 		want errorKinds
 	}{
 		{"none", nil, errorKinds{}},
-		{"understood", tlsFailure(t, func(_, _ *tls.Config) {}), errorKinds{}},
+		{"successful handshake", tlsFailure(t, func(_, _ *tls.Config) {}), errorKinds{}},
 		{"unknown authority", tlsFailure(t, func(c, _ *tls.Config) { c.RootCAs = x509.NewCertPool() }), errorKinds{tls: true}},
 		{"another host", tlsFailure(t, func(c, _ *tls.Config) { c.ServerName = "pacs.invalid" }), errorKinds{tls: true}},
 		{"expired", tlsFailure(t, func(c, _ *tls.Config) { c.Time = func() time.Time { return time.Now().AddDate(200, 0, 0) } }), errorKinds{tls: true}},
@@ -111,9 +111,9 @@ func TestErrors_AreClassified(t *testing.T) {
 		{"the time to dial is over", dialEnded, errorKinds{timeout: true, dial: true}},
 		{"nobody listens", get(t, gone.URL, &http.Transport{}), errorKinds{dial: true}},
 		{"no such host", fmt.Errorf("send: %w", &net.DNSError{Err: "no such host", Name: "pacs.invalid", IsNotFound: true}), errorKinds{dial: true}},
-		{"the proxy is away", &net.OpError{Op: "proxyconnect", Net: "tcp", Err: errors.New("refused")}, errorKinds{dial: true}},
+		{"the proxy is down", &net.OpError{Op: "proxyconnect", Net: "tcp", Err: errors.New("refused")}, errorKinds{dial: true}},
 		{"a context's deadline", fmt.Errorf("send: %w", context.DeadlineExceeded), errorKinds{timeout: true}},
-		{"a caller who left", context.Canceled, errorKinds{}},
+		{"a cancelled request", context.Canceled, errorKinds{}},
 		{"a broken connection", &net.OpError{Op: "read", Net: "tcp", Err: io.ErrUnexpectedEOF}, errorKinds{}},
 	}
 	for _, c := range cases {

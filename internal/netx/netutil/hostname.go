@@ -9,7 +9,9 @@ import (
 
 // SameOrigin reports whether two URLs have the same scheme, host and port. A token may be sent only
 // within its server's origin.
-func SameOrigin(a, b *url.URL) bool { return strings.EqualFold(a.Scheme, b.Scheme) && SameHost(a, b) }
+func SameOrigin(a, b *url.URL) bool {
+	return strings.EqualFold(a.Scheme, b.Scheme) && SameHostPort(a, b)
+}
 
 // Origin returns the canonical form of a URL's origin. Two URLs have equal results if and only if
 // SameOrigin is true for them.
@@ -17,9 +19,9 @@ func Origin(u *url.URL) string {
 	return strings.ToLower(u.Scheme) + "://" + net.JoinHostPort(strings.ToLower(u.Hostname()), portOrDefault(u))
 }
 
-// SameHost reports whether two URLs have the same host and port. A missing port means the scheme's
-// default port.
-func SameHost(a, b *url.URL) bool {
+// SameHostPort reports whether two URLs have the same host and port. A missing port means the
+// scheme's default port.
+func SameHostPort(a, b *url.URL) bool {
 	return strings.EqualFold(a.Hostname(), b.Hostname()) && portOrDefault(a) == portOrDefault(b)
 }
 

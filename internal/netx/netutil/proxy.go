@@ -61,8 +61,8 @@ func firstSetVariable(getenv func(string) string, names ...string) (name, value 
 }
 
 // noProxyExempts reports whether a no_proxy list matches a URL's host by name, parent domain,
-// address or network. Unlike libcurl, it also accepts ports, and stars among other entries, because
-// the list may have been written for other programs that support them.
+// address or network. Unlike libcurl, it also accepts entries with a port, and a "*" that is not
+// the whole list. The list may have been written for other programs, which support these forms.
 func noProxyExempts(list string, u *url.URL) bool {
 	host := strings.TrimSuffix(strings.ToLower(u.Hostname()), ".")
 	addr, notIP := netip.ParseAddr(host)
@@ -92,10 +92,10 @@ func noProxyExempts(list string, u *url.URL) bool {
 // proxyPorts are libcurl's default ports for proxies.
 var proxyPorts = map[string]string{"http": "1080", "https": "443", "socks5": "1080", "socks5h": "1080"}
 
-// ParseProxy parses a proxy address the way libcurl does, to which Orthanc passes it. net/url
-// cannot be used, because passwords often contain characters that are invalid in a URL. The host
-// begins after the last @, and the password after the first colon. A percent sign is decoded only
-// if two hexadecimal digits follow it.
+// ParseProxy parses a proxy address as libcurl does, which is the library that Orthanc uses.
+// net/url cannot be used, because passwords often contain characters that are invalid in a URL. The
+// host begins after the last @, and the password after the first colon. A percent sign is decoded
+// only if two hexadecimal digits follow it.
 func ParseProxy(text string) (*url.URL, error) {
 	scheme, rest, found := strings.Cut(text, ":/") // one slash is enough for libcurl
 	if !found {

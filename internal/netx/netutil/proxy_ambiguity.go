@@ -9,8 +9,9 @@ import (
 	"strings"
 )
 
-// ProxyAmbiguity describes proxy variables that select one route to a host by the rule of
-// libcurl, which ProxyFor follows, and another by the rule of Go, which the first release followed.
+// ProxyAmbiguity describes a host for which the proxy environment variables can be read in two
+// ways. The current route follows libcurl's rules, as ProxyFor does. The older route follows Go's
+// rules, as the first release did.
 type ProxyAmbiguity struct {
 	current proxyRoute
 	older   proxyRoute
@@ -25,16 +26,18 @@ type proxyRoute struct {
 	err      error    // Why the variable cannot be read.
 }
 
-// FindProxyAmbiguity returns nil if both rules select the same route to a URL, or if
-// configured, which is Orthanc's HttpProxy, is set.
+// FindProxyAmbiguity returns the ambiguity for a URL, or nil if libcurl's and Go's rules select the
+// same route. It also returns nil if configured, which is Orthanc's HttpProxy, is set, because that
+// overrides the variables.
 func FindProxyAmbiguity(target *url.URL, configured string, getenv func(string) string) *ProxyAmbiguity {
 	if configured != "" || IsLoopback(target.Hostname()) {
 		return nil
 	}
 	current := currentRoute(target, "", getenv)
 	if current.err != nil && !strings.EqualFold(current.variable, "all_proxy") {
-		// The variable is meant for this program, so a typo in it must not send images past
-		// the proxy. ALL_PROXY may have a scheme that only other programs know.
+		// The proxy variable is invalid. Falling back would let a typo send images past the proxy,
+		// so this stays an error. ALL_PROXY is exempt, because it may have a scheme that only other
+		// programs know.
 		return nil
 	}
 	older := olderRoute(target, getenv)
@@ -47,12 +50,12 @@ func FindProxyAmbiguity(target *url.URL, configured string, getenv func(string) 
 // String names the variable, both routes, and the setting that ends the ambiguity. It shows
 // no credentials.
 func (a *ProxyAmbiguity) String() string {
-	variable, fix := a.advice()
+	variable, fix := a.variableAndFix()
 	return fmt.Sprintf("%s is ambiguous for %s: this version first tries %s, and the first release used %s; %s",
 		variable, a.target.Hostname(), a.current, a.older, fix)
 }
 
-func (a *ProxyAmbiguity) advice() (variable, fix string) {
+func (a *ProxyAmbiguity) variableAndFix() (variable, fix string) {
 	const orSetting = ", or set Orthanc's HttpProxy"
 	current, older, host := a.current, a.older, a.target.Hostname()
 	switch {
@@ -86,11 +89,12 @@ func (r proxyRoute) firstHop(target *url.URL) string {
 	return strings.ToLower(net.JoinHostPort(target.Hostname(), portOrDefault(target)))
 }
 
-// olderPorts are the default ports of proxies in net/http.
-var olderPorts = map[string]string{"http": "80", "https": "443", "socks5": "1080", "socks5h": "1080"}
+// olderProxyPorts are the default ports of proxies in net/http.
+var olderProxyPorts = map[string]string{"http": "80", "https": "443", "socks5": "1080", "socks5h": "1080"}
 
-// olderRoute applies the rule of golang.org/x/net/http/httpproxy, which this package may not
-// import. The route has an error if it cannot have worked.
+// olderRoute applies the rules of golang.org/x/net/http/httpproxy, which this package may not
+// import. If the first release could not have connected with these variables, the route has an
+// error.
 func olderRoute(target *url.URL, getenv func(string) string) proxyRoute {
 	variable, text := firstSetVariable(getenv, target.Scheme+"_proxy", strings.ToUpper(target.Scheme)+"_PROXY")
 	if text == "" {
@@ -99,7 +103,7 @@ func olderRoute(target *url.URL, getenv func(string) string) proxyRoute {
 	if target.Scheme == "http" && getenv("REQUEST_METHOD") != "" {
 		return proxyRoute{err: ErrProxy} // Under CGI, a caller can set HTTP_PROXY.
 	}
-	if _, list := firstSetVariable(getenv, "no_proxy", "NO_PROXY"); olderExempts(list, target) {
+	if _, list := firstSetVariable(getenv, "no_proxy", "NO_PROXY"); olderNoProxyExempts(list, target) {
 		return proxyRoute{variable: variable, exempt: true}
 	}
 	proxy, err := url.Parse(text)
@@ -108,17 +112,19 @@ func olderRoute(target *url.URL, getenv func(string) string) proxyRoute {
 			return proxyRoute{variable: variable} // Go ignores a variable that it cannot parse.
 		}
 	}
-	// Go takes a part of the credentials for the host if the password has "#" or "/" in it.
+	// If the password contains "#" or "/", Go mistakes a part of the credentials for the host. Such
+	// a route never worked.
 	if intended, err := ParseProxy(text); err != nil || intended.Hostname() != proxy.Hostname() {
 		return proxyRoute{err: ErrProxy}
 	}
-	proxy.Host = net.JoinHostPort(proxy.Hostname(), cmp.Or(proxy.Port(), olderPorts[proxy.Scheme]))
+	proxy.Host = net.JoinHostPort(proxy.Hostname(), cmp.Or(proxy.Port(), olderProxyPorts[proxy.Scheme]))
 	return proxyRoute{proxy: proxy, variable: variable}
 }
 
-// olderExempts reads no_proxy as Go does. Unlike in noProxyExempts, only commas separate entries,
-// and ".example.com" does not match example.com itself.
-func olderExempts(list string, target *url.URL) bool {
+// olderNoProxyExempts reports whether a no_proxy list matches a URL's host by Go's rules. Unlike in
+// noProxyExempts, only commas separate entries, and ".example.com" does not match example.com
+// itself.
+func olderNoProxyExempts(list string, target *url.URL) bool {
 	host := strings.ToLower(target.Hostname())
 	addr, notIP := netip.ParseAddr(host)
 	addr = addr.Unmap().WithZone("")

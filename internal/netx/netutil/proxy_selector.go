@@ -13,19 +13,20 @@ import (
 	"time"
 )
 
-// A route whose first hop does not answer within these limits counts as unable to connect.
-// Firewalls often drop packets silently, and the other route needs time too.
+// These constants bound how long a probe waits for the first hop of a route. A bound is needed
+// because firewalls often drop packets silently, and time must remain for trying the other route.
 const (
-	// maxProbeTime allows for one DNS server that is down, which costs 5 s. It leaves the identity
-	// provider 4 s of the 10 s for which a request waits for a token.
+	// maxProbeTime allows for one DNS server that is down, which costs 5 s. A request waits 10 s
+	// for a token, so 4 s remain for the identity provider.
 	maxProbeTime = 6 * time.Second
-	// minProbeTime keeps a request with a near deadline from bypassing a working proxy.
+	// minProbeTime applies to requests with a near deadline. With less time, a working proxy could
+	// seem to be down and be bypassed.
 	minProbeTime = 2 * time.Second
 )
 
-// ProxyHistory remembers which routes have worked. All selectors of a process share one, so
-// that it outlives reloads and resets. Its size is bounded by the hosts that were ever configured. The
-// zero value is ready for use.
+// ProxyHistory remembers which routes have worked. All selectors of a process share one history, so
+// that it outlives reloads and resets. Its size is bounded by the number of hosts that were ever
+// configured. The zero value is ready for use.
 type ProxyHistory struct {
 	connected sync.Map // The addresses, of hosts and proxies, that have accepted a connection.
 	warned    sync.Map // The origins for which the older route has been tried.
@@ -44,12 +45,14 @@ func (h *ProxyHistory) hasConnected(r proxyRoute, target *url.URL) bool {
 	return connected && r.err == nil
 }
 
-// ProxySelector chooses the proxy for the requests of an http.Transport, which needs both its
-// Proxy and its DialContext method. It follows ProxyFor. If the variables are ambiguous, and
-// that route has never accepted a connection, it falls back to the route of the first release.
+// ProxySelector chooses the proxy for the requests of an http.Transport. The transport must use
+// both its Proxy and its DialContext method.
 //
-// A proxy that has refused a request has accepted a connection, so it is never bypassed. The
-// choice is made with empty connections before the request starts, so no body is read twice.
+// The selector normally follows ProxyFor. It falls back to the route of the first release only if
+// the proxy variables are ambiguous and the route of ProxyFor has never accepted a connection. A
+// proxy that refuses a request is therefore never bypassed, because it has accepted the connection.
+// Routes are probed with empty connections before the request starts, so no body has to be sent
+// twice.
 type ProxySelector struct {
 	Configured string // Orthanc's HttpProxy.
 	History    *ProxyHistory
@@ -68,8 +71,9 @@ func (s *ProxySelector) DialContext(ctx context.Context, network, addr string) (
 	return conn, err
 }
 
-// Proxy returns the proxy for a request, or nil. It looks for a working route only if the request's
-// context has a ProxyAttempt, and then always returns the same result for that attempt.
+// Proxy returns the proxy for a request, or nil. If the request's context has a ProxyAttempt, Proxy
+// may probe the routes, and it returns the same result on every call for that attempt. Otherwise it
+// relies on the history.
 func (s *ProxySelector) Proxy(req *http.Request) (*url.URL, error) {
 	attempt, tracked := req.Context().Value(attemptKey{}).(*ProxyAttempt)
 	if !tracked {
@@ -83,16 +87,16 @@ func (s *ProxySelector) Proxy(req *http.Request) (*url.URL, error) {
 		attempt.history = s.History
 		attempt.route = currentRoute(req.URL, s.Configured, os.Getenv)
 		attempt.ambiguity = FindProxyAmbiguity(req.URL, s.Configured, os.Getenv)
-		if a := attempt.ambiguity; a != nil && s.fallsBack(req.Context(), a) {
+		if a := attempt.ambiguity; a != nil && s.shouldUseOlderRoute(req.Context(), a) {
 			attempt.route, attempt.fellBack = a.older, true
 		}
 	})
 	return attempt.route.proxy, attempt.route.err
 }
 
-// fallsBack decides whether a request takes the older route. If neither route connects, the
+// shouldUseOlderRoute decides whether a request takes the older route. If neither route connects, the
 // request takes the current one and fails with that route's error.
-func (s *ProxySelector) fallsBack(ctx context.Context, a *ProxyAmbiguity) bool {
+func (s *ProxySelector) shouldUseOlderRoute(ctx context.Context, a *ProxyAmbiguity) bool {
 	switch {
 	case s.remembersFallback(a):
 		return true
@@ -111,7 +115,7 @@ func (s *ProxySelector) fallsBack(ctx context.Context, a *ProxyAmbiguity) bool {
 // The probes continue if the request gives up, and the next request gets their result. Otherwise
 // callers with a short timeout would never find the route that works.
 func (s *ProxySelector) onlyOlderConnects(ctx context.Context, a *ProxyAmbiguity) bool {
-	origin, limit := Origin(a.target), probeLimit(ctx)
+	origin, limit := Origin(a.target), probeTimeout(ctx)
 	entry, running := s.History.searches.LoadOrStore(origin, &routeSearch{done: make(chan struct{})})
 	search := entry.(*routeSearch)
 	if !running {
@@ -138,16 +142,17 @@ func (s *ProxySelector) onlyOlderConnects(ctx context.Context, a *ProxyAmbiguity
 	}
 }
 
-// probeLimit leaves half of a request's remaining time to the request itself.
-func probeLimit(ctx context.Context) time.Duration {
+// probeTimeout leaves half of a request's remaining time to the request itself.
+func probeTimeout(ctx context.Context) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
 		return min(maxProbeTime, max(minProbeTime, time.Until(deadline)/2))
 	}
 	return maxProbeTime
 }
 
-// remembersFallback reports whether the older route has worked. That no longer counts once the
-// current route's proxy has connected for another host, because it may have refused there.
+// remembersFallback reports whether the older route has worked for this origin and may be used
+// again. It may not once the current route's proxy has accepted a connection, even for another
+// host. That proxy works, and might be meant to refuse this host, so it must not be bypassed.
 func (s *ProxySelector) remembersFallback(a *ProxyAmbiguity) bool {
 	_, worked := s.History.fallbacks.Load(Origin(a.target))
 	return worked && !s.currentHasConnected(a)
@@ -175,8 +180,8 @@ func (s *ProxySelector) probeRoute(ctx context.Context, limit time.Duration, r p
 type attemptKey struct{}
 
 // ProxyAttempt is the route of one request. A ProxySelector fills it in on the request's goroutine,
-// and the code that sends the request reports the outcome. With another Proxy function it stays
-// empty, and its methods have no effect.
+// and the code that sends the request reports the outcome. If the transport does not use a
+// ProxySelector, the attempt stays empty and its methods have no effect.
 type ProxyAttempt struct {
 	once      sync.Once
 	history   *ProxyHistory
@@ -191,16 +196,18 @@ func WithProxyAttempt(ctx context.Context) (context.Context, *ProxyAttempt) {
 	return context.WithValue(ctx, attemptKey{}, attempt), attempt
 }
 
-// Reached reports that the route has led to the host. Only then is a fallback remembered:
-// otherwise a short outage of the host could tie it for good to a proxy that cannot reach it.
+// Reached records that the route has led to the host. A fallback is remembered only at this point.
+// Otherwise a short outage of the host could switch it permanently to a proxy that accepts
+// connections but cannot reach the host.
 func (a *ProxyAttempt) Reached() {
 	if a.fellBack {
 		a.history.fallbacks.LoadOrStore(Origin(a.ambiguity.target), true)
 	}
 }
 
-// Answered calls Reached unless the response may be a proxy's own. Without TLS, only a success
-// shows that a proxy has reached the host, and only if it cannot be the proxy's block page.
+// Answered calls Reached if the response must have come from the host. With plain HTTP through a
+// proxy, the proxy may have written the response itself. In that case only a 2xx response counts,
+// and only if it is not HTML, as a proxy's block page would be.
 func (a *ProxyAttempt) Answered(resp *http.Response) {
 	if !a.fellBack {
 		return
@@ -211,8 +218,9 @@ func (a *ProxyAttempt) Answered(resp *http.Response) {
 	}
 }
 
-// Explain returns the request's error, as an *AmbiguousProxyError if the variables are ambiguous.
-// They are not to blame if the request went directly to a host that has connected before.
+// Explain returns the request's error, wrapped in an *AmbiguousProxyError if the proxy variables
+// are ambiguous. It does not wrap the error of a direct request to a host that has accepted
+// connections before, because the variables cannot be the cause.
 //
 // If the older route no longer connects, Explain forgets the fallback, so that the next request
 // tries the current route first again.

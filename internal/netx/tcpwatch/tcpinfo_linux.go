@@ -10,12 +10,13 @@ import (
 // ackStatus reports how long ago the remote host last acknowledged anything, and whether data has
 // gone unacknowledged since then.
 //
-// Data counts as unacknowledged if it was retransmitted, or if this host could not send it at all
-// because it has lost the address or the route. In the latter case Linux sends zero-window probes
-// although the window is open. If the remote host really keeps its window closed, nothing is
-// retransmitted and the probes become ever rarer, so the time alone means little. Two
-// retransmissions or probes are required, because the first may be due immediately after this
-// machine resumes from suspension.
+// Data counts as unacknowledged in two cases. In the first, it has been retransmitted. In the
+// second, this host cannot send it at all, because it has lost the address or the route. Linux then
+// sends zero-window probes although the window is open. Both cases require two retransmissions or
+// probes, because the first may be due immediately after this machine resumes from suspension.
+//
+// The time alone would not be enough. If a working remote host keeps its window closed, the probes
+// become ever rarer, and so do its acknowledgements.
 func ackStatus(conn *net.TCPConn) (since time.Duration, unacknowledged bool, err error) {
 	raw, err := conn.SyscallConn()
 	if err != nil {

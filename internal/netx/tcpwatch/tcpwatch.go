@@ -19,18 +19,20 @@ import (
 	"time"
 )
 
-// keepAlive detects within 11 s that an idle connection is dead, because this host's address has
-// changed or a firewall has dropped the connection's state. Otherwise the next request would be
-// written to it and wait for the full response timeout. A remote host that is slow to respond still
-// acknowledges the probes. Conn handles data that is sent during those 11 s.
+// keepAlive detects within 11 s that an idle connection is dead, for example after this host's
+// address has changed or a firewall has dropped the connection's state. Without it, the next
+// request would be written to the dead connection and wait for the full response timeout. A remote
+// host that is merely slow still acknowledges the probes. If a request is sent during those 11 s,
+// Conn detects the dead path.
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 3}
 
 // ackTimeout is how long a remote host may leave sent data unacknowledged. It is longer than the 11
-// s of keepAlive, so that a request that net/http retries does not pick another idle connection on
-// the same dead path. It is also longer than it takes a router or a virtual machine to move.
+// s of keepAlive. By the time net/http retries the request, the other idle connections on the dead
+// path have therefore been closed. It is also longer than a router's failover or the migration of a
+// virtual machine.
 const ackTimeout = 15 * time.Second
 
-// errAckTimeout wraps the error that the kernel would return too, but only after 15 minutes.
+// errAckTimeout wraps ETIMEDOUT, which the kernel would take 15 minutes to report.
 var errAckTimeout = fmt.Errorf("the remote host stopped acknowledging data: %w", syscall.ETIMEDOUT)
 
 // ErrLocalAddrLost is returned for an idle connection whose local address this host no longer has.
@@ -49,10 +51,10 @@ func Dialer(timeout time.Duration) func(ctx context.Context, network, addr strin
 	}
 }
 
-// Conn is a TCP connection that closes itself when its network path is dead. keepAlive covers idle
-// connections, but unacknowledged data suspends the keep-alive probes and is retransmitted for 15
-// minutes. TCP_USER_TIMEOUT is not used, because it would also close the connection to a host that
-// has stopped reading but still acknowledges.
+// Conn is a TCP connection that closes itself when its network path is dead. keepAlive covers only
+// idle connections. While sent data is unacknowledged, the kernel sends no keep-alive probes, and
+// retransmits for 15 minutes instead. TCP_USER_TIMEOUT would shorten that, but it would also close
+// the connection to a host that has stopped reading but still acknowledges.
 type Conn struct {
 	*net.TCPConn
 	limit         time.Duration
@@ -95,8 +97,9 @@ func (c *Conn) Read(p []byte) (int, error) {
 	return n, c.translateError(err)
 }
 
-// addrCheckInterval is how long a successful read counts as proof that this host still has the
-// local address. A check opens a socket, which costs a fifth of a small request's processor time.
+// addrCheckInterval is how long after a read Write skips its check of the local address. The check
+// is worth skipping because it opens a socket, which costs a fifth of a small request's processor
+// time.
 const addrCheckInterval = 10 * time.Millisecond
 
 // Write implements net.Conn. Before a new request on a reused connection, it checks that this host

@@ -24,21 +24,21 @@ const (
 	// minHeapGoal is the size in bytes to which the heap may always grow. The runtime needs about
 	// 10 MiB in addition.
 	minHeapGoal = 12 << 20
-	// minGCPercent is the growth that is allowed if it leads beyond minHeapGoal.
+	// minGCPercent is the lowest GOGC value that is set. It applies to large heaps.
 	minGCPercent = 25
 )
 
 // Limit turns the tuning on for the rest of the process's life, unless the operator has set GOGC.
 // It may be called more than once.
 var Limit = sync.OnceFunc(func() {
-	if !chosenByOperator() {
-		adjustGCPercent()
+	if !isGOGCSetByOperator() {
+		adjustGCPercentAfterEachGC()
 	}
 })
 
-// chosenByOperator reports whether GOGC holds a setting to obey. A collector that is turned off
-// without GOMEMLIMIT would let the heap grow until the kernel kills Orthanc, so that is not obeyed.
-func chosenByOperator() bool {
+// isGOGCSetByOperator reports whether GOGC holds a setting to obey. GOGC=off is obeyed only
+// together with GOMEMLIMIT, because the heap would otherwise grow until the kernel kills Orthanc.
+func isGOGCSetByOperator() bool {
 	setting := os.Getenv("GOGC")
 	// The runtime reads 32 bits, ignores anything else, and treats a negative number as "off".
 	number, err := strconv.ParseInt(setting, 10, 32)
@@ -53,17 +53,17 @@ func chosenByOperator() bool {
 // gcSentinel is an unreferenced object whose cleanup signals that a collection has run.
 type gcSentinel struct{ _ *gcSentinel }
 
-// adjustGCPercent sets GOGC for the live heap that the last collection has left, and arranges to be
+// adjustGCPercentAfterEachGC sets GOGC for the live heap that the last collection has left, and arranges to be
 // called again after the next collection.
-func adjustGCPercent() {
+func adjustGCPercentAfterEachGC() {
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	metrics.Read(live)
 	debug.SetGCPercent(gcPercentFor(live[0].Value.Uint64()))
-	runtime.AddCleanup(new(gcSentinel), func(struct{}) { adjustGCPercent() }, struct{}{})
+	runtime.AddCleanup(new(gcSentinel), func(struct{}) { adjustGCPercentAfterEachGC() }, struct{}{})
 }
 
-// maxGCPercent is the percentage that gives the smallest heaps a goal of minHeapGoal. The runtime's
-// minimum heap goal is this percentage of 4 MiB.
+// maxGCPercent is the highest GOGC value that is set. The runtime's minimum heap goal is GOGC
+// percent of 4 MiB, so this value gives even the smallest heap a goal of minHeapGoal.
 const maxGCPercent = minHeapGoal * 100 / (4 << 20)
 
 // gcPercentFor returns the GOGC value for a live heap of this many bytes.

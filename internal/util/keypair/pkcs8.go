@@ -74,7 +74,7 @@ func decryptPKCS8(der []byte, password string) ([]byte, error) {
 		return nil, errUnsupportedEncryption
 	}
 	algorithm, known := ciphers[params.Cipher.Algorithm.String()]
-	prf := prfOf(kdf.PRF.Algorithm)
+	prf := hashForPRF(kdf.PRF.Algorithm)
 	if !known || prf == nil {
 		return nil, errUnsupportedEncryption
 	}
@@ -86,10 +86,10 @@ func decryptPKCS8(der []byte, password string) ([]byte, error) {
 	if err != nil || len(iv) != block.BlockSize() || len(file.Data) == 0 || len(file.Data)%block.BlockSize() != 0 {
 		return nil, errUnsupportedEncryption
 	}
-	return decryptCBC(file.Data, block, iv)
+	return decryptCBCKeyToPEM(file.Data, block, iv)
 }
 
-func prfOf(oid asn1.ObjectIdentifier) func() hash.Hash {
+func hashForPRF(oid asn1.ObjectIdentifier) func() hash.Hash {
 	switch {
 	case oid.Equal(oidSHA256):
 		return sha256.New
@@ -99,9 +99,9 @@ func prfOf(oid asn1.ObjectIdentifier) func() hash.Hash {
 	return nil
 }
 
-// decryptCBC decrypts a key, removes its padding and returns it as PEM. CBC has no integrity check,
+// decryptCBCKeyToPEM decrypts a key, removes its padding and returns it as PEM. CBC has no integrity check,
 // so a wrong password is detected by the result not being a valid key.
-func decryptCBC(data []byte, block cipher.Block, iv []byte) ([]byte, error) {
+func decryptCBCKeyToPEM(data []byte, block cipher.Block, iv []byte) ([]byte, error) {
 	plain := make([]byte, len(data))
 	cipher.NewCBCDecrypter(block, iv).CryptBlocks(plain, data)
 	pad := int(plain[len(plain)-1])

@@ -25,7 +25,8 @@ type ID struct {
 }
 
 // These constants restrict the ids that callers supply. An id appears in logs, so it must not be a
-// patient identifier. Patient names, patient numbers and UIDs are mostly shorter or contain dots.
+// patient identifier. The restrictions exclude most of those: names and patient numbers are usually
+// shorter than minLength, and UIDs contain dots.
 const (
 	minLength    = 16
 	maxLength    = 64
@@ -45,8 +46,8 @@ func Parse(text string) ID {
 // 64 hexadecimal digits, in steps of eight.
 var machineGeneratedPattern = regexp.MustCompile(`^(?i:[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|01[0-9a-hjkmnp-tv-z]{24}|([0-9a-f]{8}){2,8})$`)
 
-// IsMachineGenerated reports whether an id cannot be a patient's name or number, so that it may be
-// sent outside the hospital.
+// IsMachineGenerated reports whether an id has a form that a patient's name or number cannot have.
+// Only such an id may be sent outside the hospital.
 func IsMachineGenerated(text string) bool {
 	return machineGeneratedPattern.MatchString(text) && strings.Trim(text, "0123456789") != ""
 }

@@ -34,8 +34,9 @@ func LooksLikePath(text string) bool {
 	return hasFolder && Exists(folder)
 }
 
-// Exists reports whether a path is known to exist, or is on a hung mount. It is not the opposite of
-// IsMissing: both are false for a name that is too long, or whose folder cannot be entered.
+// Exists reports whether a path exists. A path on a hung mount counts as existing. Exists is not
+// the opposite of IsMissing: both are false for a name that is too long, or whose folder cannot be
+// entered.
 func Exists(path string) bool { return statError(path) == nil }
 
 // LooksLikeNewPath is like LooksLikePath, for a file that this process creates. It also accepts a

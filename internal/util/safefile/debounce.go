@@ -86,8 +86,8 @@ func (r *DebouncedReader) Sum(path string) ([sha256.Size]byte, error) {
 	return found.sum, err
 }
 
-// Poll reads all tracked files again, or until ctx is done. It reports whether any of them has a
-// change that is not confirmed yet.
+// Poll reads all tracked files again, and stops early if ctx is done. It reports whether any file
+// has a change that is not confirmed yet.
 func (r *DebouncedReader) Poll(ctx context.Context) (changing bool) {
 	r.mu.Lock()
 	paths := slices.Sorted(maps.Keys(r.known))

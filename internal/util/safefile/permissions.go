@@ -31,9 +31,9 @@ type Exposure struct {
 	Fix         string // a shell command that removes the access
 }
 
-// FindExposures returns an Exposure for each of the files and their parent folders that gives other
-// users too much access. If a mount hangs it returns nothing, because reading the files reports
-// that problem.
+// FindExposures checks the files and their parent folders, and returns an Exposure for each one
+// that gives other users too much access. If a mount hangs, it returns nothing; that problem is
+// reported when the files are read.
 func FindExposures(files []File) []Exposure {
 	return runWithStatTimeout(func() []Exposure {
 		s := permissionScan{visited: make(map[string]bool)}
@@ -104,7 +104,7 @@ const (
 	canWrite fs.FileMode = 2
 )
 
-// checkPath records an exposure of the path, if there is one. IsAncestor marks a parent folder
+// checkPath records an exposure of the path, if there is one. isAncestor marks a parent folder
 // whose listing the process does not read. Such a folder may be writable if it is sticky, because
 // users then cannot replace each other's files.
 func (s *permissionScan) checkPath(path string, secret, isAncestor bool) {
@@ -125,11 +125,11 @@ func (s *permissionScan) checkPath(path string, secret, isAncestor bool) {
 		relevant |= canWrite
 	}
 	others, group := info.Mode()&relevant, info.Mode()>>3&relevant
-	hasACL := group != 0 && aclNamesOthers(path, owner.trustsUser)
+	hasACL := group != 0 && aclHasGroupOrUntrustedUser(path, owner.trustsUser)
 	if owner.user == 0 && owner.group != 0 && !hasACL {
 		group &^= canRead // Root shares the file with a service's group on purpose.
 	}
-	if (others|group)&canWrite != 0 && isReadOnly(path) {
+	if (others|group)&canWrite != 0 && isOnReadOnlyMount(path) {
 		others, group = others&^canWrite, group&^canWrite
 	}
 	if group != 0 && !hasACL && s.isPrivateGroup(owner) {
@@ -173,8 +173,8 @@ func describeAccess(others, group fs.FileMode, folder, hasACL bool) string {
 	return strings.Join(parts, ", and ")
 }
 
-// fixCommand returns a shell command that removes only the excess permissions. If the process can
-// read the file only because every user can, the command gives it access through the group instead.
+// fixCommand returns a shell command that removes only the excess permissions. If that would also
+// lock out this process, the command first gives the file to the process's group.
 func fixCommand(path string, others, group fs.FileMode, owner fileOwner) string {
 	file := sanitize.ShellArgOrPlaceholder(path, "file")
 	switch {

@@ -5,17 +5,17 @@ import (
 	"syscall"
 )
 
-// isReadOnly reports whether a path is on a read-only mount, on which its mode cannot grant write
+// isOnReadOnlyMount reports whether a path is on a read-only mount, on which its mode cannot grant write
 // access.
-func isReadOnly(path string) bool {
+func isOnReadOnlyMount(path string) bool {
 	const readOnly = 1 // ST_RDONLY of statfs(2)
 	var fs syscall.Statfs_t
 	return syscall.Statfs(path, &fs) == nil && fs.Flags&readOnly != 0
 }
 
-// aclNamesOthers reports whether a path has an access control list (acl(5)) that names a group or
+// aclHasGroupOrUntrustedUser reports whether a path has an access control list (acl(5)) that names a group or
 // an untrusted user. The group bits of the mode are then the upper limit for all of those entries.
-func aclNamesOthers(path string, isTrusted func(user int) bool) bool {
+func aclHasGroupOrUntrustedUser(path string, isTrusted func(user int) bool) bool {
 	const (
 		head, entry = 4, 8 // sizes of the version header, and of an entry: tag, permissions, id
 		user, group = 2, 8 // tags

@@ -2,6 +2,6 @@
 
 package safefile
 
-func isReadOnly(string) bool { return false }
+func isOnReadOnlyMount(string) bool { return false }
 
-func aclNamesOthers(string, func(user int) bool) bool { return false }
+func aclHasGroupOrUntrustedUser(string, func(user int) bool) bool { return false }

@@ -24,8 +24,8 @@ import (
 // ErrTimeout is returned if reading a file takes too long, usually because its mount hangs.
 var ErrTimeout = errors.New("cannot be read: its file system does not respond")
 
-// defaultReadTimeout is longer than a disk needs to wake up or to finish other writes. A timeout
-// that is too short would keep Orthanc from starting.
+// defaultReadTimeout is longer than a disk needs to wake up or to finish other writes. It is
+// generous, because a read that times out keeps Orthanc from starting.
 const defaultReadTimeout = 20 * time.Second
 
 // Reader reads files with a timeout. While a read hangs, reads of other files in the same folder

@@ -164,8 +164,9 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// Recover stops a panic and must be called with defer. It logs the stack, which does not contain
-// the text of any value, and the result of DescribePanic. If log is nil, the panic is discarded.
+// Recover stops a panic and must be called with defer. It logs the stack and the result of
+// DescribePanic. Neither can contain a secret, because a stack trace shows no string contents. If
+// log is nil, the panic is discarded.
 func Recover(log *slog.Logger, name string) {
 	if v := recover(); v != nil && log != nil {
 		log.Error("task panicked", "task", name, "panic", DescribePanic(v), "stack", string(debug.Stack()))

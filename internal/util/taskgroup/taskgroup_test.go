@@ -26,7 +26,7 @@ func TestClose_CancelsTheContextAndWaitsForTasks(t *testing.T) {
 			done.Store(true)
 		})
 		if !started || g.Closed() {
-			t.Fatal("a new group takes no task")
+			t.Fatal("a new group accepts no task")
 		}
 		began := time.Now()
 		if err := g.Close(t.Context()); err != nil || !done.Load() {
@@ -36,7 +36,7 @@ func TestClose_CancelsTheContextAndWaitsForTasks(t *testing.T) {
 			t.Errorf("Close took %v", took)
 		}
 		if g.Context().Err() == nil || !g.Closed() {
-			t.Error("the group lives on")
+			t.Error("the group is still open")
 		}
 	})
 }
@@ -78,7 +78,7 @@ func TestGo_RunsNothingAfterCancel(t *testing.T) {
 		t.Error("Go reports that it runs")
 	}
 	if _, ok := g.Track("late"); ok {
-		t.Error("Enter lets somebody in")
+		t.Error("Track succeeds after Cancel")
 	}
 	if err := g.Close(t.Context()); err != nil {
 		t.Error(err)
@@ -116,7 +116,7 @@ func TestTrack_MakesCloseWaitUntilDone(t *testing.T) {
 		g := taskgroup.New(nil)
 		done, ok := g.Track("request")
 		if !ok {
-			t.Fatal("a new group lets nobody in")
+			t.Fatal("Track fails on a new group")
 		}
 		time.AfterFunc(time.Minute, done)
 		began := time.Now()
