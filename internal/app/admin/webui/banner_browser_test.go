@@ -26,7 +26,10 @@ func TestBanner_IsGreenOnlyIfNothingNeedsAttention(t *testing.T) {
 		"offline peer":   {func(s *nodeScene) { s.takeLastMemberOffline(time.Hour) }, "warning", "orthanc-3 has been offline since "},
 		"failing peer":   {func(s *nodeScene) { s.cluster.Members[1].Sending = admin.SendingStopped }, "warning", "orthanc-2 has a problem with sending."},
 		"expiring":       {(*nodeScene).expireSecretSoon, "warning", "The client secret of server azure expires in 12 days"},
-		"other reason":   {func(s *nodeScene) { s.status.OtherReasons = []string{"redis: down; start it"} }, "warning", "Redis: down."},
+		"other reason":   {func(s *nodeScene) { s.status.OtherReasons = []string{"audit.log is full; free space"} }, "warning", "audit.log is full."},
+		"backend": {func(s *nodeScene) {
+			s.status.Backend.State, s.status.OtherReasons = "alone", []string{"gossip: alone; check the port"}
+		}, "warning", "Token sharing through gossip has a problem."},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b, s := openTab(t), healthyScene()

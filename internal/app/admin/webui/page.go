@@ -1,6 +1,6 @@
 // Package webui serves an instance's web page at /dicomweb-oauth/ui/. The page shows whether images
-// are being sent, and if not, the cause and advice. It consists of a few static files without a
-// build step, served with strict security headers.
+// are being sent, and if not, the cause and advice. It also lists undelivered studies. It consists
+// of a few static files without a build step, served with strict security headers.
 //
 // The page gets all its data from the admin routes. It uses only relative URLs, so it works behind
 // any path prefix that a reverse proxy adds.

@@ -3,6 +3,7 @@
 package webui_test
 
 import (
+	"bytes"
 	"compress/gzip"
 	"io"
 	"os"
@@ -42,7 +43,7 @@ func TestSupport_DownloadsTheBundle(t *testing.T) {
 	for deadline := time.Now().Add(10*time.Second + testenv.Slack); len(packed) == 0 && time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
 		packed, _ = os.ReadFile(filepath.Join(folder, "orthanc-oauth-orthanc-1.tar.gz"))
 	}
-	unzipped, err := gzip.NewReader(strings.NewReader(string(packed)))
+	unzipped, err := gzip.NewReader(bytes.NewReader(packed))
 	must(t, err)
 	content, err := io.ReadAll(unzipped)
 	must(t, err)

@@ -33,7 +33,10 @@ function dismiss(keys) {
 }
 
 // reasonNotice converts one of the reasons of a status. Its first clause names the problem.
-function reasonNotice(reason) {
+function reasonNotice(reason, backend) {
+  if (reason.startsWith(backend.name + ': ' + backend.state)) {
+    return {level: 'warning', text: 'Token sharing through ' + backend.name + ' has a problem.', do: backend.reason || backend.state};
+  }
   const [problem, ...details] = reason.split('; ');
   return {level: 'warning', text: asSentence(problem), do: details.join('; ')};
 }
@@ -45,7 +48,7 @@ function collectNotices(status, fleet) {
     ...backlogNotices(status),
     ...fleetNotices(fleet),
     ...(status.expiring_credentials || []).map((credential) => ({level: 'warning', text: asSentence(credential.text), do: credential.do})),
-    ...(status.other_reasons || []).map(reasonNotice),
+    ...(status.other_reasons || []).map((reason) => reasonNotice(reason, status.backend)),
   ];
   // Good news is shown only if there is no other news.
   const shown = notices.length > 1 ? notices.filter((notice) => notice.level !== 'good') : notices;

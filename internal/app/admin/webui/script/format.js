@@ -1,7 +1,10 @@
 
 // This file formats texts, numbers and times.
 
-const capitalize = (text) => text ? text[0].toUpperCase() + text.slice(1) : '';
+// capitalize changes only a first word that is ordinary English. A command, a code or a host name
+// must stay as the user has to type it.
+const capitalize = (text = '') => text.replace(/^(?!ch(?:mod|own|grp) )[a-z](?=[a-z]*(?:[ :,;]|$))/, (letter) => letter.toUpperCase());
+
 const asSentence = (text) => text ? capitalize(text) + (/[.!?]$/.test(text) ? '' : '.') : '';
 const formatCount = (n) => n.toLocaleString('en');
 const plural = (n, one, many = one + 's') => formatCount(n) + ' ' + (n === 1 ? one : many);

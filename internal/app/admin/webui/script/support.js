@@ -7,7 +7,7 @@ function showFindings(list, findings) {
   updateRows(list, 'finding', findings, (_, i) => i, (row, finding) => {
     const {level, label} = findingStates.get(finding.state) || findingStates.get('note');
     row.dataset.level = level;
-    fillRow(row, {state: label, name: finding.name, group: finding.group, seen: finding.seen, do: asSentence(finding.do)});
+    fillRow(row, {state: label, name: finding.name, group: finding.group, seen: finding.seen, do: finding.do ? 'Fix: ' + finding.do : ''});
   });
 }
 
