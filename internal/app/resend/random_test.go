@@ -1,0 +1,176 @@
+package resend
+
+import (
+	"flag"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+)
+
+var randomSeeds = flag.Int("resend.seeds", 2, "the number of random histories to run")
+
+// randomHistory drives a fleet through random events, and remembers what its users have asked for.
+type randomHistory struct {
+	*site
+	random *rand.Rand
+	fleet  []*member
+
+	wanted    map[string]bool // by instance
+	cancelled map[string]bool // These instances had only a job that was cancelled in the queue.
+	studies   []string
+	release   func() // It ends the hang of the archive, and is nil if there is none.
+}
+
+func TestRandomHistory_EveryInstanceArrivesOrIsListed(t *testing.T) {
+	for seed := range uint64(*randomSeeds) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			inSite(t, func(s *site) {
+				h := &randomHistory{site: s, random: rand.New(rand.NewPCG(seed, 0)), wanted: map[string]bool{}, cancelled: map[string]bool{}}
+				options := orthancOptions{manual: seed%3 == 0, historySize: []int{1, 10, 1000}[h.random.IntN(3)], workers: 1 + h.random.IntN(3)}
+				h.fleet = s.startFleet(options, seed%2 == 0)
+				for range 300 {
+					h.applyRandomEvent()
+					s.wait(2*journalPause + time.Duration(h.random.ExpFloat64()*float64(400*time.Millisecond)))
+				}
+				h.recoverAndCheck()
+			})
+		})
+	}
+}
+
+func (h *randomHistory) applyRandomEvent() {
+	index := h.random.IntN(len(h.fleet))
+	m := h.fleet[index]
+	switch event := h.random.IntN(100); {
+	case event < 45:
+		h.sendNewStudy(m)
+	case event < 50 && len(h.studies) > 0:
+		h.sendAgain(m, h.studies[h.random.IntN(len(h.studies))])
+	case event < 62:
+		h.changeArchiveBehaviour()
+	case event < 70:
+		h.sendAndCancel(m)
+	case event < 78:
+		h.continueJob(m)
+	case event < 82 && len(h.studies) > 0:
+		m.delete(h.studies[h.random.IntN(len(h.studies))])
+	case event < 88:
+		_, _ = m.engine.Resend(h.Context(), Selection{})
+	case event < 92:
+		h.fleet[index] = m.restartAfter((*member).stop)
+	case event < 96:
+		h.fleet[index] = m.restartAfter((*member).kill)
+	case event < 97:
+		h.wait(retryDelay)
+	}
+}
+
+func (h *randomHistory) sendNewStudy(m *member) {
+	study := fmt.Sprint("s", len(h.studies))
+	instances := numbered(study+".%d", 2+h.random.IntN(3))
+	h.store(instances...)
+	h.studies = append(h.studies, study)
+	j := m.submit("pacs", nil, study)
+	if h.random.IntN(8) == 0 {
+		h.locked(func() { j.readLimit = 1 })
+	}
+	for _, id := range instances {
+		h.wanted[id] = true
+	}
+}
+
+func (h *randomHistory) sendAgain(m *member, study string) {
+	h.locked(func() {
+		if len(h.db.expandLocked(study)) > 0 {
+			m.orthanc.submitLocked("pacs", nil, []string{study})
+		}
+	})
+}
+
+func (h *randomHistory) sendAndCancel(m *member) {
+	instance := fmt.Sprintf("mistake%d.1", len(h.cancelled))
+	j := m.submit("pacs", nil, instance)
+	h.wait(0)
+	h.locked(func() { h.cancelled[instance] = j.state == JobPending })
+	if h.cancelled[instance] {
+		m.cancelOverHTTP(j)
+	}
+}
+
+// continueJob resumes a paused job, or resubmits one that has failed.
+func (h *randomHistory) continueJob(m *member) {
+	h.locked(func() {
+		for _, id := range slices.Sorted(maps.Keys(m.orthanc.jobs)) {
+			if j := m.orthanc.jobs[id]; j.state == JobPaused || j.state == JobFailed && !j.cancelled {
+				m.orthanc.enqueueLocked(j)
+				return
+			}
+		}
+	})
+}
+
+func (h *randomHistory) healArchive() {
+	if h.release != nil {
+		h.release()
+		h.release = nil
+	}
+	h.setDown(false)
+	h.respond(nil)
+}
+
+func (h *randomHistory) changeArchiveBehaviour() {
+	h.healArchive()
+	switch h.random.IntN(4) {
+	case 0:
+		h.setDown(true)
+	case 1:
+		h.release = h.hang("")
+	case 2:
+		others := []Outcome{OutcomeFailed, OutcomeUnknown, OutcomeOmitted, OutcomeRefused}[h.random.IntN(4)]
+		h.respond(func(instances []string) *UploadResult {
+			return &UploadResult{Failed: true, Others: others, Named: map[string]Outcome{"uid-" + instances[0]: OutcomeStored}}
+		})
+	}
+}
+
+// recoverAndCheck ends all faults and resends everything. After that, only deleted instances may be missing.
+func (h *randomHistory) recoverAndCheck() {
+	h.healArchive()
+	h.wait(time.Minute)
+	for i, m := range h.fleet { // This turns paused jobs into held studies.
+		h.fleet[i] = m.restartAfter((*member).stop)
+	}
+	h.wait(time.Minute)
+	h.resendWantedStudies()
+	for _, id := range h.takeStored() {
+		if delete(h.wanted, id); h.cancelled[id] {
+			h.Errorf("%s was cancelled, and has arrived", id)
+		}
+	}
+	for _, m := range h.fleet {
+		for _, entry := range m.engine.List(h.Context()) {
+			if entry.State != StateLost && entry.Hold != HoldCancelled || m.logged("level=ERROR") > 0 {
+				h.Errorf("%+v is left; log: %s", entry, &m.log)
+			}
+			for _, id := range entry.Instances {
+				delete(h.wanted, id)
+			}
+		}
+	}
+	if len(h.wanted) > 0 {
+		h.Errorf("these instances have not arrived and are not listed: %v", slices.Sorted(maps.Keys(h.wanted)))
+	}
+}
+
+func (h *randomHistory) resendWantedStudies() {
+	m := h.fleet[0]
+	for _, entry := range m.engine.List(h.Context()) {
+		if entry.Hold != HoldCancelled {
+			_, _ = m.engine.Resend(h.Context(), Selection{Study: entry.Study})
+		}
+	}
+	h.wait(3 * time.Minute)
+}
