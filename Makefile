@@ -83,11 +83,12 @@ suite = $(if $(filter $(or $(SUITE),$(firstword $(1))),$(1)),suite-$(or $(SUITE)
 .PHONY: sim chaos figures packages kubernetes fuzz vuln
 sim: $(if $(SUITE),$(call suite,faults planted),suite-faults suite-planted) ## Simulate fleets in virtual time. SUITE=faults|planted (default: both)
 
-chaos: $(call suite,containers processes networks hostile alone outages foreign clouds page orthanc-versions redis-versions) ## Test real processes, by default Orthancs under docker-compose
-## SUITE=containers|processes|networks|hostile|alone|outages|foreign|clouds|page|
-##       orthanc-versions|redis-versions
+chaos: $(call suite,containers processes networks hostile alone outages resend foreign clouds page orthanc-versions redis-versions) ## Test real processes, by default Orthancs under docker-compose
+## SUITE=containers|processes|networks|hostile|alone|outages|resend|foreign|
+##       clouds|page|orthanc-versions|redis-versions
 
-figures: $(if $(SUITE),$(call suite,bench scale),suite-bench suite-scale) ## Measure, and write docs/figures.md unless SHORT=1. SUITE=bench|scale (default: both)
+figures: $(if $(SUITE),$(call suite,bench scale resend-load),suite-bench suite-scale) ## Measure, and write docs/figures.md unless SHORT=1. SUITE=bench|scale (default: both)
+## SUITE=resend-load only prints its figures
 
 packages: $(call suite,debian first-hour reproducible) ## Test the Debian packages. SUITE=debian|first-hour|reproducible
 
@@ -104,7 +105,8 @@ vuln: $(BIN)/govulncheck-$(GOVULNCHECK) ## Look for known vulnerabilities (needs
 suite-processes suite-networks suite-hostile suite-cluster: $(BINARY)
 suite-alone suite-bench suite-orthanc-versions: deps build
 suite-containers: deps build before
-suite-outages: deps $(PLUGIN)
+suite-outages suite-resend: deps $(PLUGIN)
+suite-resend-load: deps $(PLUGIN) before
 suite-redis-versions: deps
 suite-foreign: $(BINARY) $(BIN)/ec2-metadata-mock-$(EC2_MOCK)
 suite-debian: ARCH := $(shell dpkg --print-architecture 2>/dev/null)
@@ -114,8 +116,8 @@ suite-reproducible: release
 suite-chart: $(BINARY) $(BIN)/helm-$(HELM)
 suite-fleet: build $(BIN)/kube-router-$(KUBE_ROUTER)
 
-SUITES := $(addprefix suite-,faults planted containers processes networks hostile alone outages foreign clouds page \
-	orthanc-versions redis-versions bench scale debian first-hour reproducible chart cluster fleet)
+SUITES := $(addprefix suite-,faults planted containers processes networks hostile alone outages resend foreign clouds page \
+	orthanc-versions redis-versions bench scale resend-load debian first-hour reproducible chart cluster fleet)
 .PHONY: $(SUITES) unknown-suite
 $(SUITES): suite-%:
 	@SHORT=$(SHORT) BACKEND=$(BACKEND) BEFORE=$(BEFORE) HELM=$(BIN)/helm-$(HELM) NFPM=$(BIN)/nfpm-$(NFPM) \

@@ -24,6 +24,7 @@ const startTimeout = 30 * time.Second
 type OrthancConfig struct {
 	Tools Tools
 	Name  string // unique within the fleet
+	Port  int    // its HTTP port; default: a free one
 	// Plugins are loaded in this order, the DICOMweb plugin included.
 	Plugins []string
 	// Settings extend and override the default configuration, which runs Orthanc on loopback, on a
@@ -46,9 +47,12 @@ type Orthanc struct {
 
 // StartOrthanc starts an Orthanc and waits until it responds.
 func (f *Fleet) StartOrthanc(ctx context.Context, cfg OrthancConfig) (*Orthanc, error) {
-	port, err := freeport.Take()
-	if err != nil {
-		return nil, err
+	port := cfg.Port
+	if port == 0 {
+		var err error
+		if port, err = freeport.Take(); err != nil {
+			return nil, err
+		}
 	}
 	storage, err := f.makeFolder(cfg.Name)
 	if err != nil {

@@ -1,0 +1,235 @@
+//go:build chaos
+
+package resend
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+)
+
+// event is something that happens to the site. It receives two new studies, and sends both.
+type event struct {
+	name  string
+	count int // how often it occurs in 100 events
+	apply func(r *run, first, second *study)
+}
+
+func allEvents() []event {
+	return []event{
+		{"outage", 10, changeMode(down, busy, failing)},
+		{"partial storage", 10, changeMode(full, refusing, omitting, crashing)},
+		{"recovery", 8, changeMode(healthy)},
+		{"duplicates", 5, (*run).sendDuplicates},
+		{"cancel", 10, (*run).cancel},
+		{"pause and resume", 7, (*run).pause},
+		{"resubmit", 3, (*run).resubmit},
+		{"new instance", 3, (*run).addInstance},
+		{"modify", 7, (*run).modify},
+		{"delete", 7, (*run).delete},
+		{"restart", 6, (*run).restart},
+		{"kill", 6, (*run).kill},
+		{"scale-down", 3, (*run).scaleDown},
+		{"changed Url", 5, (*run).changeURL},
+		{"resend", 10, (*run).resend},
+	}
+}
+
+func changeMode(modes ...archiveMode) func(*run, *study, *study) {
+	return func(r *run, first, second *study) {
+		server, mode := r.anyServer(), pick(r.random, modes)
+		r.t.Logf("  %s is %s", r.servers[server].name, mode)
+		r.servers[server].setMode(r.t, mode)
+		r.send(r.anyMember(), server, first)
+		r.sendAnywhere(second)
+	}
+}
+
+// sendDuplicates has two jobs send the same study to an archive that refuses duplicates.
+func (r *run) sendDuplicates(first, second *study) {
+	server := r.anyServer()
+	r.servers[server].reportDuplicates()
+	r.send(r.anyMember(), server, first)
+	r.send(r.anyMember(), server, first)
+	r.sendAnywhere(second)
+}
+
+// occupy stalls the archives and sends one study to both servers, which keeps both job workers of a
+// member busy. It then sends the other study, whose job stays in the queue.
+func (r *run) occupy(m *member, first, second *study) (running, queued *intent, release func()) {
+	var releases []func()
+	for _, a := range r.judge.archives {
+		releases = append(releases, a.stall())
+	}
+	running = r.send(m, mainServer, first)
+	r.send(m, otherServer, first)
+	queued = r.send(m, r.anyServer(), second)
+	r.sleepUpTo(500 * time.Millisecond)
+	return running, queued, func() {
+		for _, release := range releases {
+			release()
+		}
+	}
+}
+
+func (r *run) cancel(first, second *study) {
+	m := r.anyMember()
+	running, queued, release := r.occupy(m, first, second)
+	i := pick(r.random, []*intent{running, queued})
+	m.controlJob(i.job, "cancel")
+	i.changedAt = time.Now()
+	i.study.note("job %s is asked to cancel", i.job)
+	release()
+	status := m.awaitJob(i.job)
+	i.study.note("job %s has ended: %+v", i.job, status)
+	i.cancelled, i.optional = status.ErrorCode == jobCancelledCode, status.State == ""
+	if status.EffectiveRuntime > 0 {
+		i.uploadsEndAt = time.Now().Add(time.Second) // The archive may still be reading the job's own upload.
+	}
+}
+
+// pause leaves one job in three paused, until its Orthanc stops or the events are over.
+func (r *run) pause(first, second *study) {
+	m := r.anyMember()
+	running, queued, release := r.occupy(m, first, second)
+	i := pick(r.random, []*intent{running, running, queued})
+	m.controlJob(i.job, "pause")
+	release()
+	i.study.note("job %s is asked to pause, and is then %s", i.job, m.awaitJob(i.job).State)
+	if r.random.IntN(3) > 0 {
+		r.servers[i.server].setMode(r.t, healthy)
+		m.controlJob(i.job, "resume")
+		i.study.note("job %s is resumed", i.job)
+	}
+}
+
+// resubmit has Orthanc repeat a failed job, which then skips the instances that it has already read.
+func (r *run) resubmit(first, second *study) {
+	m, server := r.anyMember(), r.anyServer()
+	r.servers[server].setMode(r.t, failing)
+	i := r.send(m, server, first)
+	m.awaitJob(i.job)
+	r.servers[server].setMode(r.t, healthy)
+	m.controlJob(i.job, "resubmit")
+	first.note("job %s is resubmitted", i.job)
+	r.sendAnywhere(second)
+}
+
+// addInstance adds an instance, which nobody asks to send, to a study that has been sent.
+func (r *run) addInstance(first, second *study) {
+	r.sendAnywhere(first, second)
+	s := r.anyUnsentStudy(first)
+	_, err := r.anyMember().store(r.t.Context(), newInstance(s.number, 1000+first.number))
+	must(r.t, err)
+	s.note("gets a new instance")
+}
+
+// modify changes a study in place, or replaces it by one with new UIDs.
+func (r *run) modify(first, second *study) {
+	_, _, release := r.occupy(r.anyMember(), first, second)
+	m, s := r.anyMember(), pick(r.random, []*study{second, r.anyUnsentStudy(first), r.anyUnsentStudy(first)})
+	request := map[string]any{"Replace": map[string]string{"StudyDescription": "corrected"}, "Asynchronous": true, "Priority": 1, "Force": true}
+	if r.random.IntN(2) == 0 {
+		request["Keep"], s.overwritten = []string{"StudyInstanceUID", "SeriesInstanceUID", "SOPInstanceUID"}, true
+	} else {
+		request["KeepSource"], s.deleted = false, true
+	}
+	var job struct{ ID string }
+	m.post("/studies/"+s.id+"/modify", request, &job)
+	release()
+	status := m.awaitJob(job.ID)
+	s.note("is modified by %s, with new UIDs: %v: %+v", m.Name, s.deleted, status)
+	if status.State == "Failure" && status.ErrorCode != databaseErrorCode && status.ErrorCode != serializationErrorCode {
+		r.t.Fatalf("cannot modify %v", s)
+	}
+}
+
+func (r *run) delete(first, second *study) {
+	_, _, release := r.occupy(r.anyMember(), first, second)
+	defer release()
+	m, s := r.anyMember(), pick(r.random, []*study{first, second, r.anyUnsentStudy(first), r.anyUnsentStudy(first)})
+	_, err := m.write(r.t.Context(), http.MethodDelete, "/studies/"+s.id, nil)
+	must(r.t, err)
+	s.deleted = true
+	s.note("is deleted by %s", m.Name)
+}
+
+func (r *run) restart(first, second *study) {
+	index := r.random.IntN(len(r.members))
+	m := r.members[index]
+	_, _, release := r.occupy(m, first, second)
+	m.terminate()
+	release()
+	r.noteEnd(m, "has stopped")
+	r.members[index] = r.startMember(m.identifier, pick(r.random, []int{m.port, 0}))
+}
+
+// kill spares the last member, which scaleDown removes: the open jobs of a killed Orthanc return
+// only with its DatabaseServerIdentifier.
+func (r *run) kill(first, second *study) {
+	index := r.random.IntN(len(r.members) - 1)
+	m := r.members[index]
+	_, _, release := r.occupy(m, first, second)
+	time.Sleep(crashWindow)
+	r.judge.noteKill(m)
+	m.Kill()
+	release()
+	r.noteEnd(m, "is killed")
+	r.members[index] = r.startMember(m.identifier, pick(r.random, []int{m.port, 0}))
+}
+
+// scaleDown stops the last member for good. A new Orthanc joins, so that the site keeps its size.
+func (r *run) scaleDown(first, second *study) {
+	index := len(r.members) - 1
+	m := r.members[index]
+	_, _, release := r.occupy(m, first, second)
+	m.terminate()
+	release()
+	r.noteEnd(m, "has left for good")
+	r.members[index] = r.startMember(r.newIdentifier(), 0)
+}
+
+// noteEnd adds the end of an Orthanc to the history of the unsent studies, to explain a violation.
+func (r *run) noteEnd(m *member, how string) {
+	r.t.Logf("  %s %s", m.Name, how)
+	for _, i := range r.judge.intents {
+		if i.member == m && slices.ContainsFunc(i.uids, func(uid string) bool { return !i.hasArrived(uid) }) {
+			i.study.note("%s, which had job %s, %s", m.Name, i.job, how)
+		}
+	}
+}
+
+func (r *run) changeURL(first, second *study) {
+	r.send(r.anyMember(), mainServer, first)
+	r.sendAnywhere(second)
+	r.sleepUpTo(2 * time.Second)
+	r.switchMainServer()
+}
+
+// switchMainServer changes the main server's Url to the spare archive, or back. A user's job that is
+// still open uploads to the new Url, because its requests carry only the name of the server.
+func (r *run) switchMainServer() {
+	var open []string
+	for _, m := range r.members {
+		for _, job := range m.openJobs() {
+			open = append(open, job.ID)
+		}
+	}
+	previous, next := r.servers[mainServer], r.spare
+	r.site.changeURL(mainServer, next, r.members)
+	r.spare = previous
+	r.judge.allowArchive(next, func(i *intent) bool { return i.server == mainServer && slices.Contains(open, i.job) })
+	r.t.Logf("  %s now stands for %s", mainServer, next.name)
+}
+
+// resend is what a script does after an outage. Automatic resending begins only after five minutes.
+func (r *run) resend(first, second *study) {
+	r.sendAnywhere(first, second)
+	server := r.anyServer()
+	r.servers[server].setMode(r.t, pick(r.random, []archiveMode{healthy, healthy, full, crashing}))
+	route := pick(r.random, []string{"resend", fmt.Sprintf("servers/%s/resend", server)})
+	for range 1 + r.random.IntN(2) {
+		r.anyMember().post("/dicomweb-oauth/"+route, struct{}{}, nil)
+	}
+}
