@@ -29,12 +29,13 @@ type fakeInstance struct {
 
 // fakeDatabase is the database of one or more Orthancs. Its mutex also guards those Orthancs.
 type fakeDatabase struct {
-	mu         sync.Mutex
-	down       bool
-	instances  map[string]*fakeInstance
-	metadata   map[string]string         // by study; the text also serves as its ETag
-	properties map[string]map[int]string // by DatabaseServerIdentifier
-	serial     int
+	mu          sync.Mutex
+	down        bool
+	instances   map[string]*fakeInstance
+	metadata    map[string]string         // by URI; the text also serves as its ETag
+	studyLabels map[string]string         // the study that carries each label
+	properties  map[string]map[int]string // by DatabaseServerIdentifier
+	serial      int
 
 	writes, writtenBytes int
 }
@@ -87,8 +88,21 @@ func (d *fakeDatabase) serveInstance(method, id, label string) (any, error) {
 	return nil, nil
 }
 
-func (d *fakeDatabase) serveMetadata(request Request, study string) (Response, error) {
-	text, exists := d.metadata[study]
+// serveStudy responds with the study's labels.
+func (d *fakeDatabase) serveStudy(method, study, label string) (labels []string, err error) {
+	switch {
+	case len(d.expandLocked(study)) == 0:
+		return nil, ErrNotFound
+	case method == http.MethodPut:
+		d.studyLabels[label] = study
+	case method == http.MethodDelete:
+		delete(d.studyLabels, label)
+	}
+	return slices.DeleteFunc(slices.Collect(maps.Keys(d.studyLabels)), func(label string) bool { return d.studyLabels[label] != study }), nil
+}
+
+func (d *fakeDatabase) serveMetadata(request Request) (Response, error) {
+	text, exists := d.metadata[request.URI]
 	switch {
 	case request.Method == http.MethodGet && exists:
 		return Response{ETag: text, Body: []byte(text)}, nil
@@ -97,9 +111,9 @@ func (d *fakeDatabase) serveMetadata(request Request, study string) (Response, e
 	case request.IfMatch != text:
 		return Response{}, ErrConflict
 	case request.Method == http.MethodPut:
-		d.metadata[study] = string(request.Body)
+		d.metadata[request.URI] = string(request.Body)
 	default:
-		delete(d.metadata, study)
+		delete(d.metadata, request.URI)
 	}
 	d.countWrite(len(request.Body))
 	return Response{}, nil
@@ -118,7 +132,13 @@ func (d *fakeDatabase) serveTools(tool string, body []byte) any {
 	if tool == "bulk-content" {
 		return d.bulkContent(query.Resources[0], query.Level)
 	}
+	if query.Level == "Study" {
+		return []string{d.studyLabels[query.Labels[0]]}
+	}
 	labels, labelled := map[string]bool{}, []string{}
+	for label := range d.studyLabels {
+		labels[label] = true
+	}
 	for id, instance := range d.instances {
 		maps.Copy(labels, instance.labels)
 		if tool == "find" && instance.labels[query.Labels[0]] {
@@ -229,7 +249,7 @@ func (o *fakeOrthanc) Do(request Request) (Response, error) {
 		panic("on command")
 	}
 	if path[2] == "metadata" {
-		return o.db.serveMetadata(request, path[1])
+		return o.db.serveMetadata(request)
 	}
 	result, err := o.serveLocked(request, path)
 	return Response{Body: encodeJSON(result)}, err
@@ -247,10 +267,13 @@ func (o *fakeOrthanc) serveLocked(request Request, path []string) (any, error) {
 	case "series":
 		return map[string]string{"ParentStudy": path[1]}, nil
 	case "studies":
-		if len(o.db.expandLocked(path[1])) == 0 {
-			return nil, ErrNotFound
+		return o.db.serveStudy(request.Method, path[1], path[3])
+	case carriersURI[1:]:
+		var studies []string
+		for _, id := range slices.Sorted(maps.Keys(o.db.instances)) {
+			studies = append(studies, studyOf(id))
 		}
-		return nil, nil
+		return studies, nil
 	case "tools":
 		return o.db.serveTools(path[1], request.Body), nil
 	case "jobs":

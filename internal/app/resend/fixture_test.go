@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -33,7 +34,7 @@ func inSite(t *testing.T, test func(*site)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &site{
 			T:       t,
-			db:      &fakeDatabase{instances: map[string]*fakeInstance{}, metadata: map[string]string{}, properties: map[string]map[int]string{}},
+			db:      &fakeDatabase{instances: map[string]*fakeInstance{}, metadata: map[string]string{}, studyLabels: map[string]string{}, properties: map[string]map[int]string{}},
 			archive: &fakeArchive{closed: make(chan struct{}), hang: map[string]chan struct{}{}},
 		}
 		defer time.Sleep(time.Second) // The last jobs end meanwhile.
@@ -177,7 +178,8 @@ func (m *member) delete(resource string) {
 			delete(m.db.instances, id)
 			m.engine.InstanceDeleted(id)
 		}
-		delete(m.db.metadata, resource)
+		maps.DeleteFunc(m.db.metadata, func(uri, _ string) bool { return strings.HasPrefix(uri, "/studies/"+resource+"/") })
+		maps.DeleteFunc(m.db.studyLabels, func(_, study string) bool { return study == resource })
 	})
 }
 

@@ -96,16 +96,24 @@ func (e *Engine) writeLabel(ref labelRef) error {
 }
 
 // refreshLabels compares the backlog with the labels in the database, which other Orthancs change.
-func (e *Engine) refreshLabels(context.Context) error {
+func (e *Engine) refreshLabels(ctx context.Context) error {
 	startedAt := time.Now()
 	e.mu.Lock()
 	// Before the journal is loaded, the labels of dropped instances would bring them back.
-	due := e.caps.Labels && e.loaded && !e.stopping && len(e.foreignLabels) == 0 && !startedAt.Before(e.refreshAt)
+	due := e.caps.Labels && e.loaded && len(e.foreignLabels) == 0 && !startedAt.Before(e.refreshAt)
+	due = due && (!e.stopping || e.refreshAt.IsZero()) // A stop has time only for a refresh that it awaits.
 	e.mu.Unlock()
 	if !due {
 		return nil
 	}
-	stored, err := e.readLabels()
+	var labels []string
+	if err := e.client.get("/tools/labels", &labels); err != nil {
+		return err
+	}
+	if err := e.takeOffers(ctx, labels); err != nil {
+		return err
+	}
+	stored, err := e.findLabelled(labels)
 	if err != nil {
 		return err
 	}
@@ -139,11 +147,8 @@ func (e *Engine) refreshLabels(context.Context) error {
 	return nil
 }
 
-func (e *Engine) readLabels() ([]labelRef, error) {
-	var labels []string
-	if err := e.client.get("/tools/labels", &labels); err != nil {
-		return nil, err
-	}
+// findLabelled returns the instances that carry those of the labels that belong to the backlog.
+func (e *Engine) findLabelled(labels []string) ([]labelRef, error) {
 	var refs []labelRef
 	for _, label := range labels {
 		if !labelPattern.MatchString(label) {

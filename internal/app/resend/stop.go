@@ -23,9 +23,13 @@ const (
 	// handOverTimeout replaces settleTimeout with a shared database. This Orthanc may never
 	// return, so it turns all of its jobs into labels.
 	handOverTimeout = 7 * time.Second
+	// minLossesTimeout is the time for handing over the lost studies if the jobs have used up handOverTimeout.
+	minLossesTimeout = 500 * time.Millisecond
 	// closeJournalTimeout bounds the last write of the journal.
 	closeJournalTimeout = time.Second
 )
+
+const handOverHint = "start an Orthanc with this DatabaseServerIdentifier again, which then lists the rest"
 
 // Drain begins Orthanc's stop. It ends all resending, and waits until no job that may send to a
 // configured server is queued or running, or until ctx ends. A job that a script's stop handler
@@ -48,8 +52,16 @@ func (e *Engine) Drain(ctx context.Context) {
 // connections. Orthanc crashes if a STOW job outlives its stop, so queued jobs are cancelled.
 func (e *Engine) Stop() {
 	e.runFor(e.timeToEndJobs(), "end jobs", func(ctx context.Context) { e.awaitJobs(ctx, true) })
+	handOverEndsAt := time.Now().Add(handOverTimeout)
 	e.settleAtStop()
 	caps := e.Capabilities()
+	if caps.usesLeases() {
+		e.runFor(max(time.Until(handOverEndsAt), minLossesTimeout), "hand over losses", func(ctx context.Context) {
+			if err := e.handOverLosses(ctx); err != nil {
+				e.log.Warn("not all unsent studies could be handed over to the other Orthancs", "error", err, "hint", handOverHint)
+			}
+		})
+	}
 	if caps.Known && !caps.ReadOnly {
 		e.runFor(closeJournalTimeout, "close journal", func(context.Context) {
 			if err := cmp.Or(e.journal.close(caps.SharedDatabase), e.exportLegacyList()); err != nil {
@@ -198,7 +210,6 @@ func (e *Engine) settleAtStop() {
 	case !e.Capabilities().usesLeases():
 		e.awaitRounds(context.Background(), settleTimeout, func() bool { return !slices.ContainsFunc(e.endedJobs, hasRun) })
 	case !e.awaitRounds(context.Background(), handOverTimeout, func() bool { return len(e.endedJobs)+len(e.backlog.writes) == 0 }):
-		e.log.Warn("not all unsent studies could be handed over to the other Orthancs",
-			"hint", "start an Orthanc with this DatabaseServerIdentifier again, which then lists the rest")
+		e.log.Warn("not all unsent studies could be handed over to the other Orthancs", "hint", handOverHint)
 	}
 }

@@ -1,0 +1,211 @@
+package resend
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"orthanc-oauth/internal/util/taskgroup"
+)
+
+// Lost instances cannot carry a label, and other Orthancs cannot read this one's journal. An
+// Orthanc that stops may never return, so it offers its lost groups to the others. It stores them
+// in the metadata of an arbitrary study, the carrier, and marks that study with a label. The first
+// Orthanc that sees the label copies the groups into its own journal and removes the offer.
+const (
+	offerMetadata = "7947"
+	// carriersURI lists studies. The last one is chosen, because recycling deletes the first ones.
+	carriersURI = "/studies?since=0&limit=100"
+	// offerLabelPrefix is followed by the Engine.process that has made the offer.
+	offerLabelPrefix = "unsent-losses-"
+	// offerTimeout is how long a stop waits for another Orthanc to take the offer.
+	offerTimeout      = sharedRefreshInterval + time.Second
+	offerPollInterval = 100 * time.Millisecond
+)
+
+// offeredGroup describes one lost group.
+type offeredGroup struct {
+	groupDetails
+	Study     string   `json:"study,omitempty"`
+	Instances []string `json:"instances,omitempty"`
+}
+
+// offers is the metadata of a carrier, by label.
+type offers map[string][]offeredGroup
+
+func offersURI(carrier string) string { return "/studies/" + carrier + "/metadata/" + offerMetadata }
+
+// handOverLosses offers the lost groups, and forgets them if another Orthanc takes them. Otherwise
+// they stay both in the offer and in the journal.
+func (e *Engine) handOverLosses(ctx context.Context) error {
+	e.awaitDeletions(ctx)
+	offered := e.describeLostGroups()
+	if len(offered) == 0 {
+		return nil
+	}
+	var studies []string
+	if err := e.client.get(carriersURI, &studies); err != nil {
+		return err
+	}
+	if len(studies) == 0 {
+		return errors.New("the database has no study that could carry the list of lost studies")
+	}
+	carrier, label := studies[len(studies)-1], offerLabelPrefix+e.process
+	if err := e.updateOffers(ctx, carrier, func(all offers) { all[label] = offered }); err != nil {
+		return err
+	}
+	if err := e.client.call(http.MethodPut, "/studies/"+carrier+"/labels/"+label, nil, nil); err != nil {
+		return err
+	}
+	if e.awaitTakenOffer(ctx, carrier, label) {
+		e.forgetOffered(offered)
+		e.log.Info("another Orthanc now lists the lost studies", "studies", len(offered))
+	}
+	return nil
+}
+
+// awaitDeletions reads the labels once more, because another Orthanc may just have deleted
+// instances that only this one knows to be unsent.
+func (e *Engine) awaitDeletions(ctx context.Context) {
+	var idle bool
+	e.withLock(func() { idle, e.refreshAt = len(e.backlog.groups) == 0, time.Time{} })
+	if deadline, _ := ctx.Deadline(); !idle { // Half of the time is left for the offer.
+		e.awaitRounds(ctx, time.Until(deadline)/2, func() bool { return !e.refreshAt.IsZero() && len(e.suspects) == 0 })
+	}
+}
+
+func (e *Engine) describeLostGroups() (offered []offeredGroup) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, g := range e.backlog.groups {
+		if g.hold == holdLost {
+			offered = append(offered, offeredGroup{g.groupDetails, g.study, slices.Collect(maps.Keys(g.items))})
+		}
+	}
+	return offered
+}
+
+// awaitTakenOffer reports whether the label has disappeared from a carrier that still exists.
+func (e *Engine) awaitTakenOffer(ctx context.Context, carrier, label string) bool {
+	ctx, cancel := context.WithTimeout(ctx, offerTimeout)
+	defer cancel()
+	for taskgroup.Sleep(ctx, offerPollInterval) {
+		var labels []string
+		if err := e.client.get("/studies/"+carrier+"/labels", &labels); err != nil {
+			return false
+		}
+		if !slices.Contains(labels, label) {
+			return true
+		}
+	}
+	return false
+}
+
+func (e *Engine) forgetOffered(offered []offeredGroup) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, o := range offered {
+		g := e.backlog.ensureGroup(o.To, holdLost, o.Study)
+		g.UnknownJobs = max(0, g.UnknownJobs-o.UnknownJobs)
+		for _, id := range o.Instances {
+			if it := g.items[id]; it != nil {
+				e.backlog.forget(it)
+			}
+		}
+		e.backlog.removeIfEmpty(g)
+	}
+}
+
+// takeOffers takes over the lost groups that the labels in the database announce.
+func (e *Engine) takeOffers(ctx context.Context, labels []string) error {
+	var stopping bool
+	if e.withLock(func() { stopping = e.stopping }); stopping {
+		return nil
+	}
+	for _, label := range labels {
+		if !strings.HasPrefix(label, offerLabelPrefix) {
+			continue
+		}
+		var carriers []string
+		query := map[string]any{"Level": "Study", "Query": struct{}{}, "Labels": []string{label}}
+		if err := e.client.call(http.MethodPost, "/tools/find", query, &carriers); err != nil {
+			return err
+		}
+		for _, carrier := range carriers {
+			if err := e.takeOffer(ctx, carrier, label); err != nil && !errors.Is(err, ErrNotFound) {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// takeOffer removes the offer only after the journal is stored. If two Orthancs take it at the same
+// time, both list the losses.
+func (e *Engine) takeOffer(ctx context.Context, carrier, label string) error {
+	all, _, err := e.readOffers(carrier)
+	if err != nil {
+		return err
+	}
+	e.withLock(func() {
+		for _, o := range all[label] {
+			g := e.backlog.ensureGroup(o.To, holdLost, o.Study)
+			if !e.endedProcesses[strings.TrimPrefix(label, offerLabelPrefix)] { // Otherwise its journal had the same jobs.
+				o.UnknownJobs += g.UnknownJobs
+			}
+			o.UnknownJobs = max(o.UnknownJobs, g.UnknownJobs)
+			g.setDetails(o.groupDetails)
+			e.backlog.saveGroup(g)
+			for _, id := range o.Instances {
+				e.backlog.add(g, id, itemDetails{})
+			}
+			e.backlog.removeIfEmpty(g)
+		}
+	})
+	if err := e.flushJournal(); err != nil {
+		return err
+	}
+	if err := e.updateOffers(ctx, carrier, func(all offers) { delete(all, label) }); err != nil {
+		return err
+	}
+	return e.client.call(http.MethodDelete, "/studies/"+carrier+"/labels/"+label, nil, nil)
+}
+
+// readOffers treats missing or damaged metadata as empty.
+func (e *Engine) readOffers(carrier string) (all offers, etag string, err error) {
+	response, err := e.client.Do(Request{Method: http.MethodGet, URI: offersURI(carrier)})
+	if err != nil && !errors.Is(err, ErrNotFound) {
+		return nil, "", fmt.Errorf("read the offered losses: %w", err)
+	}
+	if json.Unmarshal(response.Body, &all) != nil || all == nil {
+		all = offers{}
+	}
+	return all, response.ETag, nil
+}
+
+// updateOffers repeats the change if another Orthanc has written the metadata at the same time.
+func (e *Engine) updateOffers(ctx context.Context, carrier string, change func(offers)) error {
+	for {
+		all, etag, err := e.readOffers(carrier)
+		if err != nil {
+			return err
+		}
+		change(all)
+		request := Request{Method: http.MethodDelete, URI: offersURI(carrier), IfMatch: etag}
+		if len(all) > 0 {
+			request.Method, request.Body = http.MethodPut, encodeJSON(all)
+		}
+		if _, err = e.client.Do(request); err == nil {
+			return nil
+		}
+		if !errors.Is(err, ErrConflict) || !taskgroup.Sleep(ctx, offerPollInterval) {
+			return fmt.Errorf("write the offered losses: %w", err)
+		}
+	}
+}
