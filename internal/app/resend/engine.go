@@ -90,6 +90,7 @@ type Engine struct {
 
 // New returns an engine that does not call Orthanc before Start.
 func New(cfg Config) *Engine {
+	cfg.Orthanc = retryingOrthanc{cfg.Orthanc}
 	process := rand.Text()
 	j := newJournal(&journalSlot{orthanc: cfg.Orthanc, header: slotHeader{Version: journalVersion, Process: process, Host: cfg.Host}})
 	return &Engine{

@@ -38,6 +38,13 @@ type fakeDatabase struct {
 	serial      int
 
 	writes, writtenBytes int
+	// If abortsWrites is true, every second write fails, as if it had overlapped with another.
+	abortsWrites, abortedLast bool
+}
+
+func (d *fakeDatabase) abortsNextWrite() bool {
+	d.abortedLast = d.abortsWrites && !d.abortedLast
+	return d.abortedLast
 }
 
 func studyOf(instance string) string {
@@ -223,7 +230,7 @@ func (o *fakeOrthanc) GlobalProperty(id int) (string, error) {
 func (o *fakeOrthanc) SetGlobalProperty(id int, text string) error {
 	o.db.mu.Lock()
 	defer o.db.mu.Unlock()
-	if o.db.down || o.killed || o.readOnly || o.db.writes+1 == o.killAtWrite {
+	if o.db.down || o.killed || o.readOnly || o.db.writes+1 == o.killAtWrite || o.db.abortsNextWrite() {
 		return errDatabaseDown
 	}
 	if o.db.properties[o.identifier] == nil {
@@ -243,6 +250,9 @@ func (o *fakeOrthanc) Do(request Request) (Response, error) {
 	}
 	defer o.db.mu.Unlock()
 	if o.killed || o.db.down && !slices.Contains([]string{"jobs", "system", "plugins"}, path[0]) {
+		return Response{}, errDatabaseDown
+	}
+	if request.Method == http.MethodPut && o.db.abortsNextWrite() {
 		return Response{}, errDatabaseDown
 	}
 	if request.URI == o.panicsAt {
