@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -53,9 +54,21 @@ func IsInaccessible(path string) bool {
 	return err != nil && !isNotExist(err)
 }
 
-// statError returns the error of os.Stat, or nil if the call hangs.
+// runningStats maps each path that is being examined to the time at which that began. It is shared
+// by the whole process, because a call that hangs keeps its thread even if Orthanc is reset.
+var runningStats sync.Map
+
+// statError returns the error of os.Stat, or nil if the call hangs. While one call hangs, later
+// calls for the same path return at once, so that they cost neither more time nor more threads.
 func statError(path string) error {
+	startedAt, running := runningStats.LoadOrStore(path, time.Now())
+	if running && time.Since(startedAt.(time.Time)) >= statTimeout {
+		return nil
+	}
 	return runWithStatTimeout(func() error {
+		if !running {
+			defer runningStats.Delete(path)
+		}
 		_, err := os.Stat(path)
 		return err
 	})

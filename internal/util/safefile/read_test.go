@@ -134,3 +134,18 @@ func TestRead_TimesOutOnAHungMountAndDoesNotRetry(t *testing.T) {
 		t.Errorf("another folder: %v", err)
 	}
 }
+
+// Parsing a configuration examines each path several times. Only the first time may wait.
+func TestIsMissing_WaitsOnceForAHungMount(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(hungMount(t), "secret")
+	began := time.Now()
+	for range 5 {
+		if IsMissing(path) || IsInaccessible(path) {
+			t.Fatal("a path on a hung mount counts as missing or inaccessible")
+		}
+	}
+	if took := time.Since(began); took > statTimeout+testenv.Slack {
+		t.Errorf("ten calls took %v", took)
+	}
+}
