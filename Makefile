@@ -24,12 +24,13 @@ LDFLAGS := -s -w -X orthanc-oauth/internal/app/node.Version=$(VERSION) -X main.r
 # internal/testkit/compattest/released.txt lists all of them.
 BEFORE := 1078049
 
-# Tests, tools and programs are compiled alike, so that they share one set of compiled packages.
-# The plugin and the race detector turn cgo on for themselves.
+# Tests, tools and programs use the same compiler settings, so that they share Go's build cache. The
+# plugin and the race detector turn cgo on for themselves.
 export CGO_ENABLED := 0
 export GOFLAGS := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
 
-# With ORTHANC=trixie or ORTHANC=sid, targets start that Debian's Orthanc instead of the installed one.
+# With ORTHANC=trixie or ORTHANC=sid, targets use the Orthanc of that Debian release instead of the
+# installed one.
 ifneq ($(ORTHANC),)
 export ORTHANC_OAUTH_ORTHANC := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/orthanc-oauth/Orthanc-$(ORTHANC)
 endif
@@ -77,7 +78,8 @@ promise: deps build before orthanc ## Check that what worked with a released bui
 
 ##@ Long suites (SHORT=1 runs the short form; docs/testing.md has times and requirements)
 
-# $(call suite,NAMES) is the target of the suite that SUITE names, or of the first one.
+# $(call suite,NAMES) is the target of the suite in SUITE, or of the first of NAMES if SUITE is
+# empty.
 suite = $(if $(filter $(or $(SUITE),$(firstword $(1))),$(1)),suite-$(or $(SUITE),$(firstword $(1))),unknown-suite)
 
 .PHONY: sim chaos figures packages kubernetes fuzz vuln
@@ -100,7 +102,8 @@ fuzz: ## Fuzz every decoder of outside data. FUZZTIME=30s for each
 vuln: $(BIN)/govulncheck-$(GOVULNCHECK) ## Look for known vulnerabilities (needs the Go vulnerability database)
 	$< ./...
 
-# What each suite needs. Variables from make's command line reach scripts/suite by the environment.
+# The prerequisites of each suite. Variables from make's command line reach scripts/suite through
+# the environment.
 
 suite-processes suite-networks suite-hostile suite-cluster: $(BINARY)
 suite-alone suite-bench suite-orthanc-versions: deps build
@@ -138,17 +141,17 @@ demo-deps:
 orthanc:
 	@[ -z "$(ORTHANC)" ] || scripts/orthanc-chroot $(ORTHANC)
 
-# The released builds and their Go APIs, in build/before.
+# Puts the released builds and their Go APIs into build/before.
 before: $(BIN)/apidiff-$(APIDIFF)
 	@scripts/before $(BEFORE) $<
 
 linters: $(LINTERS)
 
-# The code and its tests compile for macOS. Only make test-all checks this.
+# Checks that the code and its tests compile for macOS. Only make test-all runs this.
 vet-macos:
 	GOOS=darwin GOARCH=arm64 go vet ./...
 
-# The image debian:bookworm-slim, made by debootstrap if no registry has it.
+# Provides the image debian:bookworm-slim. If no registry has it, debootstrap builds it.
 chaos-base:
 	scripts/with-docker scripts/chaos-base
 
@@ -156,7 +159,7 @@ $(BUILD)/THIRD-PARTY-LICENSES: go.mod scripts/licences
 	@mkdir -p $(BUILD)
 	@scripts/licences >$@.new && mv $@.new $@
 
-# Go's own cache decides what is stale, so both are always asked for.
+# These targets are phony, because Go's build cache decides what needs rebuilding.
 .PHONY: $(PLUGIN) $(BINARY) $(LAB)
 $(PLUGIN):
 	CGO_ENABLED=1 go build -tags orthanc -buildmode=c-shared -trimpath -ldflags "$(LDFLAGS)" -o $@ ./plugin
@@ -186,8 +189,8 @@ chaos-gossip chaos-redis chaos-memory: chaos-%:
 kubernetes-cluster: suite-cluster
 kubernetes-fleet: suite-fleet
 
-# Tools are built from source at a pinned version, apart from go.mod: their
-# dependencies are not the product's.
+# Tools are built from source at a pinned version. They are not in go.mod, so that their
+# dependencies stay separate from the product's.
 define tool
 $(BIN)/$(1)-$(2):
 	@echo "building $(1) $(2)"

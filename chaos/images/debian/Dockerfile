@@ -1,4 +1,4 @@
-# A server as Debian packages it: nginx, Redis or Prometheus, without root.
+# Runs a server from a Debian package (nginx, Redis or Prometheus) as a non-root user.
 FROM debian:bookworm-slim
 ARG PACKAGE
 RUN apt-get update \

@@ -1,8 +1,8 @@
-# The scripted identity provider of the tests, with the bearer gate in front of
-# the protected remote. It hands out tokens to whoever knows its test secret.
+# Runs the scripted identity provider of the tests, and the gate that checks bearer tokens in front
+# of the archive. The provider issues tokens to any client that knows its test secret.
 FROM scratch
 COPY build/orthanc-oauth-lab /orthanc-oauth-lab
-# The operator's tool for the secrets that all services read from a volume.
+# The command-line tool creates the secrets that all services read from a volume.
 COPY build/orthanc-oauth /orthanc-oauth
 USER 10001
 EXPOSE 8443 8080

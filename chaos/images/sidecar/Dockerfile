@@ -1,4 +1,4 @@
-# orthanc-oauth serve: one static file and the authorities that browsers trust.
+# The sidecar: one static binary and the public CA certificates.
 FROM debian:bookworm-slim AS authorities
 RUN apt-get update \
  && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends ca-certificates

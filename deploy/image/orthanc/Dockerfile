@@ -1,14 +1,14 @@
-# An image of Orthanc with this plugin, by default of the Orthanc team's. Name yours, and
-# its version, so that a new plugin does not bring a new Orthanc:
+# Adds this plugin to an Orthanc image, by default the Orthanc team's. Name your own image and its
+# version, so that upgrading the plugin does not also upgrade Orthanc:
 #
 #   make build
 #   docker build -f deploy/image/orthanc/Dockerfile --build-arg ORTHANC=jodogne/orthanc-plugins:1.12.3 -t orthanc-oauth:1.1.0 .
 #
-# Both images load whatever is in /usr/share/orthanc/plugins. The start-up of the Orthanc
-# team's reads which variable is which key from the table beside its own.
+# Both images load every plugin in /usr/share/orthanc/plugins. The start-up program of the Orthanc
+# team's image also reads the table in /startup, which maps environment variables to settings.
 ARG ORTHANC=orthancteam/orthanc:latest
 
-# The files come with the modes that the builder's umask gave them.
+# This stage fixes the files' modes, which would otherwise depend on the builder's umask.
 FROM ${ORTHANC} AS files
 USER root
 COPY build/libOrthancDicomWebOAuth.so build/orthanc-oauth deploy/image/orthanc/env-var-non-standards-oauth.json /files/

@@ -1,6 +1,6 @@
-# Stands in for the image of the Orthanc team, which deploy/image/orthanc adds the plugin
-# to, where no registry gives it: Debian's Orthanc with that image's account, folders and
-# rules, as far as the chart counts on them.
+# A substitute for the Orthanc team's image, for tests without a registry. deploy/image/orthanc adds
+# the plugin to it. It is Debian's Orthanc, with the user, the folders and the start-up rules of
+# that image that the chart relies on.
 FROM debian:bookworm-slim
 RUN groupadd --system --gid 999 orthanc \
  && useradd --system --gid 999 --uid 999 --home-dir /var/lib/orthanc --shell /bin/false orthanc \
