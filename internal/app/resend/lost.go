@@ -3,6 +3,7 @@ package resend
 import (
 	"cmp"
 	"slices"
+	"strings"
 )
 
 // recordDeleted reports instances as lost that were deleted before their job was settled. Their
@@ -26,18 +27,28 @@ func (s *settlement) recordDeleted(ids []string) {
 		studies = []string{""}
 	}
 	g := s.lostGroupLocked(s.job.To, studies[0], causeDeleted)
-	for _, id := range ids {
-		s.backlog.add(g, id, itemDetails{Job: s.job.id})
+	lost := make([]*item, len(ids))
+	for i, id := range ids {
+		lost[i] = s.backlog.add(g, id, itemDetails{Job: s.job.id})
 	}
-	s.logLost(g, len(ids))
+	s.logLost(g, lost)
 	for _, study := range studies[1:] { // The job does not say which instances belong to which study.
 		s.recordUnknownJobLocked(s.job.To, study, causeDeleted)
 	}
 }
 
-func (e *Engine) logLost(g *group, instances int) {
+// maxLoggedInstances bounds the ids in one line of the log.
+const maxLoggedInstances = 10
+
+// logLost names the job and some instances, because they are the only trace if the study is unknown.
+func (e *Engine) logLost(g *group, items []*item) {
+	var ids []string
+	for _, it := range items[:min(len(items), maxLoggedInstances)] {
+		ids = append(ids, it.instance)
+	}
 	e.log.Warn("unsent instances are lost", "server", g.To.Server, "study", cmp.Or(g.study, "unknown"),
-		"instances", instances, "cause", g.Cause, "hint", "see orthanc-oauth unsent")
+		"job", cmp.Or(items[0].Job, "unknown"), "instances", len(items), "instance_ids", strings.Join(ids, ","),
+		"cause", g.Cause, "hint", "see orthanc-oauth unsent")
 }
 
 func (e *Engine) lostGroupLocked(to destination, study, cause string) *group {
@@ -69,6 +80,7 @@ func (e *Engine) markLostLocked(items []*item) {
 		}
 	}
 	for g, items := range byGroup {
-		e.logLost(e.backlog.move(items, g.To, holdLost, causeDeleted)[0].group, len(items))
+		lost := e.backlog.move(items, g.To, holdLost, causeDeleted)
+		e.logLost(lost[0].group, lost)
 	}
 }
