@@ -201,7 +201,7 @@ func TestPods_HaveTheIdentityOfTheirServiceAccount(t *testing.T) {
 // Each invalid value must be refused with a message that says what to do.
 func TestValues_ThatCannotWorkAreRefused(t *testing.T) {
 	for value, want := range map[string]string{
-		"sidecar.enabled=true":                      "sidecar.tlsSecret: name a Secret",
+		"sidecar.enabled=true":                      "sidecar.tlsSecret: set this to the name of a Secret",
 		"orthanc.replica=2":                         "replica",
 		"podLabels.app\\.kubernetes\\.io/name=pacs": "app.kubernetes.io/name",
 		"podLabels.use=true":                        "podLabels",
