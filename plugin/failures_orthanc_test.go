@@ -26,7 +26,7 @@ func (l resendLab) awaitResolved(want map[string]bool) {
 			got[f.Study] = f.Resolved
 		}
 		if err != nil || !maps.Equal(got, want) {
-			return fmt.Errorf("resolved, by study: %v, %v; want %v", got, err, want)
+			return fmt.Errorf("resolved, by study: %v, %w; want %v", got, err, want)
 		}
 		return nil
 	})

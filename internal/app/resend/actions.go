@@ -170,7 +170,8 @@ func (e *Engine) Acknowledge(ctx context.Context, selection Selection) (Selected
 	return selected, e.finishRemoval(ctx, selection, selected)
 }
 
-// removeSelection also returns the resend jobs that have nothing left to send.
+// removeSelection deletes the selected items of those groups for which applies returns true. It also
+// returns the ids of the resend jobs that have nothing left to send.
 func (e *Engine) removeSelection(ctx context.Context, selection Selection, applies func(*group) bool) (_ Selected, jobs []string) {
 	e.awaitRefresh(ctx)
 	e.mu.Lock()

@@ -9,7 +9,7 @@ import (
 // Hold is the reason why instances are not sent automatically.
 type Hold string
 
-// The reasons for a hold. The first five are part of a label, so they must not change.
+// The reasons for a hold. The first five are stored in labels, so their values must not change.
 const (
 	HoldRefused    Hold = "refused"   // The archive refused the images. A plain resend includes them.
 	HoldOwnHeaders Hold = "headers"   // The job had its own HttpHeaders, which are not stored.
@@ -22,7 +22,7 @@ const (
 	HoldServerRemoved Hold = "server_removed"
 )
 
-// These values complete the states of a group.
+// A group stores its whole state as a Hold. These two values stand for the states waiting and lost.
 const (
 	notHeld  Hold = ""
 	holdLost Hold = "lost"
@@ -38,7 +38,8 @@ type groupKey struct {
 	study string // Orthanc's id. It is empty if instances were deleted before their study was known.
 }
 
-// label returns the label on the instances of the group. That of a lost group is never written.
+// label returns the label on the instances of the group. For a lost group, the result only
+// serves as a key, because there are no instances to label.
 func (k groupKey) label() string {
 	if k.hold == notHeld {
 		return "unsent-" + k.hash
@@ -112,9 +113,11 @@ type backlog struct {
 
 	groups     map[groupKey]*group
 	byInstance map[string][]*item
-	// staleLabels have yet to be removed. Until then they must not bring their items back.
+	// staleLabels belong to removed items, but are still in the database. A refresh ignores them,
+	// because it would otherwise import those items again.
 	staleLabels map[labelRef]bool
-	// writes is in order, so that an instance that changes its state always has at least one label.
+	// writes are applied in order. An instance that changes its state thus gets its new label
+	// before it loses the old one.
 	writes []sharedWrite
 }
 
@@ -159,6 +162,7 @@ func (b *backlog) saveGroup(g *group) {
 	}
 }
 
+// takeOwnership copies a group that was known only from its labels into the journal.
 func (b *backlog) takeOwnership(g *group) {
 	if g.owned {
 		return
@@ -170,6 +174,7 @@ func (b *backlog) takeOwnership(g *group) {
 	}
 }
 
+// queueDetails schedules a write of the group's entry in the study's metadata.
 func (b *backlog) queueDetails(g *group) {
 	if b.useLabels && g.hold != holdLost {
 		g.detailsQueued = true
@@ -200,7 +205,7 @@ func (b *backlog) saveItem(it *item) {
 	}
 }
 
-// remove takes an item out of the backlog of all Orthancs.
+// remove deletes an item and schedules the removal of its label, so other Orthancs drop it too.
 func (b *backlog) remove(it *item) {
 	if !b.contains(it) {
 		return
@@ -214,7 +219,7 @@ func (b *backlog) remove(it *item) {
 	}
 }
 
-// forget takes an item out of this Orthanc's backlog only, because its label is already gone.
+// forget deletes an item from this Orthanc's backlog, and leaves the labels in the database alone.
 func (b *backlog) forget(it *item) {
 	g := it.group
 	delete(g.items, it.instance)

@@ -42,7 +42,8 @@ func (e *Engine) gatherEvidenceLocked(j *job, firstUID string) evidence {
 	return evidence{preferSameResult(simultaneous, j), false}
 }
 
-// preferSameResult narrows candidates to those that ended as the job did, if there are any.
+// preferSameResult keeps the successful uploads for a job that succeeded, and the failed uploads
+// for any other job. If that would leave none, it keeps all candidates.
 func preferSameResult(candidates []*jobUploads, j *job) []*jobUploads {
 	same := slices.DeleteFunc(slices.Clone(candidates), func(uploads *jobUploads) bool {
 		return uploads.active == 0 && uploads.lastFailed == (j.end == endSucceeded)
@@ -86,7 +87,9 @@ func (v evidence) confirmsCount(instances int) bool {
 	return v.failure() == nil && v.some(func(uploads *jobUploads) bool { return uploads.confirmed >= instances })
 }
 
-// outcome returns what became of one instance of the job.
+// outcome returns what became of one instance of the job. A response that names the instance is
+// always believed. The general result of a failed upload counts only if the upload is certainly
+// this job's.
 func (v evidence) outcome(j *job, uid string) Outcome {
 	best, named := OutcomeFailed, false
 	for _, uploads := range v.candidates {

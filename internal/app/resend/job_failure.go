@@ -13,7 +13,8 @@ type JobFailure struct {
 	Cause, Advice string
 }
 
-// failureReport returns nil if nothing has failed, or if several failed uploads fit the job.
+// failureReport describes the job for the failure log. It returns nil if nothing has failed. It also
+// returns nil if the job's failed upload is already in that log but cannot be identified.
 func (s *settlement) failureReport() *JobFailure {
 	j, candidates := s.job, s.evidence.candidates
 	report := &JobFailure{Job: j.id, Server: j.To.Server, Study: s.onlyStudy()}

@@ -75,8 +75,8 @@ func (s *journalSlot) readHeader() (slotHeader, error) {
 }
 
 // acquire makes sure that this process has a slot, and reports whether the slot is new. Global
-// properties cannot be locked, so with a shared database it checks each time that no other process
-// has taken the slot.
+// properties cannot be locked, so another process on a shared database may have taken the slot.
+// In that case acquire chooses a new one.
 func (s *journalSlot) acquire(shared bool) (isNew bool, err error) {
 	if s.acquired && shared {
 		stored, err := s.readHeader()

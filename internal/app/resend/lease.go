@@ -68,7 +68,8 @@ func (e *Engine) updateStudyRecords(study string, change func(studyRecords) bool
 	return nil
 }
 
-// isLeasedByOther ignores a lease that is too long to come from a correct clock.
+// isLeasedByOther reports whether another running Orthanc is sending the group. A lease that ends
+// far in the future is ignored, because it must have been written with a wrong clock.
 func (e *Engine) isLeasedByOther(record studyRecord) bool {
 	left := time.Until(record.LeaseUntil)
 	return record.LeaseHolder != e.process && !e.endedProcesses[record.LeaseHolder] && left > 0 && left < 4*leaseDuration

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// recordDeleted reports instances as lost that were deleted before their job was settled. Their
-// study is known only if they are in the backlog, or if the job names it.
+// recordDeleted enters instances as lost if they were deleted before their job was settled. Orthanc
+// can no longer name their study, so it is taken from the backlog or from the job, if possible.
 func (s *settlement) recordDeleted(ids []string) {
 	var known []*item
 	ids = slices.DeleteFunc(ids, func(id string) bool {

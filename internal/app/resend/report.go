@@ -100,7 +100,8 @@ func (e *Engine) isCatchingUpLocked() bool {
 		slices.ContainsFunc(e.endedJobs, func(j *job) bool { return j.restored })
 }
 
-// stateOfLocked also holds the groups whose destination is no longer configured.
+// stateOfLocked returns the state that operators see. It differs from the stored state if the
+// group's destination is no longer configured, in which case the group is held.
 func (e *Engine) stateOfLocked(g *group) (State, Hold) {
 	_, nameExists := e.servers.byName[g.To.Server]
 	switch {

@@ -89,7 +89,7 @@ func (e *Engine) adoptJournal(slot *journalSlot) error {
 func (e *Engine) restoreRecords(records map[string]json.RawMessage) (damaged int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	// The order of the keys puts archives before jobs, and groups before their items.
+	// Sorting the keys restores each group before its items.
 	for _, key := range slices.Sorted(maps.Keys(records)) {
 		if !e.restoreRecordLocked(strings.Split(key, "/"), records[key]) {
 			damaged++
@@ -124,7 +124,8 @@ func (e *Engine) restoreRecordLocked(key []string, value json.RawMessage) (valid
 		if json.Unmarshal(value, &details) != nil {
 			return false
 		}
-		// A crash can separate a new item from its group. The item's job or label then still exists.
+		// After a crash, a new item may have been stored without its group. Skipping the item loses
+		// nothing, because the job or the label from which it was made still exists.
 		if g := e.backlog.groups[groupKey{fields[0], Hold(fields[1]), fields[2]}]; g != nil && g.items[fields[3]] == nil {
 			e.backlog.add(g, fields[3], details)
 		}

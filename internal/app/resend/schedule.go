@@ -17,17 +17,18 @@ const (
 	// While an archive is down, it is probed with one job after a pause that doubles within these bounds.
 	minBackoff = 15 * time.Second
 	maxBackoff = 4 * time.Minute
-	// The backoff begins after this many resend jobs in a row have failed. It begins later if
-	// the archive responds, because the studies themselves may be at fault.
+	// The backoff begins after this many resend jobs in a row have failed. The higher number applies
+	// to failures such as status 500, which the study may have caused.
 	failuresUntilBackoff          = 2
 	ambiguousFailuresUntilBackoff = 20
 
-	// slowBatchAfter is when a resend job no longer keeps the next one from starting.
+	// slowBatchAfter is the age at which an open resend job stops blocking the next one.
 	slowBatchAfter = time.Minute
 )
 
-// scheduleRetryLocked sets the next attempt after a resend job has failed. StillWaiting is false
-// if none of the job's instances will be tried again. Failure is nil if the job made no upload.
+// scheduleRetryLocked sets the next attempt of a group after its resend job has failed, and extends the
+// archive's backoff unless the study itself is at fault. StillWaiting is false if all of the job's
+// instances have become held or lost. Failure is nil if the job made no upload.
 func (e *Engine) scheduleRetryLocked(g *group, stillWaiting bool, failure *UploadResult) {
 	now, archive := time.Now(), e.archiveLocked(g.hash)
 	// A study is at fault if it fails twice although the archive has accepted others in between.
@@ -68,9 +69,9 @@ func (e *Engine) nextAttemptLocked(g *group) time.Time {
 	return next
 }
 
-// hasRoomLocked reports whether another automatic job may send to a destination. Resending takes
-// at most half of Orthanc's job workers, and only one until the archive has confirmed an upload.
-// One more job is allowed if the others are slow, so that a study that hangs delays no other.
+// hasRoomLocked reports whether another automatic job may send to a destination. While the archive
+// works, resending may use half of Orthanc's job workers. After a failure it uses only one. If an
+// open job is slow, one extra job is allowed, so that a hanging study cannot block the others.
 func (e *Engine) hasRoomLocked(hash string) bool {
 	limit := 1
 	if archive := e.archiveLocked(hash); archive.confirmedAt.After(archive.failedAt) {
@@ -89,7 +90,7 @@ func (e *Engine) hasRoomLocked(hash string) bool {
 }
 
 // nextDueGroupLocked returns the group to send automatically, or nil. The group with the fewest
-// attempts goes first, so that studies which always fail let the others pass.
+// attempts goes first, so that a study that always fails cannot keep others waiting.
 func (e *Engine) nextDueGroupLocked() *group {
 	if !e.cfg.Automatic {
 		return nil

@@ -47,7 +47,8 @@ func (e *Engine) settleJobs(ctx context.Context) error {
 	return nil
 }
 
-// settleJob reports false if the job has to wait for the result of its upload.
+// settleJob enters the result of one job into the backlog. It reports false, and changes nothing,
+// if the proxy has yet to report the result of the job's upload.
 func (e *Engine) settleJob(j *job) (settled bool, err error) {
 	s := settlement{Engine: e, job: j}
 	if j.end != endCancelled {
@@ -296,6 +297,7 @@ func (s *settlement) deservesImmediateRetry() bool {
 	return j.uploads.failure != nil && j.uploads.failure.TokenRejected
 }
 
+// logHeld warns about a group, unless it is merely waiting.
 func (e *Engine) logHeld(g *group) {
 	if g.hold != notHeld {
 		e.log.Warn("a study is held until you resend or drop it",

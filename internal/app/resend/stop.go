@@ -9,8 +9,9 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// Orthanc delivers no job events while it stops, so the engine polls. Each phase is bounded from
-// outside, because a call into Orthanc 1.10 can block until the stop callback has returned.
+// Orthanc delivers no job events while it stops, so the engine polls. A call into Orthanc 1.10
+// can block until the stop callback has returned. Each phase therefore runs in a goroutine, and the
+// stop waits for it only until a timeout.
 const (
 	stopPollInterval = 20 * time.Millisecond
 	// endJobsTimeout bounds the wait for running jobs, which notice a failure within half a second.

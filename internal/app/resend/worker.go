@@ -95,7 +95,8 @@ func (e *Engine) loadBacklog(context.Context) error {
 	return nil
 }
 
-// adoptSharedJournals looks for Orthancs with the same DatabaseServerIdentifier that have ended.
+// adoptSharedJournals takes over the journals of Orthancs that have ended since this one started,
+// if they had the same DatabaseServerIdentifier.
 func (e *Engine) adoptSharedJournals(context.Context) error {
 	e.mu.Lock()
 	needed := e.loaded && e.caps.SharedDatabase && !e.caps.ReadOnly && !e.stopping
@@ -113,9 +114,9 @@ func (e *Engine) pruneUploads(context.Context) error {
 	return nil
 }
 
-// awaitRounds lets the worker run at least one round, and more until done returns true or the
-// timeout is over. Done is called with e.mu held.
-func (e *Engine) awaitRounds(ctx context.Context, timeout time.Duration, done func() bool) bool {
+// awaitRounds wakes the worker, and calls done with e.mu held after each of its rounds. It returns
+// as soon as done returns true, or when the timeout is over.
+func (e *Engine) awaitRounds(ctx context.Context, timeout time.Duration, done func() bool) (inTime bool) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for first := true; ; first = false {
