@@ -3,6 +3,7 @@
 package main
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -27,6 +28,8 @@ type indexingArchive struct {
 	hides   bool     // Queries find nothing, although uploads are confirmed.
 	stored  []string // SOP Instance UIDs
 	queries int
+
+	duringNextUpload func()
 }
 
 // forwardedUID matches the SOP Instance UIDs that Orthanc generates.
@@ -45,6 +48,10 @@ func (a *indexingArchive) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if r.Method == http.MethodPost && a.duringNextUpload != nil {
+		a.duringNextUpload()
+		a.duringNextUpload = nil
+	}
 	switch offset, _ := strconv.Atoi(r.URL.Query().Get("offset")); {
 	case r.Method == http.MethodPost && a.isFull:
 		w.WriteHeader(http.StatusInsufficientStorage)
@@ -164,5 +171,21 @@ func TestLibraryForwarding_TheDocumentedScriptDeletesOnlyConfirmedInstances(t *t
 		}
 		return nil
 	})
+
+	// An instance that is overwritten during its upload is kept until the new version has been sent.
+	archive.locked(func() {
+		corrected, _ := l.createStudy(t, "corrected")
+		archive.duringNextUpload = func() {
+			file, err := l.Do(t.Context(), http.MethodGet, "/instances/"+corrected+"/file", "", nil)
+			if err == nil {
+				_, err = l.Do(t.Context(), http.MethodPost, "/instances", "application/dicom", bytes.NewReader(file))
+			}
+			if err != nil {
+				t.Error(err)
+			}
+		}
+	})
+	awaitArchive("both versions", func() bool { return len(archive.stored) == 6 })
+	l.awaitInstances(unlisted)
 	l.stopCleanly(t)
 }

@@ -54,7 +54,7 @@ func (p *plugin) resendServers(takenOver map[string]string) (servers []resend.Se
 // jobActionURI matches the requests that change a job without an event from Orthanc.
 var jobActionURI = regexp.MustCompile(`^/jobs/([0-9a-f-]{36})/(cancel|pause|resume|resubmit)/?$`)
 
-// JobRequested handles a POST request below /jobs that Orthanc is about to serve. It returns at once.
+// JobRequested handles a POST request below /jobs that Orthanc is about to serve.
 func (p *plugin) JobRequested(uri string) {
 	if match := jobActionURI.FindStringSubmatch(uri); match != nil {
 		p.resend.JobRequested(match[1], match[2] == "cancel")

@@ -305,7 +305,9 @@ func (e *Engine) verifyItemLocked(it *item, info *instanceInfo, deletedHere bool
 		e.backlog.forget(it) // Its owner knows better whether it was confirmed first.
 	case slices.Contains(info.Labels, it.group.label()):
 		it.File = info.FileUUID
-	case info.FileUUID != it.File, !it.Labelled: // Overwriting an instance removes its labels.
+	case info.FileUUID != it.File, // Overwriting an instance removes its labels.
+		!e.caps.SharedDatabase, // No other Orthanc can have removed the label, so a user has.
+		!it.Labelled:
 		e.backlog.saveGroup(it.group)
 		e.backlog.add(it.group, it.instance, itemDetails{Job: it.Job, File: info.FileUUID, MayBeStored: it.MayBeStored && info.FileUUID == it.File})
 	default:

@@ -120,6 +120,17 @@ func TestFleet_AJobOnAnotherOrthancConfirmsTheInstances(t *testing.T) {
 	})
 }
 
+func TestLabels_ThatAUserRemovesAreRestoredUnlessTheDatabaseIsShared(t *testing.T) {
+	withOrthanc(t, orthancOptions{manual: true}, func(m *member) {
+		m.fail("a")
+		m.locked(func() { clear(m.db.instances["a.1"].labels) })
+		m.wantBacklog("waiting a.1")
+		if m.wait(time.Second); m.labelCount() != 1 {
+			m.Error("the label was not restored")
+		}
+	})
+}
+
 func TestFleet_AgreesOnADrop(t *testing.T) {
 	inSite(t, func(s *site) {
 		fleet := s.startFleet(orthancOptions{}, false)

@@ -185,9 +185,11 @@ func TestResend_NeverFollowsAChangedConfigurationUnasked(t *testing.T) {
 	for name, c := range map[string]struct {
 		server Server
 		hold   string
+		// A server with another name may be another tenant, even at the same Url.
+		selected []string
 	}{
-		"new Url":  {Server{Name: "pacs", URL: newURL}, "url_changed"},
-		"new name": {Server{Name: "renamed", URL: pacsURL}, "server_removed"},
+		"new Url":  {Server{Name: "pacs", URL: newURL}, "url_changed", []string{newURL + " a.1"}},
+		"new name": {Server{Name: "renamed", URL: pacsURL}, "server_removed", nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withOrthanc(t, orthancOptions{}, func(m *member) {
@@ -196,8 +198,11 @@ func TestResend_NeverFollowsAChangedConfigurationUnasked(t *testing.T) {
 				m.resend(Selection{}, 0)
 				m.wantArrivals(longWait)
 				m.wantBacklog(c.hold+" a.1", c.hold+" b.1")
-				m.resend(Selection{Study: "a"}, 1)
-				m.wantArrivals(time.Second, strings.TrimPrefix(c.server.URL+" a.1", pacsURL+" "))
+				if _, err := m.engine.Resend(m.Context(), Selection{Study: "a"}); errors.Is(err, ErrNoMatch) != (c.selected == nil) {
+					m.Errorf("resending the held study: %v", err)
+				}
+				m.wantArrivals(time.Second, c.selected...)
+				_, _ = m.engine.Drop(m.Context(), Selection{Study: "a"})
 				m.configure(Server{Name: "pacs", URL: "https://PACS.example/dicom-web/"})
 				m.wantBacklog("waiting b.1")
 			})

@@ -90,25 +90,14 @@ func (s serverSet) has(to destination) bool {
 	return found
 }
 
-// successorOf returns the configured server that has replaced a destination: the server with the
-// same name, or else the only server with the same Url.
+// successorOf returns the configured server that has the name of a destination. A server with
+// another name is never chosen: even at the same Url, it may stand for another tenant.
 func (s serverSet) successorOf(old destination) (destination, bool) {
 	if to, found := s.byHash[old.Hash]; found {
 		return to, true
 	}
-	if to, found := s.byName[old.Server]; found {
-		return to, true
-	}
-	var sameURL []destination
-	for _, to := range s.byHash {
-		if to.URL == old.URL {
-			sameURL = append(sameURL, to)
-		}
-	}
-	if len(sameURL) != 1 {
-		return destination{}, false
-	}
-	return sameURL[0], true
+	to, found := s.byName[old.Server]
+	return to, found
 }
 
 // archiveState is what the engine has learned about one destination.

@@ -38,8 +38,14 @@ type jobEvent struct {
 func (e *Engine) JobChanged(id string, state JobState) { e.queueEvent(jobEvent{id: id, state: state}) }
 
 // JobRequested handles the notice that Orthanc has received a request to cancel, pause, resume or
-// resubmit a job. Orthanc has not carried it out yet, and may still deny it. It does not block.
-func (e *Engine) JobRequested(id string, cancel bool) { e.queueEvent(jobEvent{id: id, cancel: cancel}) }
+// resubmit a job. Orthanc has not carried it out yet, and may still deny it. For a cancel,
+// JobRequested waits briefly until the journal is stored.
+func (e *Engine) JobRequested(id string, cancel bool) {
+	if cancel {
+		e.storeCancelRequest(id)
+	}
+	e.queueEvent(jobEvent{id: id, cancel: cancel})
+}
 
 // ReadJob records the server and the instances of a job. The plugin must call it before it resubmits
 // a job, because resubmitting clears the job's content.

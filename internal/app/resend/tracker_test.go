@@ -54,6 +54,18 @@ func TestCancel_OfAHangingJobSurvivesACrash(t *testing.T) {
 	})
 }
 
+func TestCancel_OverHTTPIsStoredBeforeOrthancResponds(t *testing.T) {
+	withOrthanc(t, orthancOptions{workers: 1}, func(m *member) {
+		m.hang("")
+		m.send("ahead")
+		mistake := m.send("mistake")
+		m.submit("pacs", nil, "wanted") // The journal pauses after it has stored this job.
+		m.wait(0)
+		m.engine.JobRequested(mistake.id, true)
+		m.restartAfter((*member).kill).wantBacklog("waiting ahead.1", "cancelled mistake.1", "waiting wanted.1")
+	})
+}
+
 // The authorization plugin can deny a request after the engine has seen it.
 func TestCancel_ThatIsDeniedLosesNothing(t *testing.T) {
 	withOrthanc(t, orthancOptions{workers: 1}, func(m *member) {
