@@ -71,6 +71,13 @@ func (v evidence) only() *jobUploads {
 	return nil
 }
 
+// showsFailure reports whether a job that Orthanc has forgotten has failed, although the event of
+// that failure is late. The job was not cancelled in the queue, because it has made an upload.
+func (v evidence) showsFailure(j *job) bool {
+	uploads := v.only()
+	return uploads != nil && uploads.active == 0 && uploads.lastFailed && !j.Paused && !j.CancelRequested
+}
+
 // failure returns the failure of one of the candidates, or nil.
 func (v evidence) failure() *UploadResult {
 	for _, uploads := range v.candidates {

@@ -95,6 +95,9 @@ func (s *settlement) investigate() (complete bool, err error) {
 	}
 	s.withLock(func() {
 		s.evidence, s.archive = s.gatherEvidenceLocked(j, first.MainDicomTags.SOPInstanceUID), s.archiveLocked(j.To.Hash)
+		if j.end == endVanished && s.evidence.showsFailure(j) {
+			j.end = endFailed
+		}
 		complete, s.allConfirmed = !s.evidence.isIncomplete(j), s.confirmsAll()
 	})
 	if !complete || s.allConfirmed {

@@ -146,21 +146,9 @@ func (e *Engine) awaitJobs(ctx context.Context, cancelQueued bool) {
 func (e *Engine) discoverJobs(ctx context.Context, examined map[string]bool) (found bool) {
 	var ids []string
 	_ = e.client.get("/jobs", &ids) // Without the list, only the known jobs can be handled.
-	for _, id := range ids {
-		e.mu.Lock()
-		isOpen, reportedUntil := e.jobs[id] != nil, e.lastEventAt
-		e.mu.Unlock()
-		if isOpen || examined[id] || ctx.Err() != nil {
-			continue
-		}
-		examined[id] = true
-		status, err := e.client.job(id)
-		if err == nil && status != nil && (!status.hasEnded() || parseTime(status.CompletionTime).After(reportedUntil)) {
-			e.refreshJob(id, "")
-			found = true
-		}
-	}
-	return found
+	var reportedUntil time.Time
+	e.withLock(func() { reportedUntil = e.lastEventAt })
+	return e.followUnknownJobs(ctx, ids, examined, reportedUntil)
 }
 
 // pollOpenJobs reads all open jobs, and reports whether any is queued or running. With

@@ -68,6 +68,7 @@ func (e *Engine) trackJobs(ctx context.Context) {
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	var requested []string
+	examined := map[string]bool{}
 	for ctx.Err() == nil {
 		requested = append(requested, e.handleEvents(ctx)...)
 		select {
@@ -75,7 +76,10 @@ func (e *Engine) trackJobs(ctx context.Context) {
 		case <-e.wakeTracker:
 		case <-e.uploadBegan:
 			e.pollStartedJobs(ctx)
+		case <-e.uploadFailed:
+			e.searchForJobs(ctx, examined)
 		case <-ticker.C:
+			e.searchForJobs(ctx, examined)
 			for _, id := range requested {
 				e.refreshJob(id, "")
 			}

@@ -184,15 +184,18 @@ func TestEvents_ThatComeLateSettleAVanishedJob(t *testing.T) {
 		release := m.hang("")
 		m.send("fails")
 		m.send("arrives")
+		m.send("no-upload")
+		m.locked(func() { delete(m.orthanc.urls, "pacs") }) // The queued job now fails without an upload.
 		deliver := m.holdEvents()
 		release()
 		m.wait(time.Minute)
-		m.wantBacklog("cancelled fails.1")
+		m.wantBacklog("waiting fails.1", "cancelled no-upload.1")
+		m.locked(func() { m.orthanc.urls["pacs"] = pacsURL })
 		deliver()
 		m.respond(nil)
 		m.wait(time.Second)
-		m.wantBacklog("waiting fails.1")
-		m.wantArrivals(longWait, "arrives.1", "fails.1")
+		m.wantBacklog("waiting fails.1", "waiting no-upload.1")
+		m.wantArrivals(longWait, "arrives.1", "fails.1", "no-upload.1")
 	})
 }
 

@@ -96,7 +96,8 @@ const (
 	jobEndDelay = 2 * time.Second
 )
 
-// BeginUpload is called by the proxy for each upload of a job. The proxy must call finish once.
+// BeginUpload is called by the proxy for each upload of a job. The proxy must call finish once,
+// before it ends its response. After a failure, finish can block for up to discoveryTimeout.
 func (e *Engine) BeginUpload(upload Upload) (policy UploadPolicy, finish func(UploadResult)) {
 	to := newDestination(upload.Server, upload.URL)
 	e.mu.Lock()
@@ -110,6 +111,7 @@ func (e *Engine) BeginUpload(upload Upload) (policy UploadPolicy, finish func(Up
 		e.uploads[upload.Boundary] = uploads
 	}
 	uploads.active++
+	e.discovery.noteUpload()
 	if e.caps.TracksFailedJobs && !e.caps.TracksQueuedJobs {
 		notify(e.uploadBegan) // Orthanc has just begun to show the content of the job.
 	}
@@ -125,7 +127,12 @@ func (e *Engine) BeginUpload(upload Upload) (policy UploadPolicy, finish func(Up
 		b.uploads, uploads.claimed = uploads, true
 		policy.MayBeStored = b.mayBeStored
 	}
-	return policy, func(result UploadResult) { e.finishUpload(uploads, upload.RequestID, result) }
+	return policy, func(result UploadResult) {
+		e.finishUpload(uploads, upload.RequestID, result)
+		if result.Failed && upload.Batch == "" {
+			e.awaitDiscovery()
+		}
+	}
 }
 
 func (e *Engine) finishUpload(uploads *jobUploads, requestID string, result UploadResult) {
