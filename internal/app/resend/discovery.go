@@ -11,8 +11,7 @@ import (
 // any amount, and a failed job can leave Orthanc's short history before its first event arrives.
 // While jobs upload, the tracker therefore also looks for them in Orthanc's list.
 const (
-	// longJobList is the length from which Orthanc's list is costly to read. The queue or the
-	// history is then long, so each job stays in the list long enough to be found at leisure.
+	// longJobList is the length from which Orthanc's list is too costly to read after each failure.
 	longJobList = 1000
 	// discoveryTimeout bounds how long a failed upload waits until its job has been read.
 	discoveryTimeout = 5 * time.Second
@@ -20,12 +19,21 @@ const (
 
 // discovery is the state of the search for jobs. Engine.mu guards it.
 type discovery struct {
-	uploadsSince time.Time     // The first upload since the last search began then. It is zero if there was none.
-	restUntil    time.Time     // It is zero unless the list is long.
-	nextSearch   chan struct{} // The tracker closes it after its next search.
+	uploadsSince time.Time // The first upload since the last search began then. It is zero if there was none.
+	restUntil    time.Time // A long list is not read again before then, unless an upload waits for it.
+	uploads      int       // The number of uploads since the start.
+	// Uploads up to the number coveredUploads need no search. Orthanc runs jobs in order, so they
+	// belong to jobs that the last search has read, unless the history is long enough to keep them.
+	coveredUploads int
+	nextSearch     chan struct{} // The tracker closes it after its next search.
 }
 
 func (d *discovery) noteUpload() {
+	d.uploads++
+	d.requestSearch()
+}
+
+func (d *discovery) requestSearch() {
 	if d.uploadsSince.IsZero() {
 		d.uploadsSince = time.Now()
 	}
@@ -36,8 +44,9 @@ func (d *discovery) noteUpload() {
 func (e *Engine) awaitDiscovery() {
 	var searched chan struct{}
 	e.withLock(func() {
-		if e.caps.TracksFailedJobs && !e.stopping && e.discovery.restUntil.IsZero() {
-			e.discovery.noteUpload()
+		if e.caps.TracksFailedJobs && !e.stopping && e.discovery.uploads > e.discovery.coveredUploads {
+			e.discovery.requestSearch()
+			e.discovery.restUntil = time.Time{}
 			searched = e.discovery.nextSearch
 		}
 	})
@@ -60,7 +69,8 @@ func (e *Engine) searchForJobs(ctx context.Context, examined map[string]bool) {
 	var state discovery
 	e.withLock(func() {
 		if d := &e.discovery; e.caps.TracksFailedJobs && !d.uploadsSince.IsZero() && !time.Now().Before(d.restUntil) {
-			state, *d = *d, discovery{restUntil: d.restUntil, nextSearch: make(chan struct{})}
+			state = *d
+			d.uploadsSince, d.nextSearch = time.Time{}, make(chan struct{})
 		}
 	})
 	if state.nextSearch == nil {
@@ -70,12 +80,16 @@ func (e *Engine) searchForJobs(ctx context.Context, examined map[string]bool) {
 	startedAt := time.Now()
 	var ids []string
 	_ = e.client.get("/jobs", &ids) // Without the list, the events remain.
-	var restUntil time.Time
-	if len(ids) >= longJobList {
-		restUntil = time.Now().Add(refreshPauseFactor * time.Since(startedAt))
-	}
-	e.withLock(func() { e.discovery.restUntil = restUntil })
+	rest := refreshPauseFactor * time.Since(startedAt)
 	e.followUnknownJobs(ctx, ids, examined, state.uploadsSince)
+	e.withLock(func() {
+		if d := &e.discovery; len(ids) >= longJobList {
+			d.coveredUploads = state.uploads + len(ids)/2 // The other half is a margin for ended and cancelled jobs.
+			if d.uploads <= d.coveredUploads {
+				d.restUntil = time.Now().Add(rest)
+			}
+		}
+	})
 
 	listed := make(map[string]bool, len(ids))
 	for _, id := range ids {

@@ -216,6 +216,7 @@ type fakeOrthanc struct {
 	onSubmit       func() // It runs before the response to a submitted job.
 	panicsAt       string // A request for this URI panics.
 	submitted      int
+	listDelay      time.Duration // A request for the list of jobs takes this long.
 }
 
 func (o *fakeOrthanc) GlobalProperty(id int) (string, error) {
@@ -242,6 +243,9 @@ func (o *fakeOrthanc) SetGlobalProperty(id int, text string) error {
 }
 
 func (o *fakeOrthanc) Do(request Request) (Response, error) {
+	if request.URI == "/jobs" {
+		defer o.delayList()
+	}
 	path := append(strings.Split(request.URI, "/")[1:], "", "", "")
 	o.db.mu.Lock()
 	onSubmit := o.onSubmit
@@ -263,6 +267,13 @@ func (o *fakeOrthanc) Do(request Request) (Response, error) {
 	}
 	result, err := o.serveLocked(request, path)
 	return Response{Body: encodeJSON(result)}, err
+}
+
+func (o *fakeOrthanc) delayList() {
+	o.db.mu.Lock()
+	delay := o.listDelay
+	o.db.mu.Unlock()
+	time.Sleep(delay)
 }
 
 func (o *fakeOrthanc) serveLocked(request Request, path []string) (any, error) {
