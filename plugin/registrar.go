@@ -236,12 +236,17 @@ func (p *pollSchedule) nextInterval() time.Duration {
 // reconcile makes one pass: it registers servers that are missing or different and removes orphans.
 // It returns the number of servers that it has changed or tried to register.
 func (r *serverRegistrar) reconcile() (changed int, err error) {
+	// The flag is read first. If the DICOMweb plugin starts during the call below, the list may
+	// still be empty, and a stored server would be replaced without a backup.
+	started := r.dicomWebStarted.Load()
 	found, err := r.listServers()
 	if err != nil {
 		return 0, err
 	}
-	if err := r.checkLoaded(found); err != nil {
-		return 0, err
+	if !started {
+		if err := r.checkLoaded(found); err != nil {
+			return 0, err
+		}
 	}
 	errs := []error{r.database.Prune(found)}
 	for _, name := range slices.Sorted(maps.Keys(r.desired)) {
@@ -260,8 +265,6 @@ func (r *serverRegistrar) reconcile() (changed int, err error) {
 // them. If there is nothing to load, that moment cannot be seen, but then a write does no harm.
 func (r *serverRegistrar) checkLoaded(found map[string]dicomWebServer) error {
 	switch {
-	case r.dicomWebStarted.Load():
-		return nil
 	case r.database == nil && r.hasConfiguredServers && len(found) == 0:
 		return errNotLoaded
 	case r.database == nil:

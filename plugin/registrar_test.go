@@ -3,6 +3,7 @@ package main
 import (
 	"log/slog"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -262,6 +263,33 @@ func TestRun_RestoresAStoredServerOfTheSameName(t *testing.T) {
 				t.Errorf("pacs leads to %q, want %q; backups: %s", got, c.wantURL, o.properties[backupsProperty])
 			}
 		})
+	}
+}
+
+// slowLister calls a function between reading the list of servers and returning it.
+type slowLister struct {
+	*fakeOrthanc
+	beforeReturn func()
+}
+
+func (l *slowLister) Call(method, uri string, body []byte) ([]byte, error) {
+	defer l.beforeReturn()
+	return l.fakeOrthanc.Call(method, uri, body)
+}
+
+func TestReconcile_IgnoresAListThatPredatesTheStartOfTheDICOMwebPlugin(t *testing.T) {
+	o, stored := withStoredServer("pacs")
+	lister := &slowLister{fakeOrthanc: o}
+	r := newServerRegistrar(lister, slog.New(slog.DiscardHandler), config.Orthanc{DicomWebRoot: "/dicom-web/", ServersInDatabase: true}, desiredTestServers)
+	lister.beforeReturn = sync.OnceFunc(func() {
+		o.reloadServers(stored)
+		r.dicomWebStarted.Store(true)
+	})
+	for range 2 {
+		_, _ = r.reconcile() // The first pass comes too early.
+	}
+	if err := r.UnregisterAll(); err != nil || o.registeredServers()["pacs"].URL != "https://theirs.example/" {
+		t.Errorf("the operator's server was not restored: %+v, %v", o.registeredServers(), err)
 	}
 }
 
