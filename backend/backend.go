@@ -38,8 +38,8 @@ func IsCode(s string) bool {
 	return s != "" && len(s) <= maxCodeLen && strings.Trim(s, "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-") == ""
 }
 
-// ID identifies a token. Its 128 bits are either random or derived from the token under a secret,
-// so two entries that hold the same token may have the same ID.
+// ID identifies a token. The ID of an acquired token is a keyed hash of that token, so equal tokens
+// have equal IDs. An entry that is stored directly with [Backend.Set] gets a random ID.
 type ID [16]byte
 
 // NewID returns a random ID.
@@ -133,21 +133,24 @@ type Seal func(gen uint64) Entry
 // treated like a Refusal without RetryAfter.
 type FillFunc func(ctx context.Context) (Seal, error)
 
-// Second adapts f for a node that gives a second opinion, because another node got no response from
-// the provider or an inconclusive one. If this node gets no token either, its refusal binds the
-// whole fleet: [Unanswered] becomes [ProviderDown], and [Refusal.Client] is cleared.
+// Second returns a fill that runs f as a second opinion. A node gives a second opinion after
+// another node got no response from the provider, or an inconclusive one. If the second attempt
+// fails in the same way, its refusal binds the whole fleet: [Unanswered] becomes [ProviderDown],
+// and [Refusal.Client] is cleared.
 //
 // Second exists for backend implementations.
 func (f FillFunc) Second() FillFunc { return f.withFleetWideRefusals(true) }
 
-// Alone adapts f for a node that has no peer to give a second opinion. [Unanswered] becomes
-// [ProviderDown]. For other inconclusive refusals, the node itself tries again after a backoff.
+// Alone returns a fill that runs f on a node that has no peer to give a second opinion. It turns an
+// [Unanswered] refusal into [ProviderDown]. Unlike [FillFunc.Second], it keeps [Refusal.Client], so
+// the node checks a refusal of the client by trying again itself after a backoff.
 //
 // Alone exists for backend implementations.
 func (f FillFunc) Alone() FillFunc { return f.withFleetWideRefusals(false) }
 
-// withFleetWideRefusals wraps f so that an Unanswered refusal binds the whole fleet. If
-// secondOpinion is set, a refusal of the client is final too.
+// withFleetWideRefusals wraps f so that an Unanswered refusal becomes ProviderDown, which binds the
+// whole fleet. If secondOpinion is set, the wrapper also clears Refusal.Client, so that no further
+// node is asked to confirm the refusal.
 func (f FillFunc) withFleetWideRefusals(secondOpinion bool) FillFunc {
 	return func(ctx context.Context) (Seal, error) {
 		seal, err := f(ctx)
@@ -296,9 +299,10 @@ type Backend interface {
 	// callers.
 	Fill(ctx context.Context, key string, want Want, fill FillFunc) (Entry, error)
 
-	// Confirm resets the replacement cooldown of an archive that was given the entry with this
-	// stamp, so that its next rejection leads to a replacement at once. The usual reason is that
-	// the archive accepted this token after it had rejected an older one.
+	// Confirm resets the replacement cooldown of the archive server, so that the archive's next
+	// rejection leads to a new token at once. The stamp identifies the token that the archive was
+	// given. The usual reason for the call is that the archive accepted this token after it had
+	// rejected an older one.
 	Confirm(ctx context.Context, key string, stamp Stamp, server Server) error
 
 	// Watch registers a function that is called whenever a key gets a newer entry or a higher
@@ -350,8 +354,9 @@ type Refusal struct {
 	// such test is available, and always nil on other nodes.
 	Probe func(ctx context.Context) error
 
-	// Opening means that the connection attempt is slow but still pending. Other nodes should be
-	// tried first. If they fail too, it is worth waiting for Probe.
+	// Opening means that the connection attempt to the provider is slow but still pending. The
+	// backend should try other nodes first. If they fail too, it should call Probe, which waits for
+	// the pending connection.
 	Opening bool
 
 	probing bool // a background probe is running; RetryAfter only says when to try other nodes again

@@ -47,9 +47,12 @@ func (p backoffPeriod) activeRefusal(now time.Duration) *Refusal {
 	return &r
 }
 
-// Refused records that a token request of this node failed at now, after running for took. It
-// returns the refusal of the resulting backoff. Unless r has a RetryAfter, the backoff lasts at
-// least half of took, because the next attempt will probably keep its callers waiting just as long.
+// Refused records that a token request of this node failed at now, after running for the duration
+// took. It starts a backoff and returns the refusal of that backoff.
+//
+// If r has a RetryAfter, that is the length of the backoff. Otherwise the length is random, but
+// grows with took: after a slow failure, the next attempt will probably block its callers just as
+// long.
 func (b *Backoff) Refused(now, took time.Duration, r *Refusal) *Refusal {
 	delay := min(r.RetryAfter, MaxRetryAfter)
 	if delay <= 0 {
@@ -99,10 +102,10 @@ func (b *Backoff) isRepeatedRefusal(now time.Duration, r *Refusal) bool {
 	return now < b.confirmedUntil && (b.ordered.refusal.Code == r.Code || b.overridable.refusal.Code == r.Code)
 }
 
-// Granted records that another node obtained a token that it requested at requestedAt. Unless that
-// was before this node's last failure, the provider is up: a [ProviderDown] backoff ends, and the
-// next backoff starts small again. A backoff that the provider ordered continues, and so does one
-// that binds only this node.
+// Granted records that another node obtained a token, which it requested at requestedAt. If that
+// request is older than this node's last failure, Granted does nothing. Otherwise the token shows
+// that the provider is up again: a [ProviderDown] backoff ends, and the next backoff starts small.
+// Other kinds of backoff continue.
 func (b *Backoff) Granted(requestedAt time.Duration) {
 	if requestedAt >= b.refusedAt {
 		b.lastDelay, b.providerDownUntil, b.confirmedUntil = 0, 0, 0

@@ -50,7 +50,7 @@ func longestBackoffAfterMerge(age time.Duration) (longest time.Duration) {
 		for range 10 {
 			time.Sleep(s.Refused(testKey, s.clock.Now(), &Refusal{Code: "NET-002", Reach: Unreachable}).RetryAfter)
 		}
-		s.Merge(testKey, withAge(testEntry(1, 1, time.Hour), age))
+		s.Merge(testKey, withAge(makeEntry(1, 1, time.Hour), age))
 		longest = max(longest, s.Refused(testKey, s.clock.Now(), &Refusal{Code: "AUTH-003"}).RetryAfter)
 	}
 	return longest
@@ -81,8 +81,8 @@ func TestBackoff_GrowsWithinItsBounds(t *testing.T) {
 	}
 }
 
-// An operator overrides a ProviderDown backoff, but never a shorter backoff from a 429 during the
-// same time. The order in which the node learns of the two does not matter.
+// A ProviderDown backoff and a shorter backoff from a 429 are running at the same time. An operator
+// may override the first, but must obey the second, whichever the node learned of first.
 func TestStore_OperatorObeysAProviderOrderedBackoffDuringAnOutage(t *testing.T) {
 	ordered := &Refusal{Code: "AUTH-003", RetryAfter: 20 * time.Second}
 	down := &Refusal{Code: "AUTH-003", Reach: ProviderDown, RetryAfter: time.Minute}
@@ -109,7 +109,7 @@ func TestStore_OperatorObeysAProviderOrderedBackoffDuringAnOutage(t *testing.T) 
 func TestStore_NewerTokenEndsAProviderDownBackoff(t *testing.T) {
 	for name, c := range map[string]struct {
 		reach Reach
-		age   time.Duration // the refusal was 10 s ago
+		age   time.Duration // age of the peer's token; this node's own request failed 10 s ago
 		ends  bool
 	}{
 		"down":                       {ProviderDown, time.Second, true},
@@ -121,7 +121,7 @@ func TestStore_NewerTokenEndsAProviderDownBackoff(t *testing.T) {
 			s := NewStore(NewClock(nil))
 			s.Refused(testKey, 0, &Refusal{Code: "AUTH-003", Reach: c.reach, RetryAfter: time.Minute})
 			time.Sleep(10 * time.Second)
-			s.Merge(testKey, withAge(testEntry(1, 1, time.Hour), c.age))
+			s.Merge(testKey, withAge(makeEntry(1, 1, time.Hour), c.age))
 			if left := s.Backoff(testKey); (left == nil) != c.ends {
 				t.Errorf("%s: the backoff is %v", name, left)
 			}

@@ -14,17 +14,18 @@ const (
 	MinPace = 30 * time.Second
 	// MaxPace is the longest cooldown after a plain 401.
 	MaxPace = 10 * time.Minute
-	// PaceMargin is how much earlier than a replacement a token must have been requested to count
-	// as older, which exempts it from the cooldown. The margin is needed because ages are rounded
-	// and clocks run at slightly different rates.
+	// PaceMargin is a tolerance for comparing the ages of tokens. A token is exempt from a cooldown
+	// if it is older than the replacement that started the cooldown. It counts as older only if it
+	// was requested more than PaceMargin earlier, because ages are rounded and clocks run at
+	// slightly different rates.
 	PaceMargin = time.Second
 	// maxCooldowns limits the number of cooldowns that are remembered per key.
 	maxCooldowns = 64
 )
 
-// PaceKey identifies a replacement cooldown: that of one archive or, with the zero Server, the one
-// shared by all archives that have not accepted a token recently. Ambiguous rejections (Doubtful)
-// have separate cooldowns, which can grow longer.
+// PaceKey identifies a replacement cooldown. Each archive has its own cooldown. The zero Server
+// selects a shared cooldown, which applies to all archives that have not accepted a token recently.
+// Ambiguous rejections (Doubtful) have separate cooldowns, which can grow longer.
 //
 // PaceKey exists for backend implementations.
 type PaceKey struct {
@@ -45,9 +46,11 @@ func (r Rejection) PaceKeys() []PaceKey {
 	return []PaceKey{own, {Doubtful: r.Doubtful}}
 }
 
-// MaxPause returns the longest cooldown after the rejection of a token with the given lifetime. For
-// ambiguous rejections it grows to the whole lifetime, so that permissions that differ from study
-// to study cost no more token requests than regular renewal does.
+// MaxPause returns the longest cooldown after the rejection of a token with the given lifetime.
+//
+// For ambiguous rejections, the cooldown can grow to the whole lifetime. An archive that forbids
+// access to some studies causes such rejections again and again. With this limit, they cost no more
+// token requests than regular renewal does.
 //
 // MaxPause exists for backend implementations.
 func (r Rejection) MaxPause(life time.Duration) time.Duration {
@@ -68,17 +71,17 @@ type cooldown struct {
 // cooldownTable holds the cooldowns of one key. All times are readings of one Clock.
 type cooldownTable map[PaceKey]cooldown
 
-// remainingWait returns how long a token that was requested at requestedAt must wait for its
-// replacement after the rejection c.
+// remainingWait returns how long the replacement of a rejected token must still wait. The token was
+// requested at requestedAt.
 //
-// A token that was requested before the last replacement does not wait, because it is not the
-// result of that replacement. This cannot cause a loop: there are only a few such tokens, and their
-// replacements are younger.
-func (ct cooldownTable) remainingWait(now time.Duration, c Rejection, requestedAt time.Duration) (left time.Duration) {
-	if c.Due {
+// A token that is older than the last replacement is replaced at once, because its rejection does
+// not show that the last replacement was useless. This exemption cannot cause a loop: only a few
+// such tokens exist, and the tokens that replace them are not exempt.
+func (ct cooldownTable) remainingWait(now time.Duration, rejection Rejection, requestedAt time.Duration) (left time.Duration) {
+	if rejection.Due {
 		return 0
 	}
-	for _, k := range c.PaceKeys() {
+	for _, k := range rejection.PaceKeys() {
 		if cd := ct[k]; requestedAt+PaceMargin >= cd.requestedAt {
 			left = max(left, cd.requestedAt+cd.duration-now)
 		}
@@ -86,14 +89,15 @@ func (ct cooldownTable) remainingWait(now time.Duration, c Rejection, requestedA
 	return left
 }
 
-// recordReplacement starts or doubles the cooldowns of c, after a replacement that was requested at
-// requestedAt. If the table is full, the oldest cooldown is evicted.
-func (ct *cooldownTable) recordReplacement(c Rejection, requestedAt, life time.Duration, gen uint64) {
+// recordReplacement starts or doubles the cooldowns that apply to the rejection, after a
+// replacement that was requested at requestedAt. If the table is full, the oldest cooldown is
+// evicted.
+func (ct *cooldownTable) recordReplacement(rejection Rejection, requestedAt, life time.Duration, gen uint64) {
 	if *ct == nil {
 		*ct = make(cooldownTable)
 	}
-	for _, k := range c.PaceKeys() {
-		duration := min(max(2*(*ct)[k].duration, MinPace), c.MaxPause(life))
+	for _, k := range rejection.PaceKeys() {
+		duration := min(max(2*(*ct)[k].duration, MinPace), rejection.MaxPause(life))
 		(*ct)[k] = cooldown{requestedAt: requestedAt, duration: duration, gen: gen}
 	}
 	for len(*ct) > maxCooldowns {

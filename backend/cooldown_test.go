@@ -137,7 +137,8 @@ func TestCooldown_DoesNotApplyToATokenDueForRenewal(t *testing.T) {
 	s.mustAcquire(t, want, 3)
 }
 
-// A token that was requested before the last replacement is not a result of that replacement.
+// A token that was requested before the last replacement is exempt from the cooldown, because its
+// rejection does not show that the replacement was useless.
 func TestCooldown_DoesNotApplyToATokenOlderThanTheReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewStore(NewClock(nil))
@@ -147,7 +148,7 @@ func TestCooldown_DoesNotApplyToATokenOlderThanTheReplacement(t *testing.T) {
 		next := e.Gen
 		mergeAged := func(age time.Duration) Entry {
 			next++
-			e := withAge(testEntry(next, byte(next), time.Hour), age)
+			e := withAge(makeEntry(next, byte(next), time.Hour), age)
 			s.Merge(testKey, e)
 			return e
 		}
@@ -166,7 +167,7 @@ func TestCooldown_DoesNotApplyToATokenOlderThanTheReplacement(t *testing.T) {
 // A process that has just started receives entries that are older than the process.
 func TestCooldown_StartsAfterReplacingATokenOlderThanTheProcess(t *testing.T) {
 	s := NewStore(NewClock(nil))
-	e := withAge(testEntry(1, 1, time.Hour), time.Hour)
+	e := withAge(makeEntry(1, 1, time.Hour), time.Hour)
 	s.Merge(testKey, e)
 	e = s.mustAcquire(t, rejectedBy(e.Stamp, 'x'), 2)
 	s.mustHitCooldown(t, rejectedBy(e.Stamp, 'x'))

@@ -24,7 +24,7 @@ type Flights struct {
 
 // NewFlights returns an empty set of flights. Call Close to release it.
 func NewFlights() *Flights {
-	return &Flights{tasks: taskgroup.New(nil), timeout: flightTimeout} // no logger: the waiters get a panic as an error
+	return &Flights{tasks: taskgroup.New(nil), timeout: flightTimeout} // It needs no logger, because a panic is returned to the waiters as an error.
 }
 
 // Short limits each flight to [FlightBudget] and returns f. It suits flights that only query other
@@ -42,7 +42,10 @@ func (f *Flights) Short() *Flights {
 // seen the result starts a new flight with its next call.
 func (f *Flights) Do(ctx context.Context, key string, run func(context.Context) (Entry, error)) (e Entry, own bool, err error) {
 	ran := false // written by the flight, read only after it has ended
-	done := f.group.DoChan(key, func() (any, error) { ran = true; return f.runGuarded(requestid.Inherit(f.tasks.Context(), ctx), run) })
+	done := f.group.DoChan(key, func() (any, error) {
+		ran = true
+		return f.runTrackedWithTimeout(requestid.Inherit(f.tasks.Context(), ctx), run)
+	})
 	select {
 	case <-ctx.Done():
 		return Entry{}, false, ctx.Err()
@@ -52,9 +55,9 @@ func (f *Flights) Do(ctx context.Context, key string, run func(context.Context) 
 	}
 }
 
-// runGuarded calls run with the flight timeout, registers it so that Close waits for it, and turns
+// runTrackedWithTimeout calls run with the flight timeout, registers it so that Close waits for it, and turns
 // a panic into an error.
-func (f *Flights) runGuarded(ctx context.Context, run func(context.Context) (Entry, error)) (_ any, err error) {
+func (f *Flights) runTrackedWithTimeout(ctx context.Context, run func(context.Context) (Entry, error)) (_ any, err error) {
 	leave, ok := f.tasks.Track("flight")
 	if !ok {
 		return Entry{}, ErrClosed
@@ -80,9 +83,11 @@ func (f *Flights) Answer(ctx context.Context, s *Store, key string, want Want, r
 	return f.Ask(ctx, s, key, want, run)
 }
 
-// Ask joins flights of key, or starts them with run, until one has a result that applies to want.
-// Unlike [Flights.Answer], it does not check s first. Use it if s may be out of date because
-// external storage, which the flights query, decides which entry is the newest.
+// Ask returns an entry of key that satisfies want. It joins the running flight of key, or starts
+// one with run, and repeats that until a flight's result applies to want.
+//
+// Unlike [Flights.Answer], Ask does not check s first. Use it if s is only a copy of external
+// storage and may be out of date.
 func (f *Flights) Ask(ctx context.Context, s *Store, key string, want Want, run func(context.Context) (Entry, error)) (Entry, error) {
 	for w := (waiter{store: s, key: key, want: want}); ; {
 		if err := f.Usable(ctx); err != nil {
@@ -108,7 +113,7 @@ type waiter struct {
 	store             *Store
 	key               string
 	want              Want
-	joinedOlderFlight bool // the caller has already discarded one failure of a flight that it joined
+	joinedOlderFlight bool // the caller has already ignored the failure of one flight that another caller started
 }
 
 // acceptsResult reports whether the result of a flight is final for this caller. The parameter own
@@ -129,8 +134,8 @@ func (w *waiter) acceptsResult(e Entry, err error, own bool) bool {
 		w.joinedOlderFlight = true
 		return false
 	}
-	p, inCooldown := errors.AsType[*CooldownError](err)
-	return !inCooldown || own || w.want.Refused != nil && *w.want.Refused == p.By
+	cooldownErr, inCooldown := errors.AsType[*CooldownError](err)
+	return !inCooldown || own || w.want.Refused != nil && *w.want.Refused == cooldownErr.By
 }
 
 // Close cancels all flights and waits for them, until ctx ends. Afterwards Do fails with ErrClosed.

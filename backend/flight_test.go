@@ -14,7 +14,7 @@ import (
 // fillWithID returns a fill that always grants the token with the given ID.
 func fillWithID(id byte, ttl time.Duration) FillFunc {
 	return func(context.Context) (Seal, error) {
-		return func(gen uint64) Entry { return testEntry(gen, id, ttl) }, nil
+		return func(gen uint64) Entry { return makeEntry(gen, id, ttl) }, nil
 	}
 }
 
@@ -70,11 +70,11 @@ func TestAdmit_AssignsAGenerationAboveAllKnownOnes(t *testing.T) {
 		"the floor rises":             func(s *Store) { s.Raise(testKey, Floor{Gen: 40, TTL: time.Hour}) },
 		"a deletion":                  func(s *Store) { s.Saw(testKey, 40); s.Delete(testKey) },
 		"a higher generation is seen": func(s *Store) { s.Saw(testKey, 40) },
-		"another one is there":        func(s *Store) { s.Merge(testKey, testEntry(40, 40, time.Hour)) },
+		"another one is there":        func(s *Store) { s.Merge(testKey, makeEntry(40, 40, time.Hour)) },
 		"what is stale is newer":      func(*Store) {},
 	} {
 		s := NewStore(NewClock(nil))
-		s.Merge(testKey, testEntry(1, 1, time.Hour))
+		s.Merge(testKey, makeEntry(1, 1, time.Hour))
 		a, err := s.Ask(t.Context(), testKey, fillWithID(2, time.Hour))
 		if err != nil {
 			t.Fatal(err)
@@ -240,11 +240,11 @@ func TestWaiter_RetriesIfTheJoinedFlightServedAnotherWant(t *testing.T) {
 		own  bool
 		ends bool
 	}{
-		{"something newer", mine, testEntry(6, 6, 0), nil, false, true},
-		{"the same bytes", mine, testEntry(6, 5, 0), nil, false, false},
-		{"what the refresh takes", Want{Stale: mine.Stale}, testEntry(6, 5, 0), nil, false, true},
-		{"what has been deleted since", Want{}, testEntry(3, 3, 0), nil, false, false},
-		{"deleted, of its own flight", Want{}, testEntry(3, 3, 0), nil, true, false},
+		{"something newer", mine, makeEntry(6, 6, 0), nil, false, true},
+		{"the same bytes", mine, makeEntry(6, 5, 0), nil, false, false},
+		{"what the refresh takes", Want{Stale: mine.Stale}, makeEntry(6, 5, 0), nil, false, true},
+		{"what has been deleted since", Want{}, makeEntry(3, 3, 0), nil, false, false},
+		{"deleted, of its own flight", Want{}, makeEntry(3, 3, 0), nil, true, false},
 		{"a refusal", Want{}, Entry{}, fmt.Errorf("fill: %w", &Refusal{}), true, true},
 		{"a refusal of a flight that had begun before", Want{}, Entry{}, fmt.Errorf("fill: %w", &Refusal{}), false, false},
 		{"the end of its own flight's time", Want{}, Entry{}, context.DeadlineExceeded, true, true},
@@ -267,7 +267,8 @@ func TestWaiter_RetriesIfTheJoinedFlightServedAnotherWant(t *testing.T) {
 	}
 }
 
-// The error is logged and returned to every waiter, and the panic value may be a token.
+// A panic value may contain a token. It must not appear in the error, which is logged and returned
+// to every waiter.
 func TestFlights_PanicBecomesAnErrorWithoutItsValue(t *testing.T) {
 	f := NewFlights()
 	for want, breaks := range map[string]func(){
@@ -316,13 +317,14 @@ func TestAsk_ErrAloneReachesOnlyPatientCallers(t *testing.T) {
 	})
 }
 
-// By the time a very slow provider responds, it may have revoked that token in favour of one that
-// was requested later. A token that is only slightly late is used as usual.
+// A very slow token request finishes after a later request has already delivered a token. The
+// provider may have revoked the slow request's token by then, so that token must not replace the
+// newer one. A token that is only slightly late is used as usual.
 func TestAcquire_TokenThatComesTooLateDisplacesNothingNewer(t *testing.T) {
 	for took, late := range map[time.Duration]bool{FlightBudget - time.Second: false, 2 * FlightBudget: true} {
 		synctest.Test(t, func(t *testing.T) {
 			s := NewStore(NewClock(nil))
-			other := testEntry(7, 2, time.Hour)
+			other := makeEntry(7, 2, time.Hour)
 			other.Age = time.Second
 			time.AfterFunc(5*time.Second, func() { s.Merge(testKey, other) })
 			e, err := s.Acquire(t.Context(), testKey, Want{}, func(ctx context.Context) (Seal, error) {

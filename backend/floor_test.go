@@ -11,12 +11,12 @@ func TestFloor_CoversEveryIDOfAGenerationForMaxTTL(t *testing.T) {
 	if s.Delete(testKey) {
 		t.Error("deleted something where there was nothing")
 	}
-	s.Merge(testKey, testEntry(3, 9, time.Hour))
+	s.Merge(testKey, makeEntry(3, 9, time.Hour))
 	if !s.Delete(testKey) {
 		t.Error("deleted nothing")
 	}
 	clock.advance(MaxTTL - time.Minute)
-	for _, e := range []Entry{testEntry(3, 9, time.Hour), testEntry(3, 200, time.Hour), testEntry(2, 1, time.Hour)} {
+	for _, e := range []Entry{makeEntry(3, 9, time.Hour), makeEntry(3, 200, time.Hour), makeEntry(2, 1, time.Hour)} {
 		if s.Merge(testKey, e) {
 			t.Errorf("took %v in, at or below a floor of 3", e.Stamp)
 		}
@@ -28,14 +28,14 @@ func TestFloor_CoversEveryIDOfAGenerationForMaxTTL(t *testing.T) {
 	if f := s.Floor(testKey); f != (Floor{}) {
 		t.Errorf("floor %+v is kept longer than any entry below it can live", f)
 	}
-	if !s.Merge(testKey, testEntry(3, 9, time.Hour)) {
+	if !s.Merge(testKey, makeEntry(3, 9, time.Hour)) {
 		t.Error("forbidden by a floor that is no more")
 	}
 }
 
 func TestFloor_RisesToTheHighestGenerationSeen(t *testing.T) {
 	s := NewStore(NewClock(nil))
-	s.Merge(testKey, testEntry(3, 3, time.Hour))
+	s.Merge(testKey, makeEntry(3, 3, time.Hour))
 	s.Saw(testKey, 7)
 	s.Delete(testKey)
 	if f := s.Floor(testKey); f.Gen != 7 {
@@ -58,7 +58,7 @@ func TestFloor_LowerFloorWithALongerTTLExtendsIt(t *testing.T) {
 	s.Raise(testKey, Floor{Gen: 10, TTL: 12 * time.Hour})
 	s.Raise(testKey, Floor{Gen: 3, TTL: 24 * time.Hour})
 	clock.advance(13 * time.Hour)
-	if s.Merge(testKey, testEntry(2, 2, time.Hour)) {
+	if s.Merge(testKey, makeEntry(2, 2, time.Hour)) {
 		t.Error("a deleted entry came back")
 	}
 }

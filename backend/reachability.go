@@ -97,21 +97,21 @@ func (w *Ways) probeUntilReachable(ctx context.Context, key string, failure *Ref
 		err := probe(ctx)
 		if err == nil {
 			w.onReachable(key)
-			w.compareAndSwap(key, failure, nil)
+			w.compareAndSwapFailure(key, failure, nil)
 			return
 		}
 		updated := *failure
 		updated.Opening, updated.Err = false, err
-		if !w.compareAndSwap(key, failure, &updated) {
+		if !w.compareAndSwapFailure(key, failure, &updated) {
 			return
 		}
 		failure = &updated
 	}
 }
 
-// compareAndSwap replaces the recorded failure of key with next, if it is still the given failure,
+// compareAndSwapFailure replaces the recorded failure of key with next, if it is still the given failure,
 // and reports whether it did. A nil next marks the provider as reachable.
-func (w *Ways) compareAndSwap(key string, failure, next *Refusal) bool {
+func (w *Ways) compareAndSwapFailure(key string, failure, next *Refusal) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.unreachable[key] != failure {

@@ -110,9 +110,9 @@ func (s *Store) updateUnderLock(key string, f func(r *keyState, now time.Duratio
 	return Change{Entry: e, Floor: r.floor}, s.watchers
 }
 
-// read calls f with the state of key and the current time, under the read lock. f must not modify
+// withReadLock calls f with the state of key and the current time, under the read lock. f must not modify
 // the state.
-func (s *Store) read(key string, f func(r *keyState, now time.Duration)) {
+func (s *Store) withReadLock(key string, f func(r *keyState, now time.Duration)) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	r := s.states[key]
@@ -147,13 +147,14 @@ func (s *keyState) liveEntry(now time.Duration) (Entry, bool) {
 //   - a *[CooldownError] or a *[Refusal], if no token may be requested now;
 //   - ErrMiss, if some node has to request a token.
 //
-// A matching entry is final. Before passing on a cooldown or backoff error, the caller must query
-// its peers. They may hold a suitable entry, or hold the rejected one and so reveal its age.
+// The caller can use a returned entry as it is. Before it passes on a cooldown or a refusal, it
+// must query its peers. A peer may hold a suitable entry. A peer may also hold the rejected entry,
+// whose age can exempt it from the cooldown.
 func (s *Store) Decide(key string, want Want) (e Entry, err error) {
 	if c := want.Refused; c != nil && c.Confirmed {
 		s.Confirm(key, want.Stale, c.Server)
 	}
-	s.read(key, func(r *keyState, now time.Duration) {
+	s.withReadLock(key, func(r *keyState, now time.Duration) {
 		held, alive := r.liveEntry(now)
 		if alive && want.Takes(held) {
 			if e = held; e.From == FromIdP || e.From == "" {
@@ -161,7 +162,7 @@ func (s *Store) Decide(key string, want Want) (e Entry, err error) {
 			}
 			return
 		}
-		if alive && want.Refused != nil { // without a live entry, any other caller would get a new token too
+		if alive && want.Refused != nil { // Cooldowns apply only while there is a live entry. Without one, a token is needed anyway.
 			requestedAt := now
 			if held.Stamp == want.Stale {
 				requestedAt = r.requestedAt
@@ -200,19 +201,19 @@ func (s *Store) Get(key string) (Entry, bool) { return s.Newer(key, Want{}) }
 
 // Highest returns the highest generation seen for key, including expired and deleted entries.
 func (s *Store) Highest(key string) (gen uint64) {
-	s.read(key, func(r *keyState, _ time.Duration) { gen = r.highestGen })
+	s.withReadLock(key, func(r *keyState, _ time.Duration) { gen = r.highestGen })
 	return gen
 }
 
 // Saw records a generation that another node has used.
 func (s *Store) Saw(key string, gen uint64) {
-	s.update(key, func(r *keyState, _ time.Duration) { r.observeGen(gen) })
+	s.update(key, func(r *keyState, _ time.Duration) { r.raiseHighestGen(gen) })
 }
 
 // MaxCredible returns the highest generation of key that is accepted from a sender that has not
 // proven the key's credential. It is always below MaxGen, so that a later acquisition is possible.
 func (s *Store) MaxCredible(key string) (gen uint64) {
-	s.read(key, func(r *keyState, _ time.Duration) { gen = min(r.highestEntryGen+maxGenAhead, MaxGen-1) })
+	s.withReadLock(key, func(r *keyState, _ time.Duration) { gen = min(r.highestEntryGen+maxGenAhead, MaxGen-1) })
 	return gen
 }
 
@@ -222,7 +223,7 @@ func (s *Store) Credible(key string, gen uint64) bool {
 	return gen <= maxGenAhead || gen <= s.MaxCredible(key)
 }
 
-func (s *keyState) observeGen(gen uint64) { s.highestGen = max(s.highestGen, min(gen, MaxGen)) }
+func (s *keyState) raiseHighestGen(gen uint64) { s.highestGen = max(s.highestGen, min(gen, MaxGen)) }
 
 // nextGen returns the generation for a new acquisition, which is above every known generation and
 // the floor. It does not go beyond MaxGen.
@@ -239,7 +240,7 @@ func (s *keyState) mergeEntry(e Entry, now time.Duration) bool {
 	if e.IsZero() || e.TTL <= 0 || e.TTL > MaxTTL || len(e.Value) > MaxValue || e.Gen > MaxGen {
 		return false
 	}
-	s.observeGen(e.Gen)
+	s.raiseHighestGen(e.Gen)
 	s.highestEntryGen = max(s.highestEntryGen, e.Gen)
 	expiresAt, requestedAt := now+e.TTL, now-e.Age
 	cur, alive := s.liveEntry(now)
@@ -247,8 +248,8 @@ func (s *keyState) mergeEntry(e Entry, now time.Duration) bool {
 	case e.Gen <= s.floor || alive && cur.Newer(e.Stamp):
 		return false
 	case alive && e.Stamp == cur.Stamp:
-		// Each hop can only shorten the remaining lifetime, and never adds to the age, so the
-		// larger of each value is the more accurate.
+		// This is another copy of the current entry. Passing through a node can only make a copy's
+		// remaining lifetime and age too low, so keep the larger value of each.
 		s.expiresAt, s.requestedAt = max(s.expiresAt, expiresAt), min(s.requestedAt, requestedAt)
 		return true
 	case alive && e.ID == cur.ID:
@@ -263,7 +264,7 @@ func (s *keyState) mergeEntry(e Entry, now time.Duration) bool {
 
 // Floor returns the floor of key.
 func (s *Store) Floor(key string) (f Floor) {
-	s.read(key, func(r *keyState, now time.Duration) {
+	s.withReadLock(key, func(r *keyState, now time.Duration) {
 		if r.floor > 0 && now < r.floorUntil {
 			f = Floor{Gen: r.floor, TTL: r.floorUntil - now}
 		}
@@ -296,7 +297,7 @@ func (s *keyState) raiseFloor(gen uint64, until time.Duration) {
 		s.backoff.overridable = backoffPeriod{}
 	}
 	s.floor, s.floorUntil = max(s.floor, gen), max(s.floorUntil, until)
-	s.observeGen(gen)
+	s.raiseHighestGen(gen)
 	if s.entry.Gen <= s.floor {
 		s.entry, s.expiresAt = Entry{}, 0
 	}
@@ -325,9 +326,9 @@ func (s *Store) Confirm(key string, stamp Stamp, server Server) {
 // Refused records that this node's token request, begun at requestedAt, failed. It returns the
 // refusal with RetryAfter set to the resulting backoff.
 //
-// If the provider refuses a client whose last token is still live, the client was valid a moment
-// ago, and perhaps only one provider instance is at fault. The first such refusal is therefore
-// downgraded to [Unanswered], which calls for a second opinion.
+// There is a special case if the provider refuses the client while its last token is still live.
+// The client was then valid a moment ago, so perhaps only one provider instance is at fault. The
+// first such refusal is downgraded to [Unanswered], which makes another node try.
 func (s *Store) Refused(key string, requestedAt time.Duration, refusal *Refusal) (out *Refusal) {
 	s.update(key, func(r *keyState, now time.Duration) {
 		if _, alive := r.liveEntry(now); alive && refusal.Client && !r.backoff.isRepeatedRefusal(now, refusal) {
@@ -360,17 +361,17 @@ func (s *Store) Reached(key string) {
 	s.update(key, func(r *keyState, _ time.Duration) { r.backoff.Reached() })
 }
 
-// Silent reports whether the provider of key was found to be down so recently that another
-// unanswered request needs no second opinion.
+// Silent reports whether the provider of key was recently found to be down. If so, a further
+// unanswered request confirms the outage, and no second node needs to try.
 func (s *Store) Silent(key string) (silent bool) {
-	s.read(key, func(r *keyState, now time.Duration) { silent = now < r.backoff.providerDownUntil })
+	s.withReadLock(key, func(r *keyState, now time.Duration) { silent = now < r.backoff.providerDownUntil })
 	return silent
 }
 
 // Backoff returns the refusal whose backoff is running for key, with the remaining time in
 // RetryAfter. It returns nil if there is none.
 func (s *Store) Backoff(key string) (out *Refusal) {
-	s.read(key, func(r *keyState, now time.Duration) { out = r.backoff.Left(now) })
+	s.withReadLock(key, func(r *keyState, now time.Duration) { out = r.backoff.Left(now) })
 	return out
 }
 
@@ -448,17 +449,18 @@ func (s *Store) AskFor(ctx context.Context, key string, want Want, fill FillFunc
 // external storage such as Redis accept the entry before any local caller sees it.
 func (s *Store) Propose(key string, want Want, a Acquisition) (e Entry) {
 	s.update(key, func(r *keyState, now time.Duration) {
-		r.observeGen(want.Stale.Gen)
+		r.raiseHighestGen(want.Stale.Gen)
 		e = a.sealEntry(r.nextGen(), now)
 	})
 	return e
 }
 
-// Overtaken reports whether a took longer than [FlightBudget] and a token that was requested later
-// has arrived in the meantime. If so, the caller should use the returned entry, because the
-// provider may have revoked the late token when it issued the other one.
+// Overtaken reports whether the acquisition a has been superseded while it was running. That is the
+// case if a took longer than [FlightBudget], and a suitable token that was requested later has
+// already arrived. The caller should then use the returned entry instead of a, because the provider
+// may have revoked a's token when it issued the other one.
 func (s *Store) Overtaken(key string, want Want, a Acquisition) (e Entry, overtaken bool) {
-	s.read(key, func(r *keyState, now time.Duration) {
+	s.withReadLock(key, func(r *keyState, now time.Duration) {
 		var alive bool
 		e, alive = r.liveEntry(now)
 		overtaken = alive && now-a.requestedAt > FlightBudget && r.requestedAt > a.requestedAt && want.Takes(e)
@@ -477,7 +479,7 @@ func (s *Store) Admit(key string, want Want, a Acquisition) (Entry, error) {
 // generation gen. If gen is 0, it assigns the next generation.
 func (s *Store) AdmitAs(key string, want Want, a Acquisition, gen uint64) (e Entry, err error) {
 	s.update(key, func(r *keyState, now time.Duration) {
-		r.observeGen(want.Stale.Gen)
+		r.raiseHighestGen(want.Stale.Gen)
 		r.backoff.Succeeded()
 		storedExternally := gen != 0 // if so, it may have been deleted since
 		if !storedExternally {
@@ -531,7 +533,7 @@ func (s *Store) Delete(key string) (existed bool) {
 	s.update(key, func(r *keyState, now time.Duration) {
 		existed = !r.entry.IsZero()
 		if r.backoff.overridable.activeRefusal(now) != nil {
-			r.observeGen(r.floor + 1) // other nodes end their backoff only if the floor rises
+			r.raiseHighestGen(r.floor + 1) // other nodes end their backoff only if the floor rises
 		}
 		r.raiseFloor(r.highestGen, now+MaxTTL)
 	})

@@ -13,7 +13,7 @@ import (
 
 var testKey = strings.Repeat("0123456789abcdef", 4)
 
-func testEntry(gen uint64, id byte, ttl time.Duration) Entry {
+func makeEntry(gen uint64, id byte, ttl time.Duration) Entry {
 	return Entry{Stamp: Stamp{Gen: gen, ID: ID{id}}, Value: []byte{id}, TTL: ttl}
 }
 
@@ -57,7 +57,7 @@ func messageGenerator(maxLen int) *rapid.Generator[[]peerMessage] {
 			m.floor = gen
 			return m
 		}
-		m.entry = testEntry(gen, byte(rapid.IntRange(1, 3).Draw(t, "id"))+8*byte(gen), 0)
+		m.entry = makeEntry(gen, byte(rapid.IntRange(1, 3).Draw(t, "id"))+8*byte(gen), 0)
 		return m
 	}), 1, maxLen)
 }
@@ -130,7 +130,8 @@ func TestStore_MergingIsAssociative(t *testing.T) {
 	})
 }
 
-// This holds for any order of messages, and for any delay between them.
+// The store must never return a deleted entry, whatever the order of the messages and the delays
+// between them.
 func TestStore_NeverReturnsAnEntryBelowAKnownFloor(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		clock := newManualClock()
@@ -162,7 +163,7 @@ func TestStore_NeverReturnsAnEntryBelowAKnownFloor(t *testing.T) {
 func TestStore_EntryAgesAndExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewStore(NewClock(nil))
-		s.Merge(testKey, testEntry(1, 1, time.Minute))
+		s.Merge(testKey, makeEntry(1, 1, time.Minute))
 		time.Sleep(20 * time.Second)
 		if e, ok := s.Get(testKey); !ok || e.TTL != 40*time.Second {
 			t.Fatalf("after 20 s: %v, %v, want 40 s left", e.TTL, ok)
@@ -180,20 +181,20 @@ func TestStore_EntryAgesAndExpires(t *testing.T) {
 func TestStore_OlderLiveEntryReplacesAnExpiredOne(t *testing.T) {
 	clock := newManualClock()
 	s := NewStore(clock.Clock)
-	s.Merge(testKey, testEntry(5, 5, time.Minute))
-	if s.Merge(testKey, testEntry(4, 4, time.Hour)) {
+	s.Merge(testKey, makeEntry(5, 5, time.Minute))
+	if s.Merge(testKey, makeEntry(4, 4, time.Hour)) {
 		t.Fatal("an older entry replaced a live one")
 	}
 	clock.advance(time.Minute)
-	if !s.Merge(testKey, testEntry(4, 4, time.Hour)) {
+	if !s.Merge(testKey, makeEntry(4, 4, time.Hour)) {
 		t.Fatal("an expired entry blocks a live one")
 	}
 }
 
 func TestStore_SameStampKeepsTheLongestRemaining(t *testing.T) {
 	s := NewStore(NewClock(nil))
-	s.Merge(testKey, testEntry(1, 1, time.Hour))
-	s.Merge(testKey, testEntry(1, 1, time.Minute))
+	s.Merge(testKey, makeEntry(1, 1, time.Hour))
+	s.Merge(testKey, makeEntry(1, 1, time.Minute))
 	if e, _ := s.Get(testKey); e.TTL < 59*time.Minute {
 		t.Fatalf("%v left, an aged copy shortened it", e.TTL)
 	}
@@ -201,12 +202,12 @@ func TestStore_SameStampKeepsTheLongestRemaining(t *testing.T) {
 
 func TestStore_RepeatedTokenKeepsTheLaterExpiry(t *testing.T) {
 	s := NewStore(NewClock(nil))
-	s.Merge(testKey, testEntry(1, 1, time.Hour))
-	s.Merge(testKey, testEntry(2, 1, time.Minute))
+	s.Merge(testKey, makeEntry(1, 1, time.Hour))
+	s.Merge(testKey, makeEntry(2, 1, time.Minute))
 	if e, _ := s.Get(testKey); e.Gen != 2 || e.TTL < 59*time.Minute {
 		t.Fatalf("%v with %v left, want generation 2 with the hour of generation 1", e.Stamp, e.TTL)
 	}
-	s.Merge(testKey, testEntry(3, 3, time.Minute))
+	s.Merge(testKey, makeEntry(3, 3, time.Minute))
 	if e, _ := s.Get(testKey); e.TTL > time.Minute {
 		t.Fatalf("other bytes have %v left of a minute", e.TTL)
 	}
@@ -214,10 +215,10 @@ func TestStore_RepeatedTokenKeepsTheLaterExpiry(t *testing.T) {
 
 func TestStore_DropsInvalidEntries(t *testing.T) {
 	for name, e := range map[string]Entry{
-		"expired":               testEntry(1, 1, 0),
-		"immortal":              testEntry(1, 1, MaxTTL+1),
+		"expired":               makeEntry(1, 1, 0),
+		"immortal":              makeEntry(1, 1, MaxTTL+1),
 		"no stamp":              {Value: []byte("x"), TTL: time.Hour},
-		"impossible generation": testEntry(MaxGen+1, 1, time.Hour),
+		"impossible generation": makeEntry(MaxGen+1, 1, time.Hour),
 		"oversized":             {Stamp: Stamp{Gen: 1}, Value: make([]byte, MaxValue+1), TTL: time.Hour},
 	} {
 		s := NewStore(NewClock(nil))
@@ -228,7 +229,7 @@ func TestStore_DropsInvalidEntries(t *testing.T) {
 			t.Errorf("%s: counted as generation %d", name, got)
 		}
 	}
-	if !NewStore(NewClock(nil)).Merge(testKey, testEntry(MaxGen, 1, time.Hour)) {
+	if !NewStore(NewClock(nil)).Merge(testKey, makeEntry(MaxGen, 1, time.Hour)) {
 		t.Error("the last generation: refused")
 	}
 }
@@ -247,7 +248,7 @@ func TestStore_UnprovenGenerationIsCredibleOnlyWithinALimit(t *testing.T) {
 	s.Saw(testKey, 1000)
 	s.Raise(testKey, Floor{Gen: 2000, TTL: time.Hour})
 	wantMaxCredible(maxGenAhead) // otherwise a forger could raise the limit step by step
-	s.Merge(testKey, testEntry(1500, 1, time.Hour))
+	s.Merge(testKey, makeEntry(1500, 1, time.Hour))
 	wantMaxCredible(1500 + maxGenAhead) // the entry is below the floor, but it still raises the limit
 }
 
@@ -272,7 +273,7 @@ func TestWatch_ReportsRefusalsOfOtherNodes(t *testing.T) {
 func TestStore_BoundsKeys(t *testing.T) {
 	s := NewStore(NewClock(nil))
 	for i := range maxKeys + 10 {
-		s.Merge(fmt.Sprintf("%064x", i), testEntry(1, 1, time.Hour))
+		s.Merge(fmt.Sprintf("%064x", i), makeEntry(1, 1, time.Hour))
 	}
 	if n := len(s.Keys()); n != maxKeys {
 		t.Fatalf("%d keys held, want %d", n, maxKeys)
@@ -282,13 +283,13 @@ func TestStore_BoundsKeys(t *testing.T) {
 func TestStore_AgeIsTheLongestKnownAndGrows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewStore(NewClock(nil))
-		s.Merge(testKey, withAge(testEntry(1, 1, time.Hour), time.Minute))
+		s.Merge(testKey, withAge(makeEntry(1, 1, time.Hour), time.Minute))
 		time.Sleep(time.Second)
-		s.Merge(testKey, testEntry(1, 1, time.Hour)) // from a node that does not know the age
+		s.Merge(testKey, makeEntry(1, 1, time.Hour)) // from a node that does not know the age
 		if e, _ := s.Get(testKey); e.Age != time.Minute+time.Second {
 			t.Fatalf("%v old, want 61 s", e.Age)
 		}
-		s.Merge(testKey, testEntry(2, 2, time.Hour))
+		s.Merge(testKey, makeEntry(2, 2, time.Hour))
 		if e, _ := s.Get(testKey); e.Age != 0 {
 			t.Fatalf("its successor is %v old", e.Age)
 		}
@@ -327,19 +328,19 @@ func TestWatch_ReportsNewerEntriesAndHigherFloors(t *testing.T) {
 		id        byte
 		wantFloor uint64 // 99 if no change is reported
 	}{
-		{"the first entry", func() { s.Merge(testKey, testEntry(2, 2, time.Hour)) }, 2, 2, 0},
-		{"the same again, with a longer life", func() { s.Merge(testKey, testEntry(2, 2, 2*time.Hour)) }, 0, 0, 99},
-		{"an older one", func() { s.Merge(testKey, testEntry(1, 1, time.Hour)) }, 0, 0, 99},
-		{"the same generation, a greater id", func() { s.Merge(testKey, testEntry(2, 3, time.Hour)) }, 2, 3, 0},
-		{"the same bytes again", func() { s.Merge(testKey, testEntry(3, 3, time.Hour)) }, 3, 3, 0},
+		{"the first entry", func() { s.Merge(testKey, makeEntry(2, 2, time.Hour)) }, 2, 2, 0},
+		{"the same again, with a longer life", func() { s.Merge(testKey, makeEntry(2, 2, 2*time.Hour)) }, 0, 0, 99},
+		{"an older one", func() { s.Merge(testKey, makeEntry(1, 1, time.Hour)) }, 0, 0, 99},
+		{"the same generation, a greater id", func() { s.Merge(testKey, makeEntry(2, 3, time.Hour)) }, 2, 3, 0},
+		{"the same bytes again", func() { s.Merge(testKey, makeEntry(3, 3, time.Hour)) }, 3, 3, 0},
 		{"an acquisition", func() { s.mustAcquire(t, Want{Stale: Stamp{Gen: 3, ID: ID{3}}}, 4) }, 4, 4, 0},
 		{"what was set", func() { _ = s.Set(testKey, []byte("x"), time.Hour) }, 5, 0, 0},
 		{"a floor below it", func() { s.Raise(testKey, Floor{Gen: 4, TTL: time.Hour}) }, 5, 0, 4},
 		{"the same floor", func() { s.Raise(testKey, Floor{Gen: 4, TTL: 2 * time.Hour}) }, 0, 0, 99},
 		{"a deletion", func() { s.Delete(testKey) }, 0, 0, 5},
-		{"what lies below the floor", func() { s.Merge(testKey, testEntry(5, 200, time.Hour)) }, 0, 0, 99},
+		{"what lies below the floor", func() { s.Merge(testKey, makeEntry(5, 200, time.Hour)) }, 0, 0, 99},
 		{"reads", func() { s.Get(testKey); s.Backoff(testKey); s.Paced(testKey, Want{}); s.Saw(testKey, 9) }, 0, 0, 99},
-		{"the next one", func() { s.Merge(testKey, testEntry(10, 10, time.Hour)) }, 10, 10, 5},
+		{"the next one", func() { s.Merge(testKey, makeEntry(10, 10, time.Hour)) }, 10, 10, 5},
 	} {
 		c.do()
 		changes := h.takeChanges()

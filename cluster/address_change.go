@@ -18,14 +18,17 @@ type localAddrState struct {
 	candidateSince time.Time      // since when candidate has been favoured
 }
 
-// checkAddr changes the advertised address if peers reach this node at a different one. That
-// happens if the machine has lost the address, for example after a new DHCP lease or a reconnect,
-// or if the peers turn out to be on another network. memberlist cannot change a node's address, so
-// the node restarts as a new instance. Otherwise it would be declared dead and refute that forever.
+// updateAdvertisedAddr changes the advertised address if peers reach this node at a different one.
+// That happens if the machine has lost the address, for example after a new DHCP lease or a
+// reconnect, or if the peers turn out to be on another network.
 //
-// checkAddr reports whether the node has just become reachable, at a new address or at its old one.
-// It must not be called concurrently.
-func (c *Cluster) checkAddr() bool {
+// memberlist cannot change a node's address, so the node restarts as a new instance. If it kept the
+// wrong address, its peers would declare it dead again and again, and it would refute that each
+// time.
+//
+// updateAdvertisedAddr reports whether the node has just become reachable, at a new address or at
+// its old one. It must not be called concurrently.
+func (c *Cluster) updateAdvertisedAddr() bool {
 	if c.hasFixedAddr() {
 		return false
 	}
@@ -37,7 +40,7 @@ func (c *Cluster) checkAddr() bool {
 	before := state.lastAddrs
 	state.lastAddrs = addrs
 	if state.preferred.IsValid() && slices.Contains(addrs, state.preferred.Addr()) {
-		return c.tryMove(state.preferred, netip.AddrPort{})
+		return c.trySwitchAddr(state.preferred, netip.AddrPort{})
 	}
 	best, hasEvidence := c.chooseAdvertiseAddr(addrs, c.peerAddrs(), current.Addr())
 	next := netip.AddrPortFrom(best, current.Port())
@@ -45,7 +48,7 @@ func (c *Cluster) checkAddr() bool {
 		returned := !state.missingSince.IsZero()
 		state.missingSince = time.Time{}
 		if c.shouldSwitchAddr(next, hasEvidence) {
-			return c.tryMove(next, netip.AddrPort{})
+			return c.trySwitchAddr(next, netip.AddrPort{})
 		}
 		return returned
 	}
@@ -57,10 +60,12 @@ func (c *Cluster) hasFixedAddr() bool {
 	return c.cfg.AdvertiseAddr != "" || !c.bind.Addr().IsUnspecified()
 }
 
-// shouldSwitchAddr reports whether to replace an advertised address that still exists with next.
-// That requires evidence. The first decision, and any before the first exchange with a peer, takes
-// effect at once. Later the evidence must last for rejoinInterval, because a switch creates a new
-// instance and a route may come back in a moment.
+// shouldSwitchAddr reports whether to advertise next although the current address still exists. A
+// switch always requires evidence for next.
+//
+// The switch happens at once if this is the first decision, or if the node has not exchanged state
+// with a peer yet. Otherwise the evidence must last for rejoinInterval, because a switch creates a
+// new instance, and a lost route may come back in a moment.
 func (c *Cluster) shouldSwitchAddr(next netip.AddrPort, hasEvidence bool) bool {
 	state := c.addrState
 	first := !state.decided
@@ -75,10 +80,12 @@ func (c *Cluster) shouldSwitchAddr(next netip.AddrPort, hasEvidence bool) bool {
 	return first || !c.exchanged.Load() || time.Since(state.candidateSince) >= rejoinInterval
 }
 
-// replaceMissingAddr switches to next because the advertised address has disappeared. A newly
-// assigned address is used at once. An address that existed before may belong to a container
-// bridge, which no peer can reach. It is used only after the advertised address has been missing
-// for rejoinInterval, and only until that address returns.
+// replaceMissingAddr is called if the advertised address has disappeared. It switches to next if
+// that is appropriate, and reports whether it did.
+//
+// A newly assigned address is used at once. An address that existed before may belong to a
+// container bridge, which no peer can reach. The node switches to such an address only after
+// rejoinInterval, and switches back if the lost address returns.
 func (c *Cluster) replaceMissingAddr(next netip.AddrPort, existedBefore bool) bool {
 	state, current := c.addrState, c.Addr()
 	if state.missingSince.IsZero() {
@@ -90,15 +97,15 @@ func (c *Cluster) replaceMissingAddr(next netip.AddrPort, existedBefore bool) bo
 	case existedBefore && time.Since(state.missingSince) < rejoinInterval:
 		return false
 	case existedBefore && !current.Addr().IsLoopback():
-		return c.tryMove(next, current)
+		return c.trySwitchAddr(next, current)
 	}
-	return c.tryMove(next, netip.AddrPort{})
+	return c.trySwitchAddr(next, netip.AddrPort{})
 }
 
-// tryMove switches to another address and reports whether that succeeded. If preferred is valid,
-// the node returns to it when it reappears.
-func (c *Cluster) tryMove(to, preferred netip.AddrPort) bool {
-	if err := c.restartAt(to); err != nil {
+// trySwitchAddr advertises the address to, and reports whether that succeeded. If preferred is
+// valid, the node switches back to preferred as soon as the machine has that address again.
+func (c *Cluster) trySwitchAddr(to, preferred netip.AddrPort) bool {
+	if err := c.restartAsNewInstanceAt(to); err != nil {
 		c.throttled.warn("move", "cannot switch to the new address", "address", to, "err", err)
 		return false
 	}
@@ -109,9 +116,9 @@ func (c *Cluster) tryMove(to, preferred netip.AddrPort) bool {
 // moveLeaveTimeout is how long the instance at the old address may take to leave.
 const moveLeaveTimeout = 500 * time.Millisecond
 
-// restartAt replaces this instance with a new one that advertises another address. The sockets stay
+// restartAsNewInstanceAt replaces this instance with a new one that advertises another address. The sockets stay
 // open.
-func (c *Cluster) restartAt(to netip.AddrPort) error {
+func (c *Cluster) restartAsNewInstanceAt(to netip.AddrPort) error {
 	c.setMu.Lock()
 	defer c.setMu.Unlock()
 	self := c.Self()
@@ -137,6 +144,6 @@ func (c *Cluster) restartAt(to netip.AddrPort) error {
 		return fmt.Errorf("switch to address %s: %w", to, err)
 	}
 	c.log.Info("address changed", "from", from, "to", to)
-	c.rotateConnections(keyRing.epoch)
+	c.retireOldConnections(keyRing.epoch)
 	return nil
 }

@@ -15,11 +15,11 @@ const docker0 = "172.17.0.1"
 
 // withDockerBridge gives a node a public address and, listed before it, a container bridge, which
 // has the same address on every machine.
-func withDockerBridge(l *testFleet, i int) func(*Config) {
+func withDockerBridge(fleet *testFleet, i int) func(*Config) {
 	return func(c *Config) {
-		l.hosts[i] = l.net.Host(publicIP(i))
-		l.hosts[i].Bridge(docker0)
-		c.Network = l.hosts[i]
+		fleet.hosts[i] = fleet.net.Host(publicIP(i))
+		fleet.hosts[i].Bridge(docker0)
+		c.Network = fleet.hosts[i]
 		c.Peers = []string{publicIP(0), publicIP(1), publicIP(2)}
 	}
 }
@@ -36,42 +36,44 @@ func checkAddrs(want func(i int) string, nodes ...*Cluster) error {
 }
 
 func TestAddress_IsTheOneThatPeersReachAndNotTheBridge(t *testing.T) {
-	for name, change := range map[string]func(l *testFleet, c *Config){
+	for name, change := range map[string]func(fleet *testFleet, c *Config){
 		"named among the peers":    func(*testFleet, *Config) {},
 		"by the way to the others": func(_ *testFleet, c *Config) { c.Peers = []string{publicIP(0)} },
-		"by a name": func(l *testFleet, c *Config) {
-			l.net.SetDNS("fleet.example", publicIP(0), publicIP(1), publicIP(2))
+		"by a name": func(fleet *testFleet, c *Config) {
+			fleet.net.SetDNS("fleet.example", publicIP(0), publicIP(1), publicIP(2))
 			c.Peers = []string{"fleet.example"}
 		},
-		"by names of which each leads to the bridge as well": func(l *testFleet, c *Config) {
-			l.net.SetDNS("a.example", docker0, publicIP(0))
-			l.net.SetDNS("b.example", docker0, publicIP(1))
+		"by names of which each leads to the bridge as well": func(fleet *testFleet, c *Config) {
+			fleet.net.SetDNS("a.example", docker0, publicIP(0))
+			fleet.net.SetDNS("b.example", docker0, publicIP(1))
 			c.Peers = []string{"a.example", "b.example"}
 		},
-		"of those that AllowedCIDRs have": func(l *testFleet, c *Config) {
-			l.net.SetDNS("late.example")
+		"of those that AllowedCIDRs have": func(fleet *testFleet, c *Config) {
+			fleet.net.SetDNS("late.example")
 			c.Peers, c.AllowedCIDRs = []string{"late.example"}, []netip.Prefix{netip.MustParsePrefix("141.14.0.0/16")}
-			time.AfterFunc(2*time.Second, func() { l.net.SetDNS("late.example", publicIP(0), publicIP(1)) })
+			time.AfterFunc(2*time.Second, func() { fleet.net.SetDNS("late.example", publicIP(0), publicIP(1)) })
 		},
-		"by a name that is known late": func(l *testFleet, c *Config) {
-			l.net.SetDNS("late.example")
+		"by a name that is known late": func(fleet *testFleet, c *Config) {
+			fleet.net.SetDNS("late.example")
 			c.Peers = []string{"late.example"}
-			time.AfterFunc(2*time.Second, func() { l.net.SetDNS("late.example", publicIP(0), publicIP(1)) })
+			time.AfterFunc(2*time.Second, func() { fleet.net.SetDNS("late.example", publicIP(0), publicIP(1)) })
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l := newTestFleet(t)
-				defer l.closeAll()
+				fleet := newTestFleet(t)
+				defer fleet.closeAll()
 				for i := range 3 {
-					l.startNode(i, withDockerBridge(l, i), func(c *Config) { change(l, c) })
+					fleet.startNode(i, withDockerBridge(fleet, i), func(c *Config) { change(fleet, c) })
 				}
-				waitFor(t, 30*time.Second, func() error { return errors.Join(checkAddrs(publicIP, l.nodes...), checkMemberCount(3, l.nodes...)) })
+				waitFor(t, 30*time.Second, func() error {
+					return errors.Join(checkAddrs(publicIP, fleet.nodes...), checkMemberCount(3, fleet.nodes...))
+				})
 				time.Sleep(time.Minute)
-				if err := errors.Join(checkAddrs(publicIP, l.nodes...), checkMemberCount(3, l.nodes...)); err != nil {
+				if err := errors.Join(checkAddrs(publicIP, fleet.nodes...), checkMemberCount(3, fleet.nodes...)); err != nil {
 					t.Error(err)
 				}
-				for _, c := range l.nodes {
+				for _, c := range fleet.nodes {
 					if state, reason := c.Trouble(); state != "" {
 						t.Errorf("%s: %s, %s", c.Self().Name, state, reason)
 					}
@@ -100,19 +102,19 @@ func TestAddress_ThatIsWrongIsNoticed(t *testing.T) {
 		for _, latency := range []time.Duration{0, 500 * time.Millisecond} {
 			t.Run(fmt.Sprint(name, " ", latency), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					l := newTestFleet(t)
-					l.net.SetLatency(latency)
-					defer l.closeAll()
+					fleet := newTestFleet(t)
+					fleet.net.SetLatency(latency)
+					defer fleet.closeAll()
 					var log logBuffer
 					for i, addr := range wrong.advertise {
-						l.startNode(i, withDockerBridge(l, i), advertising(addr), func(c *Config) {
+						fleet.startNode(i, withDockerBridge(fleet, i), advertising(addr), func(c *Config) {
 							if i == 0 {
 								c.Log = log.logger()
 							}
 						})
 					}
 					noticed := func() error {
-						for i, c := range l.nodes {
+						for i, c := range fleet.nodes {
 							reported := strings.Join(c.Status().Unreachable, "; ")
 							if want := wrong.wantReport[i]; (want == "") != (reported == "") || !strings.Contains(reported, want) ||
 								reported != "" && (!strings.Contains(reported, "Gossip.AdvertiseAddr") || !strings.Contains(reported, "141.14.1.")) {
@@ -137,14 +139,15 @@ func TestAddress_ThatIsWrongIsNoticed(t *testing.T) {
 	}
 }
 
-// An instance that gossip does not know yet is contacted at the address that it connected from.
-// That works, but must not hide that its advertised address is unreachable.
+// If gossip has not announced an instance yet, it is contacted at the address that it connected
+// from. Such a request succeeds, but must not hide that the instance's advertised address is
+// unreachable.
 func TestAddress_ThatIsWrongIsNotHiddenByACallElsewhere(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
-		defer l.closeAll()
-		a := l.startNode(0, withDockerBridge(l, 0))
-		b := l.startNode(1, withDockerBridge(l, 1), func(c *Config) { c.AdvertiseAddr = docker0 })
+		fleet := newTestFleet(t)
+		defer fleet.closeAll()
+		a := fleet.startNode(0, withDockerBridge(fleet, 0))
+		b := fleet.startNode(1, withDockerBridge(fleet, 1), func(c *Config) { c.AdvertiseAddr = docker0 })
 		if err := a.Ping(t.Context(), Member{ID: b.Self().ID, Addr: netip.MustParseAddrPort(publicIP(1) + ":7946")}); err != nil {
 			t.Fatal(err)
 		}
@@ -158,8 +161,8 @@ func TestAddress_ThatIsWrongIsNotHiddenByACallElsewhere(t *testing.T) {
 }
 
 // A node that advertises a wrong address receives no acknowledgements, so its own gossip soon
-// declares the other members dead. Their reports of the wrong address must outlast that, and expire
-// only when those members stop responding.
+// declares the other members dead. The node must keep showing their reports of its wrong address
+// even then. A report expires only when the reporting member stops responding.
 func TestAddress_ReportOfAWrongAddressOutlastsTheReportersMembership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r reachTracker
@@ -168,12 +171,12 @@ func TestAddress_ReportOfAWrongAddressOutlastsTheReportersMembership(t *testing.
 		for range 20 {
 			r.noteResponse(reporter, "141.14.1.3")
 			time.Sleep(pingRetryInterval)
-			if due, _ := r.dueForPing(alone); len(due) != 1 {
+			if due, _ := r.takeMembersDueForPing(alone); len(due) != 1 {
 				t.Fatalf("%d members are due for a call, want the reporter", len(due))
 			}
 		}
 		time.Sleep(evidenceRetention)
-		if r.dueForPing(alone); len(r.byID) != 0 {
+		if r.takeMembersDueForPing(alone); len(r.byID) != 0 {
 			t.Error("the report of a member that no longer responds is kept")
 		}
 	})
@@ -181,27 +184,27 @@ func TestAddress_ReportOfAWrongAddressOutlastsTheReportersMembership(t *testing.
 
 // A transient fault must not be reported as a wrong address.
 func TestAddress_TransientFaultsAreNotReportedAsAWrongAddress(t *testing.T) {
-	for name, disrupt := range map[string]func(l *testFleet){
-		"restarted": func(l *testFleet) { l.startNode(2) },
-		"crashed":   func(l *testFleet) { l.hosts[2].Crash() },
-		"hung for a minute": func(l *testFleet) {
-			l.hosts[2].Pause()
-			time.AfterFunc(time.Minute, l.hosts[2].Resume)
+	for name, disrupt := range map[string]func(fleet *testFleet){
+		"restarted": func(fleet *testFleet) { fleet.startNode(2) },
+		"crashed":   func(fleet *testFleet) { fleet.hosts[2].Crash() },
+		"hung for a minute": func(fleet *testFleet) {
+			fleet.hosts[2].Pause()
+			time.AfterFunc(time.Minute, fleet.hosts[2].Resume)
 		},
-		"moved":   func(l *testFleet) { l.hosts[2].Move("10.0.8.8") },
-		"cut off": func(l *testFleet) { l.net.Partition(nodeIPs(0, 2), nodeIPs(2, 3)) },
+		"moved":   func(fleet *testFleet) { fleet.hosts[2].Move("10.0.8.8") },
+		"cut off": func(fleet *testFleet) { fleet.net.Partition(nodeIPs(0, 2), nodeIPs(2, 3)) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l := newTestFleet(t)
-				l.startNodes(3)
-				defer l.closeAll()
-				waitFor(t, 10*time.Second, func() error { return checkMemberCount(3, l.nodes...) })
+				fleet := newTestFleet(t)
+				fleet.startNodes(3)
+				defer fleet.closeAll()
+				waitFor(t, 10*time.Second, func() error { return checkMemberCount(3, fleet.nodes...) })
 				time.Sleep(20 * time.Second)
-				disrupt(l)
+				disrupt(fleet)
 				for range 240 {
 					time.Sleep(time.Second)
-					for _, c := range l.nodes {
+					for _, c := range fleet.nodes {
 						if s := c.Status(); len(s.Unreachable) > 0 {
 							t.Fatalf("%s: %v", c.Self().Name, s.Unreachable)
 						}
@@ -214,17 +217,17 @@ func TestAddress_TransientFaultsAreNotReportedAsAWrongAddress(t *testing.T) {
 
 func TestAddress_FollowsTheRouteToThePeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
-		defer l.closeAll()
+		fleet := newTestFleet(t)
+		defer fleet.closeAll()
 		tunnel := netip.MustParseAddr("10.8.0.9")
-		l.startNodes(2)
-		l.startNode(2, func(c *Config) {
-			l.hosts[2] = l.net.Host("192.168.1.9")
-			c.Network = l.hosts[2]
+		fleet.startNodes(2)
+		fleet.startNode(2, func(c *Config) {
+			fleet.hosts[2] = fleet.net.Host("192.168.1.9")
+			c.Network = fleet.hosts[2]
 		})
-		nodes := l.nodes
+		nodes := fleet.nodes
 		waitFor(t, 10*time.Second, func() error { return checkMemberCount(3, nodes...) })
-		l.hosts[2].Tunnel(tunnel.String())
+		fleet.hosts[2].Tunnel(tunnel.String())
 		waitFor(t, 30*time.Second, func() error {
 			if got := nodes[2].Addr().Addr(); got != tunnel {
 				return fmt.Errorf("at %v", got)
@@ -236,10 +239,10 @@ func TestAddress_FollowsTheRouteToThePeers(t *testing.T) {
 
 func TestPeers_ListOfOnlyOwnAddressesIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
-		defer l.closeAll()
-		l.net.SetDNS("me.example", nodeIP(0))
-		c := l.startNode(0, func(c *Config) { c.Peers = []string{nodeIP(0), "me.example", "127.0.0.1"} })
+		fleet := newTestFleet(t)
+		defer fleet.closeAll()
+		fleet.net.SetDNS("me.example", nodeIP(0))
+		c := fleet.startNode(0, func(c *Config) { c.Peers = []string{nodeIP(0), "me.example", "127.0.0.1"} })
 		waitFor(t, 5*time.Second, func() error {
 			if s := c.Status(); !strings.Contains(s.JoinError, "belongs to this instance") || !strings.Contains(s.JoinError, "Peers") {
 				return fmt.Errorf("join error %q", s.JoinError)
@@ -249,7 +252,7 @@ func TestPeers_ListOfOnlyOwnAddressesIsReported(t *testing.T) {
 		if state, reason := c.Trouble(); state != StateAlone || !strings.Contains(reason, "belongs to this instance") {
 			t.Errorf("%s: %s", state, reason)
 		}
-		l.startNode(1) // Its peer list names the first node.
+		fleet.startNode(1) // Its peer list names the first node.
 		waitFor(t, 20*time.Second, func() error {
 			if state, reason := c.Trouble(); state != "" {
 				return fmt.Errorf("%s: %s", state, reason)
@@ -266,10 +269,10 @@ func TestTrouble_DistinguishesAWrongSecretFromNoResponse(t *testing.T) {
 		base64.StdEncoding.EncodeToString(testSecret(1)) + "\n": "ReadSecrets", // the undecoded content of the key file
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			l := newTestFleet(t)
-			defer l.closeAll()
-			l.startNode(0)
-			c := l.startNode(1, func(c *Config) { c.Peers, c.Secrets = []string{nodeIP(0), nodeIP(2)}, [][]byte{[]byte(own)} })
+			fleet := newTestFleet(t)
+			defer fleet.closeAll()
+			fleet.startNode(0)
+			c := fleet.startNode(1, func(c *Config) { c.Peers, c.Secrets = []string{nodeIP(0), nodeIP(2)}, [][]byte{[]byte(own)} })
 			waitFor(t, 10*time.Second, func() error {
 				state, reason := c.Trouble()
 				if state != StateAlone || !strings.Contains(reason, "different gossip secret") || !strings.Contains(reason, advice) || strings.Contains(c.Status().JoinError, "x509") {

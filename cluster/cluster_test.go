@@ -13,16 +13,16 @@ import (
 // memberlist never heals a partition by itself, so this depends on our rejoin loop.
 func TestCluster_HealsAfterALongPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
-		nodes := l.startNodes(5)
-		defer l.closeAll()
+		fleet := newTestFleet(t)
+		nodes := fleet.startNodes(5)
+		defer fleet.closeAll()
 		waitFor(t, 5*time.Second, func() error { return checkMemberCount(5, nodes...) })
 		for range 2 {
-			l.net.Partition(nodeIPs(0, 2), nodeIPs(2, 5))
+			fleet.net.Partition(nodeIPs(0, 2), nodeIPs(2, 5))
 			waitFor(t, time.Minute, func() error { return checkMemberCount(2, nodes[:2]...) })
 			waitFor(t, time.Minute, func() error { return checkMemberCount(3, nodes[2:]...) })
 			time.Sleep(2 * time.Minute)
-			l.net.Heal(nodeIPs(0, 2), nodeIPs(2, 5))
+			fleet.net.Heal(nodeIPs(0, 2), nodeIPs(2, 5))
 			waitFor(t, 30*time.Second, func() error { return checkMemberCount(5, nodes...) })
 		}
 	})
@@ -30,9 +30,9 @@ func TestCluster_HealsAfterALongPartition(t *testing.T) {
 
 func TestDo_EveryMemberAnswersEveryOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
-		nodes := l.startNodes(3)
-		defer l.closeAll()
+		fleet := newTestFleet(t)
+		nodes := fleet.startNodes(3)
+		defer fleet.closeAll()
 		waitFor(t, 5*time.Second, func() error { return checkMemberCount(3, nodes...) })
 		for _, from := range nodes {
 			<-from.Joined()
@@ -50,9 +50,9 @@ func TestDo_EveryMemberAnswersEveryOther(t *testing.T) {
 
 func TestHandler_PanicIsAnErrorOfOneRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
+		fleet := newTestFleet(t)
 		var log logBuffer
-		nodes := l.startNodes(2, func(c *Config) {
+		nodes := fleet.startNodes(2, func(c *Config) {
 			c.Log = log.logger()
 			c.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if r.URL.Path == "/x" {
@@ -61,7 +61,7 @@ func TestHandler_PanicIsAnErrorOfOneRequest(t *testing.T) {
 				panic(http.ErrAbortHandler)
 			})
 		})
-		defer l.closeAll()
+		defer fleet.closeAll()
 		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, nodes...) })
 		status := func(path string) (int, error) {
 			req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, path, nil)
@@ -91,8 +91,8 @@ func TestHandler_PanicIsAnErrorOfOneRequest(t *testing.T) {
 
 func TestDo_BodiesAreBoundedBothWays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
-		nodes := l.startNodes(2, func(c *Config) {
+		fleet := newTestFleet(t)
+		nodes := fleet.startNodes(2, func(c *Config) {
 			c.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if _, err := io.Copy(io.Discard, r.Body); err != nil {
 					w.WriteHeader(http.StatusRequestEntityTooLarge)
@@ -101,7 +101,7 @@ func TestDo_BodiesAreBoundedBothWays(t *testing.T) {
 				_, _ = w.Write(make([]byte, MaxBody+1))
 			})
 		})
-		defer l.closeAll()
+		defer fleet.closeAll()
 		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, nodes...) })
 		send := func(n int) (status int, got int64, _ error) {
 			req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "/x", bytes.NewReader(make([]byte, n)))
@@ -127,9 +127,9 @@ func TestDo_BodiesAreBoundedBothWays(t *testing.T) {
 
 func TestScale_TwentyNodesSeeAllWithinSeconds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
-		nodes := l.startNodes(20)
-		defer l.closeAll()
+		fleet := newTestFleet(t)
+		nodes := fleet.startNodes(20)
+		defer fleet.closeAll()
 		start := time.Now()
 		waitFor(t, 15*time.Second, func() error { return checkMemberCount(20, nodes...) })
 		t.Logf("20 nodes see all after %v", time.Since(start))

@@ -52,8 +52,8 @@ type Config struct {
 	Wall       func() time.Time      // wall clock, used here to verify PKI certificates; default time.Now
 }
 
-// defaultPort is the port of peer entries without one, if BindPort is 0. Otherwise they use
-// BindPort.
+// defaultPort is the port for peer entries that name no port. It applies only if BindPort is 0.
+// Otherwise such entries use BindPort.
 const defaultPort = 7946
 
 // withDefaults returns the configuration with every default filled in.

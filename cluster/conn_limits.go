@@ -18,10 +18,12 @@ const (
 	maxInboundTotal    = 4096                   // guards against a peer that invents instances
 )
 
-// maxMembers limits the cost of a peer that has the gossip secret and invents instances. It is ten
-// times the size of the largest fleets, and takes 3 MiB. Departed members count for as long as
-// memberlist remembers them. The limit does not stop such a peer from filling all slots and keeping
-// newcomers out: there is no guarantee against a holder of the secret (protocol.md, Guarantees).
+// maxMembers limits the number of instances that a node keeps track of, including departed ones
+// that memberlist still remembers. It is ten times the size of the largest fleets, and takes 3 MiB.
+//
+// The limit bounds the memory and processor time that a peer with the gossip secret can use up by
+// inventing instances. It does not stop such a peer from filling all slots and keeping newcomers
+// out: there is no guarantee against a holder of the secret (protocol.md, Guarantees).
 const maxMembers = 1024
 
 // trackedConn is an inbound connection below TLS. Closing it removes it from the set that counts
@@ -42,10 +44,11 @@ func (conn *trackedConn) Close() error {
 	return conn.Conn.Close()
 }
 
-// unauthenticatedConns holds the connections that have not authenticated yet, oldest first. At a
-// limit, it evicts the oldest connection from the new connection's address, or else from the
-// busiest address. Refusing the new connection would let any client that shares a peer's address
-// lock that peer out.
+// unauthenticatedConns holds the connections that have not authenticated yet, oldest first.
+//
+// If a new connection exceeds a limit, an old one is evicted: the oldest from the same address or,
+// if there is none, the oldest from the busiest address. Refusing the new connection instead would
+// let any client that shares a peer's address lock that peer out.
 type unauthenticatedConns struct {
 	mu    sync.Mutex
 	all   []*trackedConn
@@ -142,7 +145,7 @@ func (c *peerConns) admit(conn *trackedConn, id string) (evict *trackedConn, ok 
 		return nil, false
 	}
 	if c.total >= maxInboundTotal {
-		evict = c.pickVictim()
+		evict = c.connFromBusiestAddr()
 		c.remove(evict)
 	}
 	if set = c.byPeer[peerConnKey{id, conn.from}]; set == nil {
@@ -154,8 +157,8 @@ func (c *peerConns) admit(conn *trackedConn, id string) (evict *trackedConn, ok 
 	return evict, true
 }
 
-// pickVictim returns a connection from the address that has the most.
-func (c *peerConns) pickVictim() (conn *trackedConn) {
+// connFromBusiestAddr returns a connection from the address that has the most.
+func (c *peerConns) connFromBusiestAddr() (conn *trackedConn) {
 	count, maxCount := make(map[netip.Addr]int), 0
 	for key, set := range c.byPeer {
 		if count[key.from] += len(set); count[key.from] > maxCount {

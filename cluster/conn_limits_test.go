@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// When new connections were refused instead of evicting old ones, 2,000 idle connections from a
-// peer's address made every new dial of that peer fail.
+// An attacker holds 2,000 idle connections from the address of a peer. The peer must still be able
+// to connect, which requires the node to evict old connections instead of refusing new ones.
 func TestUnauthenticatedConns_DoNotLockOutAPeerAtTheSameAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
-		nodes := l.startNodes(2)
-		defer l.closeAll()
+		fleet := newTestFleet(t)
+		nodes := fleet.startNodes(2)
+		defer fleet.closeAll()
 		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, nodes...) })
 		host := nodes[1].transport.network
 		stop := make(chan struct{})
@@ -63,16 +63,16 @@ func TestUnauthenticatedConns_DoNotLockOutAPeerAtTheSameAddress(t *testing.T) {
 // When a large fleet needs a token, all its nodes connect to the leader at once.
 func TestUnauthenticatedConns_AnEvictedMemberRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
-		l.net.SetLatency(10 * time.Millisecond)
-		nodes := l.startNodes(2)
-		defer l.closeAll()
+		fleet := newTestFleet(t)
+		fleet.net.SetLatency(10 * time.Millisecond)
+		nodes := fleet.startNodes(2)
+		defer fleet.closeAll()
 		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, nodes...) })
 		for _, later := range []time.Duration{time.Millisecond, 15 * time.Millisecond} { // before and after the caller's handshake ends
 			nodes[1].client.Load().CloseIdleConnections()
 			for i := range maxUnauthenticated {
 				time.AfterFunc(later, func() {
-					if c, err := l.net.Host(nodeIP(100+i)).Dial(t.Context(), nodes[0].Addr()); err == nil {
+					if c, err := fleet.net.Host(nodeIP(100+i)).Dial(t.Context(), nodes[0].Addr()); err == nil {
 						time.Sleep(5 * time.Millisecond)
 						_ = c.Close()
 					}

@@ -36,13 +36,13 @@ func (c *Cluster) Examine(ctx context.Context, peers []string) ([]*Look, error) 
 	for i, p := range parsed {
 		resolved[i] = &resolvedPeer{peer: p}
 	}
-	taskgroup.ForEach(c.log, "resolve", maxParallel, resolved, func(w *resolvedPeer) { w.addrs, w.err = w.peer.resolveWith(ctx, c.lookupName) })
+	taskgroup.ForEach(c.log, "resolve", maxParallel, resolved, func(entry *resolvedPeer) { entry.addrs, entry.err = entry.peer.resolveWith(ctx, c.lookupName) })
 	var results []*Look
-	for i, w := range resolved {
-		if len(w.addrs) == 0 {
-			results = append(results, &Look{Peer: peers[i], Err: cmp.Or(w.err, errNoAddress)})
+	for i, entry := range resolved {
+		if len(entry.addrs) == 0 {
+			results = append(results, &Look{Peer: peers[i], Err: cmp.Or(entry.err, errNoAddress)})
 		}
-		for _, a := range w.addrs[:min(len(w.addrs), maxJoinTargets)] {
+		for _, a := range entry.addrs[:min(len(entry.addrs), maxJoinTargets)] {
 			results = append(results, &Look{Peer: peers[i], Addr: a})
 		}
 	}

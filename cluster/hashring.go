@@ -25,12 +25,12 @@ type hashRing struct {
 func newHashRing(members []Member) hashRing { return hashRing{hash: ringHash}.withMembers(members) }
 
 // withMembers returns a new ring for the given members. It reuses the points of members that are
-// already on r.
+// already on r. Those points stay sorted, so a change costs one pass over the ring, and only the
+// new points need sorting.
 //
-// If two points collide, groupcache keeps the member that was added last. With members added by
-// ascending ID, that is the highest ID. Members are therefore indexed by descending ID here, and
-// the lowest index wins. Reindexing keeps the points of the remaining members sorted, so in a large
-// fleet a change costs one pass over the points, and only the new points are sorted.
+// The ring must resolve collisions as groupcache does. If two points collide, groupcache keeps the
+// member that was added last, which is the highest ID if members are added in ascending order. Here
+// the lowest index wins, so members are indexed by descending ID.
 func (r hashRing) withMembers(members []Member) hashRing {
 	next := hashRing{
 		members: slices.SortedFunc(slices.Values(members), func(a, b Member) int { return -compareIDs(a, b) }),

@@ -17,20 +17,20 @@ import (
 // certOnlyHost is a machine that has a certificate from the operator's CA, even with the required
 // name, but no gossip secret.
 type certOnlyHost struct {
-	t    *testing.T
-	l    *testFleet
-	ip   string
-	cert tls.Certificate
+	t     *testing.T
+	fleet *testFleet
+	ip    string
+	cert  tls.Certificate
 }
 
-func newCertOnlyHost(t *testing.T, l *testFleet, ca *testCA, ip string) *certOnlyHost {
+func newCertOnlyHost(t *testing.T, fleet *testFleet, ca *testCA, ip string) *certOnlyHost {
 	t.Helper()
 	files := ca.issueNodeCert(time.Hour)
 	cert, err := tls.LoadX509KeyPair(files.CertFile, files.KeyFile)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &certOnlyHost{t, l, ip, cert}
+	return &certOnlyHost{t, fleet, ip, cert}
 }
 
 func (h *certOnlyHost) config(protocols ...string) *tls.Config {
@@ -43,7 +43,7 @@ func (h *certOnlyHost) config(protocols ...string) *tls.Config {
 // dial completes a TLS handshake with a node, for one protocol.
 func (h *certOnlyHost) dial(to netip.AddrPort, protocol string) *tls.Conn {
 	h.t.Helper()
-	raw, err := h.l.net.Host(h.ip).Dial(h.t.Context(), to)
+	raw, err := h.fleet.net.Host(h.ip).Dial(h.t.Context(), to)
 	if err != nil {
 		h.t.Fatal(err)
 	}
@@ -59,7 +59,7 @@ func (h *certOnlyHost) dial(to netip.AddrPort, protocol string) *tls.Conn {
 func (h *certOnlyHost) serve(f func(c *tls.Conn)) netip.AddrPort {
 	h.t.Helper()
 	addr := netip.MustParseAddrPort(h.ip + ":7946")
-	ln, err := h.l.net.Host(h.ip).Listen(h.t.Context(), addr)
+	ln, err := h.fleet.net.Host(h.ip).Listen(h.t.Context(), addr)
 	if err != nil {
 		h.t.Fatal(err)
 	}
@@ -83,19 +83,19 @@ func (h *certOnlyHost) serve(f func(c *tls.Conn)) netip.AddrPort {
 
 func TestProof_ClientWithOnlyACertificateGetsNoResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
+		fleet := newTestFleet(t)
 		ca := newTestCA(t)
 		var log logBuffer
 		pki := ca.issueNodeCert(time.Hour)
-		nodes := l.startNodes(2, func(c *Config) { c.PKI, c.Log = pki, log.logger() })
-		defer l.closeAll()
+		nodes := fleet.startNodes(2, func(c *Config) { c.PKI, c.Log = pki, log.logger() })
+		defer fleet.closeAll()
 		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, nodes...) })
-		w := newCertOnlyHost(t, l, ca, "10.9.9.9")
+		host := newCertOnlyHost(t, fleet, ca, "10.9.9.9")
 		request := "POST /x HTTP/1.1\r\nHost: " + nodes[0].Self().ID + "\r\nContent-Length: 0\r\n\r\n"
 		exchange := string(encodeMessage(t, msgPushPull, pushPullHeader{}))
 		for range 3 {
 			for protocol, payload := range map[string]string{alpnHTTP: request, alpnGossip: exchange} {
-				c := w.dial(nodes[0].Addr(), protocol)
+				c := host.dial(nodes[0].Addr(), protocol)
 				start := time.Now()
 				_, _ = io.WriteString(c, payload+strings.Repeat(" ", 100))
 				got, _ := io.ReadAll(c)
@@ -107,7 +107,7 @@ func TestProof_ClientWithOnlyACertificateGetsNoResponse(t *testing.T) {
 				}
 			}
 		}
-		silent := w.dial(nodes[0].Addr(), alpnHTTP)
+		silent := host.dial(nodes[0].Addr(), alpnHTTP)
 		start := time.Now()
 		if got, _ := io.ReadAll(silent); len(got) > 0 || time.Since(start) > handshakeTimeout {
 			t.Errorf("silence was answered %q after %v", got, time.Since(start))
@@ -124,10 +124,10 @@ func TestProof_ClientWithOnlyACertificateGetsNoResponse(t *testing.T) {
 
 func TestProof_ServerWithOnlyACertificateGetsNoRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
+		fleet := newTestFleet(t)
 		ca := newTestCA(t)
-		c := l.startNode(0, func(c *Config) { c.PKI, c.Peers = ca.issueNodeCert(time.Hour), nil })
-		defer l.closeAll()
+		c := fleet.startNode(0, func(c *Config) { c.PKI, c.Peers = ca.issueNodeCert(time.Hour), nil })
+		defer fleet.closeAll()
 		bytesReceived := make(chan int, 1)
 		for name, answer := range map[string]func(c *tls.Conn, proof []byte){
 			"nothing":    func(*tls.Conn, []byte) {},
@@ -135,7 +135,7 @@ func TestProof_ServerWithOnlyACertificateGetsNoRequest(t *testing.T) {
 			"refusal":    func(c *tls.Conn, _ []byte) { _, _ = c.Write(make([]byte, proofSize)) },
 			"garbage":    func(c *tls.Conn, _ []byte) { _, _ = c.Write([]byte(strings.Repeat("HTTP/1.1 ", 20))) },
 		} {
-			addr := newCertOnlyHost(t, l, ca, "10.9.9.9").serve(func(c *tls.Conn) {
+			addr := newCertOnlyHost(t, fleet, ca, "10.9.9.9").serve(func(c *tls.Conn) {
 				proof := make([]byte, proofSize)
 				n, _ := io.ReadFull(c, proof)
 				answer(c, proof)
@@ -168,15 +168,15 @@ func TestProof_ServerWithOnlyACertificateGetsNoRequest(t *testing.T) {
 // because each proof is bound to its own TLS session.
 func TestProof_CannotBeRelayedToAnotherSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
+		fleet := newTestFleet(t)
 		ca := newTestCA(t)
 		pki := ca.issueNodeCert(time.Hour)
-		nodes := l.startNodes(2, func(c *Config) { c.PKI, c.Peers = pki, nil })
-		defer l.closeAll()
-		w := newCertOnlyHost(t, l, ca, "10.9.9.9")
+		nodes := fleet.startNodes(2, func(c *Config) { c.PKI, c.Peers = pki, nil })
+		defer fleet.closeAll()
+		host := newCertOnlyHost(t, fleet, ca, "10.9.9.9")
 		answered := make(chan []byte, 1)
-		addr := w.serve(func(c *tls.Conn) {
-			far := newCertOnlyHost(t, l, ca, "10.9.9.8").dial(nodes[1].Addr(), alpnHTTP)
+		addr := host.serve(func(c *tls.Conn) {
+			far := newCertOnlyHost(t, fleet, ca, "10.9.9.8").dial(nodes[1].Addr(), alpnHTTP)
 			defer func() { _ = far.Close() }()
 			proof := make([]byte, proofSize)
 			_, _ = io.ReadFull(c, proof)
@@ -198,12 +198,12 @@ func TestProof_CannotBeRelayedToAnotherSession(t *testing.T) {
 
 func TestProof_AnotherSecretUnderTheSameCAIsCountedOnBothSides(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
+		fleet := newTestFleet(t)
 		pki := newTestCA(t).issueNodeCert(time.Hour)
 		var log logBuffer
-		nodes := l.startNodes(2, func(c *Config) { c.PKI, c.Log = pki, log.logger() })
-		defer l.closeAll()
-		wrong := l.startNode(2, func(c *Config) { c.PKI, c.Secrets = pki, [][]byte{testSecret(9)} })
+		nodes := fleet.startNodes(2, func(c *Config) { c.PKI, c.Log = pki, log.logger() })
+		defer fleet.closeAll()
+		wrong := fleet.startNode(2, func(c *Config) { c.PKI, c.Secrets = pki, [][]byte{testSecret(9)} })
 		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, nodes...) })
 		time.Sleep(time.Minute)
 		if s := wrong.Status(); s.Joined || s.Refused["refused client key"] == 0 || s.JoinError == "" {
@@ -229,15 +229,15 @@ func TestProof_CostsOneRoundTripOfADial(t *testing.T) {
 	}{"derived certificates": {false, 2 * rtt}, "an operator's": {true, 3 * rtt}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l := newTestFleet(t)
+				fleet := newTestFleet(t)
 				var pki *PKI
 				if tt.own {
 					pki = newTestCA(t).issueNodeCert(time.Hour)
 				}
-				nodes := l.startNodes(2, func(c *Config) { c.PKI, c.Peers = pki, nil })
-				defer l.closeAll()
-				l.net.SetDelay(nodeIP(0), nodeIP(1), rtt/2)
-				l.net.SetDelay(nodeIP(1), nodeIP(0), rtt/2)
+				nodes := fleet.startNodes(2, func(c *Config) { c.PKI, c.Peers = pki, nil })
+				defer fleet.closeAll()
+				fleet.net.SetDelay(nodeIP(0), nodeIP(1), rtt/2)
+				fleet.net.SetDelay(nodeIP(1), nodeIP(0), rtt/2)
 				start := time.Now()
 				if err := nodes[0].Ping(t.Context(), nodes[1].Self()); err != nil {
 					t.Fatal(err)

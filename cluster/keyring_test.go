@@ -20,11 +20,11 @@ import (
 
 func TestKey_AnotherSecretNeverJoinsAndIsCountedOnBothSides(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
-		nodes := l.startNodes(2)
-		defer l.closeAll()
-		wrong := l.startNode(2, func(c *Config) { c.Secrets = [][]byte{testSecret(9)} })
-		other := l.startNode(3, func(c *Config) { c.ClusterName = "staging" })
+		fleet := newTestFleet(t)
+		nodes := fleet.startNodes(2)
+		defer fleet.closeAll()
+		wrong := fleet.startNode(2, func(c *Config) { c.Secrets = [][]byte{testSecret(9)} })
+		other := fleet.startNode(3, func(c *Config) { c.ClusterName = "staging" })
 		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, nodes...) })
 		time.Sleep(time.Minute)
 		if err := errors.Join(checkMemberCount(2, nodes...), checkMemberCount(1, wrong, other)); err != nil {
@@ -130,9 +130,9 @@ func rotateSecrets(t *testing.T, nodes []*Cluster) {
 
 func TestRotation_LosesNoRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
-		nodes := l.startNodes(3, func(c *Config) { c.Handler = sometimesSlowHandler() })
-		defer l.closeAll()
+		fleet := newTestFleet(t)
+		nodes := fleet.startNodes(3, func(c *Config) { c.Handler = sometimesSlowHandler() })
+		defer fleet.closeAll()
 		waitFor(t, 5*time.Second, func() error { return checkMemberCount(3, nodes...) })
 		stop := startRequestLoad(t, nodes)
 		rotateSecrets(t, nodes)
@@ -151,7 +151,7 @@ func TestRotation_LosesNoRequest(t *testing.T) {
 			}
 		}
 		// The old secret must be useless now, on old connections and on new ones.
-		late := l.startNode(3, func(c *Config) { c.Secrets = [][]byte{testSecret(1)} })
+		late := fleet.startNode(3, func(c *Config) { c.Secrets = [][]byte{testSecret(1)} })
 		time.Sleep(time.Minute)
 		if err := errors.Join(checkMemberCount(3, nodes...), checkMemberCount(1, late)); err != nil {
 			t.Error(err)
@@ -161,9 +161,9 @@ func TestRotation_LosesNoRequest(t *testing.T) {
 
 func TestRotation_ResponsesCloseOldConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
-		nodes := l.startNodes(2)
-		defer l.closeAll()
+		fleet := newTestFleet(t)
+		nodes := fleet.startNodes(2)
+		defer fleet.closeAll()
 		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, nodes...) })
 		closes := func() bool {
 			req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "/x", nil)

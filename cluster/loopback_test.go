@@ -33,7 +33,7 @@ func eventually(t *testing.T, ok func() error) {
 	}
 }
 
-func realNode(t *testing.T, peers ...string) *Cluster {
+func startLoopbackNode(t *testing.T, peers ...string) *Cluster {
 	t.Helper()
 	c, err := New(Config{
 		BindAddr: "127.0.0.1", Peers: peers, Secrets: [][]byte{testSecret(1)},
@@ -51,9 +51,9 @@ func realNode(t *testing.T, peers ...string) *Cluster {
 
 func TestReal_ThreeNodesOnLoopbackJoinRequestAndLeave(t *testing.T) {
 	before := goleak.IgnoreCurrent()
-	first := realNode(t)
-	second := realNode(t, first.Addr().String())
-	third := realNode(t, fmt.Sprintf("localhost:%d", first.Addr().Port()), second.Addr().String())
+	first := startLoopbackNode(t)
+	second := startLoopbackNode(t, first.Addr().String())
+	third := startLoopbackNode(t, fmt.Sprintf("localhost:%d", first.Addr().Port()), second.Addr().String())
 	nodes := []*Cluster{first, second, third}
 	eventually(t, func() error { return checkMemberCount(3, nodes...) })
 	for i, from := range nodes {
@@ -82,8 +82,8 @@ func TestReal_PortInUseIsTriedAgain(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			first := realNode(t)
-			probe := realNode(t)
+			first := startLoopbackNode(t)
+			probe := startLoopbackNode(t)
 			port := int(probe.Addr().Port())
 			if err := probe.Close(t.Context()); err != nil {
 				t.Fatal(err)
@@ -127,7 +127,7 @@ func TestReal_PortInUseIsTriedAgain(t *testing.T) {
 }
 
 func TestReal_ClosingWhileThePortIsInUse(t *testing.T) {
-	first := realNode(t)
+	first := startLoopbackNode(t)
 	cfg := Config{BindAddr: "127.0.0.1", MAC: noCredentials, BindPort: int(first.Addr().Port()), Peers: []string{first.Addr().String()}, Secrets: [][]byte{testSecret(1)}}
 	for _, start := range []bool{false, true} {
 		c, err := New(cfg)

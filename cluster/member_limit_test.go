@@ -61,17 +61,17 @@ func randomIDs(n int) []string {
 // countKnownIDs returns how many ids a node's memberlist has in memory, including departed members.
 // A push/pull exchange lists all of them.
 func (r *rogueClient) countKnownIDs(ctx context.Context, of *Cluster) int {
-	r.l.t.Helper()
-	raw, err := r.l.hosts[0].Dial(ctx, of.Addr())
+	r.fleet.t.Helper()
+	raw, err := r.fleet.hosts[0].Dial(ctx, of.Addr())
 	if err != nil {
-		r.l.t.Fatal(err)
+		r.fleet.t.Fatal(err)
 	}
 	defer func() { _ = raw.Close() }()
 	c := tls.Client(raw, clientTLS(r.keyRing, alpnGossip))
 	_ = c.SetDeadline(time.Now().Add(time.Minute))
 	var header pushPullHeader
 	kind := make([]byte, 1)
-	_, err = c.Write(encodeMessage(r.l.t, msgPushPull, pushPullHeader{}))
+	_, err = c.Write(encodeMessage(r.fleet.t, msgPushPull, pushPullHeader{}))
 	if err == nil {
 		_, err = io.ReadFull(c, kind)
 	}
@@ -79,7 +79,7 @@ func (r *rogueClient) countKnownIDs(ctx context.Context, of *Cluster) int {
 		err = codec.NewDecoder(c, &codec.MsgpackHandle{}).Decode(&header)
 	}
 	if err != nil {
-		r.l.t.Fatal(err)
+		r.fleet.t.Fatal(err)
 	}
 	return header.Nodes
 }
@@ -87,12 +87,12 @@ func (r *rogueClient) countKnownIDs(ctx context.Context, of *Cluster) int {
 // Without the limit, 102,000 invented members cost 240 MiB and 43 s of processor time.
 func TestMemberLimit_BoundsInventedMembersAndLogsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
+		fleet := newTestFleet(t)
 		var log logBuffer
 		reg := prometheus.NewRegistry()
-		c := l.startNode(0, func(c *Config) { c.Log, c.Registerer = log.logger(), reg })
-		defer l.closeAll()
-		rogue := newRogueClient(t, l)
+		c := fleet.startNode(0, func(c *Config) { c.Log, c.Registerer = log.logger(), reg })
+		defer fleet.closeAll()
+		rogue := newRogueClient(t, fleet)
 		var before, after runtime.MemStats
 		runtime.GC()
 		runtime.ReadMemStats(&before)
@@ -131,12 +131,12 @@ func TestMemberLimit_BoundsInventedMembersAndLogsOnce(t *testing.T) {
 // key's order.
 func TestMemberLimit_AdmitsMembersWithACredential(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
-		c := l.startNode(0)
-		defer l.closeAll()
+		fleet := newTestFleet(t)
+		c := fleet.startNode(0)
+		defer fleet.closeAll()
 		meta := c.Self().Meta
 		copiedProof, allKeysFlag := meta.encode(), meta.withProofs(manyProofs(maxCredentialProofs+1)).encode()
-		rogue := newRogueClient(t, l)
+		rogue := newRogueClient(t, fleet)
 		ids := randomIDs(maxMembers)
 		for i, meta := range [][]byte{copiedProof, allKeysFlag} {
 			exchange := pushPullWith(t, ids[i*maxMembers/2:(i+1)*maxMembers/2], meta, nil)
@@ -151,7 +151,7 @@ func TestMemberLimit_AdmitsMembersWithACredential(t *testing.T) {
 		if n := len(c.Order(testKey(1))); n != 1+maxMembers/2-1 {
 			t.Errorf("%d in the order, want this node and those who say all", n)
 		}
-		others := []*Cluster{l.startNode(1), l.startNode(2)}
+		others := []*Cluster{fleet.startNode(1), fleet.startNode(2)}
 		waitFor(t, time.Minute, func() error {
 			for _, node := range append(others, c) {
 				order := node.Order(testKey(1))
@@ -169,10 +169,10 @@ func TestMemberLimit_AdmitsMembersWithACredential(t *testing.T) {
 // memberlist keeps departed members in memory for a while, so they must count towards the limit.
 func TestMemberLimit_CountsDepartedMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
-		c := l.startNode(0)
-		defer l.closeAll()
-		rogue := newRogueClient(t, l)
+		fleet := newTestFleet(t)
+		c := fleet.startNode(0)
+		defer fleet.closeAll()
+		rogue := newRogueClient(t, fleet)
 		meta := c.Self().Meta.encode()
 		maxKnown := 0
 		for range 8 {
@@ -197,17 +197,17 @@ func TestMemberLimit_CountsDepartedMembers(t *testing.T) {
 
 func TestMemberLimit_FreesTheSlotsOfDepartedMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
-		c := l.startNode(0)
-		defer l.closeAll()
-		rogue := newRogueClient(t, l)
+		fleet := newTestFleet(t)
+		c := fleet.startNode(0)
+		defer fleet.closeAll()
+		rogue := newRogueClient(t, fleet)
 		ids, meta := randomIDs(maxMembers), c.Self().Meta.encode()
 		for _, change := range []func(*pushNodeState){nil, func(n *pushNodeState) { n.State = memberlist.StateLeft }} {
 			if _, err := rogue.sendStream(t.Context(), c, pushPullWith(t, ids, meta, change)); err != nil {
 				t.Fatal(err)
 			}
 		}
-		other := l.startNode(1, func(c *Config) { c.MAC = noCredentials })
+		other := fleet.startNode(1, func(c *Config) { c.MAC = noCredentials })
 		time.Sleep(time.Minute)
 		if err := checkMemberCount(1, c); err != nil {
 			t.Error(err)
@@ -218,9 +218,9 @@ func TestMemberLimit_FreesTheSlotsOfDepartedMembers(t *testing.T) {
 
 func TestSnapshot_BatchesAFloodOfChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
-		c := l.startNode(0)
-		defer l.closeAll()
+		fleet := newTestFleet(t)
+		c := fleet.startNode(0)
+		defer fleet.closeAll()
 		time.Sleep(time.Second)
 		const floodDuration = time.Second
 		go func() {
@@ -253,11 +253,11 @@ func TestSnapshot_BatchesAFloodOfChanges(t *testing.T) {
 func TestRoguePeer_ForgedLeavesInExchangesRemoveNoMember(t *testing.T) {
 	for _, incarnation := range []uint32{5, 1 << 20, math.MaxUint32 - 1} {
 		synctest.Test(t, func(t *testing.T) {
-			l := newTestFleet(t)
-			nodes := l.startNodes(4)
-			defer l.closeAll()
+			fleet := newTestFleet(t)
+			nodes := fleet.startNodes(4)
+			defer fleet.closeAll()
 			waitFor(t, 10*time.Second, func() error { return checkMemberCount(4, nodes...) })
-			rogue := newRogueClient(t, l)
+			rogue := newRogueClient(t, fleet)
 			for range 20 {
 				for _, to := range nodes {
 					for _, of := range nodes {

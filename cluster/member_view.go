@@ -61,8 +61,9 @@ func (c *Cluster) hasJoined() bool {
 	}
 }
 
-// hasMemberAt reports whether there is a member at an address that gossip does not contradict.
-func (c *Cluster) hasMemberAt(addr netip.AddrPort) bool {
+// hasUndisputedMemberAt reports whether there is a member at addr, not counting members that gossip
+// contradicts.
+func (c *Cluster) hasUndisputedMemberAt(addr netip.AddrPort) bool {
 	return slices.ContainsFunc(c.Members(), func(m Member) bool { return m.Addr == addr && !c.table.isVerifying(m.ID) })
 }
 
@@ -152,9 +153,10 @@ func (c *Cluster) snapshotLoop(ctx context.Context) {
 	}
 }
 
-// rebuildPausePerMember, multiplied by the number of members, is the minimum time between two
-// snapshots. Building one takes about a tenth of that, so a flood of new members costs a tenth of a
-// core instead of all of it. If verifying the proofs takes longer, the pause grows in proportion.
+// rebuildPausePerMember, multiplied by the number of members, is the minimum pause between two
+// snapshots. Building a snapshot takes about a tenth of that pause, so a flood of new members uses
+// only a tenth of a core. If a snapshot takes longer, snapshotLoop lengthens the pause in
+// proportion.
 const rebuildPausePerMember = 200 * time.Microsecond
 
 // publishSnapshot replaces the snapshot, logs the differences and wakes the callers of Changed.
@@ -171,14 +173,14 @@ func (c *Cluster) publishSnapshot(members map[string]Member, changes uint64) {
 	c.gossip.memberCount.Store(int64(len(members)))
 	c.gossip.rtt.retainMembers(members)
 	if old != nil {
-		c.logChange(old.byID, members)
+		c.logJoinsAndLeaves(old.byID, members)
 		close(old.changed)
 	}
 }
 
-// logChange logs the members that have joined or left. It is rate-limited, because a peer with the
+// logJoinsAndLeaves logs the members that have joined or left. It is rate-limited, because a peer with the
 // gossip secret can invent instances and must not be able to fill a disk.
-func (c *Cluster) logChange(before, now map[string]Member) {
+func (c *Cluster) logJoinsAndLeaves(before, now map[string]Member) {
 	for id, m := range now {
 		if _, old := before[id]; !old && !m.Self && c.memberLogLimit.allow() {
 			c.log.Info("member joined", "event", "member_joined", "member", m.Name, "address", m.Addr)

@@ -71,14 +71,15 @@ type eventDelegate struct {
 	sweptAt  time.Time
 }
 
-// idRetention is longer than memberlist remembers maxMembers departed instances: half a minute,
-// plus the time to probe all other members, one per second. Live members are reported again with
-// every exchange, so they do not expire.
+// idRetention is how long an id counts towards maxMembers after it was last reported alive. It must
+// exceed the time for which memberlist remembers a departed instance. That time is half a minute
+// plus one round of probes, which takes a second per member. The ids of live members never expire,
+// because every full exchange reports them again.
 const idRetention = 20 * time.Minute
 
 // admitID records an id and reports whether it fits within maxMembers. If the limit is reached, it
-// drops expired ids, but at most once a second, because it is called for every message about an
-// unknown id.
+// first drops expired ids. It does that at most once a second, because every message about an
+// unknown id leads to a call.
 func (events *eventDelegate) admitID(id string) bool {
 	events.mu.Lock()
 	defer events.mu.Unlock()
@@ -150,9 +151,10 @@ func (events *eventDelegate) NotifyLeave(node *memberlist.Node) {
 	events.table.update(func() { delete(events.table.gossiped, node.Name) })
 }
 
-// verifyIfContradicted starts to verify a member that has proven one of our credentials, if new
-// gossip does not agree with its known state. The known state stays in effect until the member
-// responds.
+// verifyIfContradicted is called for new gossip about the member id. The function agrees reports
+// whether that gossip matches the member's known state. If it does not, and the member has proven
+// one of our credentials, the member is pinged to find out which is right. The known state stays in
+// effect in the meantime.
 func (events *eventDelegate) verifyIfContradicted(id string, agrees func(Member) bool) {
 	known, ok := events.snap.Load().byID[id]
 	if !ok { // The member is not in a snapshot yet.
@@ -163,7 +165,7 @@ func (events *eventDelegate) verifyIfContradicted(id string, agrees func(Member)
 		events.table.mu.Unlock()
 	}
 	if known.Vouched() && !agrees(known) {
-		events.verifyDirectly(known, &known, 0)
+		events.pingWhileGossipDisagrees(known, &known, 0)
 	}
 }
 
@@ -174,13 +176,16 @@ const (
 	verifyWarnAfterTries = 15 // one minute, which is longer than gossip needs to correct itself
 )
 
-// verifyDirectly pings an instance, starting after delay, for as long as gossip contradicts it. Any
-// peer with the gossip secret can spread false gossip faster than a member can refute it, but only
-// a member with one of our credentials can prove that credential.
+// pingWhileGossipDisagrees pings an instance in the background, starting after delay, for as long
+// as gossip contradicts its responses.
 //
-// Until the instance responds, known stays in effect, unless it is nil. If the instance does not
-// respond or proves no credential, gossip wins.
-func (c *Cluster) verifyDirectly(m Member, known *Member, delay time.Duration) {
+// Gossip alone cannot be trusted, because any peer with the gossip secret can spread false messages
+// faster than a member can refute them. A direct response that proves one of our credentials
+// therefore overrides gossip. If the instance does not respond or proves no credential, gossip
+// wins.
+//
+// If known is not nil, it describes the member until the first response arrives.
+func (c *Cluster) pingWhileGossipDisagrees(m Member, known *Member, delay time.Duration) {
 	c.table.mu.Lock()
 	direct, verifying := c.table.direct[m.ID]
 	begin := !verifying && len(c.table.direct) < maxMembers

@@ -30,8 +30,9 @@ const (
 )
 
 // credentialProof proves that an instance has the credential of a key. It is the first four bytes
-// of a MAC over the instance's id and address. It is useless to any other instance and does not
-// reveal the key. Guessing one takes 2^26 instances for each key.
+// of a MAC over the instance's id and address, so it is useless to any other instance and does not
+// reveal the key. An instance can announce 64 proofs, so a forger needs about 2^26 invented
+// instances to guess the proof for one key.
 type credentialProof [credentialProofSize]byte
 
 // Meta is the metadata that a member announces about itself.

@@ -79,9 +79,9 @@ func TestMeta_FieldsOfALaterVersionAreSkipped(t *testing.T) {
 
 func TestSetNote_ReachesAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
-		all := l.startNodes(3)
-		defer l.closeAll()
+		fleet := newTestFleet(t)
+		all := fleet.startNodes(3)
+		defer fleet.closeAll()
 		time.Sleep(time.Minute)
 		for _, note := range []string{"one", "two", ""} {
 			if !all[0].SetNote(note) || all[0].SetNote(note) {

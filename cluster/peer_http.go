@@ -85,7 +85,8 @@ func (c *Cluster) newServer() *http.Server {
 func (c *Cluster) servePeer(w http.ResponseWriter, r *http.Request) {
 	conn, ok := r.Context().Value(keyConn).(*trackedConn)
 	if !ok || r.Host != c.Self().ID {
-		// After a restart, this node has the address of the instance that was meant.
+		// The request is for another instance, usually the one that ran at this address before a
+		// restart.
 		http.Error(w, "another instance", http.StatusMisdirectedRequest)
 		return
 	}
@@ -113,7 +114,7 @@ func (c *Cluster) servePeer(w http.ResponseWriter, r *http.Request) {
 // effect only after it has responded to that ping.
 func (c *Cluster) handlePing(w http.ResponseWriter, from, text string) {
 	if m, err := parseMemberHeader(from, text); err == nil && !c.table.gossipAgrees(m) && c.withProvenKeys(m).Vouched() {
-		c.verifyDirectly(m, nil, 0)
+		c.pingWhileGossipDisagrees(m, nil, 0)
 	}
 	if !c.left.Load() {
 		w.Header().Set(headerMember, c.Self().encodeHeader())
@@ -169,7 +170,7 @@ func (c *Cluster) dialMember(ctx context.Context, _, hostPort string) (net.Conn,
 	}
 	// Until the first ping, the dial is the only measurement of the link.
 	if c.RTT(id) == 0 {
-		c.gossip.rtt.add(id, time.Since(started)/c.transport.keyring.Load().roundTrips())
+		c.gossip.rtt.add(id, time.Since(started)/c.transport.keyring.Load().roundTripsPerDial())
 	}
 	return conn, nil
 }
@@ -224,9 +225,9 @@ const (
 )
 
 // roundTripRetryingResets sends a request, and retries if the member accepts the connection and
-// then closes it. A member does that if more than maxUnauthenticated peers connect at once, as when
-// a large fleet contacts its leader. If the caller took the leader for dead, the next member would
-// request a token as well.
+// then closes it. A healthy member does that if more than maxUnauthenticated peers connect at once,
+// as when a large fleet contacts its leader. Without the retry, the caller would take the leader
+// for dead and ask the next member, which would request a second token.
 func (c *Cluster) roundTripRetryingResets(r *http.Request) (*http.Response, error) {
 	for try := 0; ; try++ {
 		resp, err := c.client.Load().RoundTrip(r)
@@ -283,9 +284,11 @@ func (c *Cluster) Ping(ctx context.Context, to Member) error {
 	return nil
 }
 
-// applyPingResponse processes the member header of a ping response. If the member proves one of our
-// credentials, its response overrides gossip until the two agree, and the unknown members that it
-// names are pinged too. Otherwise gossip wins.
+// applyPingResponse processes the headers of a ping response from the member id.
+//
+// If the member proves one of our credentials, its own description overrides gossip until the two
+// agree. Any unknown members that it lists in named are then pinged too. If it proves no
+// credential, gossip wins.
 func (c *Cluster) applyPingResponse(id, text string, named []string) {
 	m, err := parseMemberHeader(id, text) // A member that is leaving sends no header.
 	m = c.withProvenKeys(m)
@@ -298,7 +301,7 @@ func (c *Cluster) applyPingResponse(id, text string, named []string) {
 	} else if c.table.isVerifying(id) {
 		c.table.update(func() { c.table.direct[id] = &m })
 	} else {
-		c.verifyDirectly(m, &m, verifyInterval)
+		c.pingWhileGossipDisagrees(m, &m, verifyInterval)
 	}
 	if !m.Vouched() {
 		return
@@ -306,7 +309,7 @@ func (c *Cluster) applyPingResponse(id, text string, named []string) {
 	for _, text := range named[:min(len(named), maxNamed)] {
 		id, at, _ := strings.Cut(text, " ")
 		if addr, err := netip.ParseAddrPort(at); err == nil && validID(id) && !c.isMember(id) {
-			c.verifyDirectly(Member{ID: id, Addr: addr}, nil, 0)
+			c.pingWhileGossipDisagrees(Member{ID: id, Addr: addr}, nil, 0)
 		}
 	}
 }
@@ -318,8 +321,9 @@ const maxNamed = 16
 // credential by now. It returns when [Cluster.Order] includes those that do, or when ctx is done.
 // Use ctx to bound the wait for a member that does not respond.
 //
-// If two nodes have just received a credential and each calls Meet after SetKeys, at least one then
-// knows of the other, however slow gossip is. Meet exists for the gossip backend.
+// Suppose that two nodes have just received a credential, and each calls SetKeys and then Meet. At
+// least one of them then knows that the other has the key, however slow gossip is. Meet exists for
+// the gossip backend.
 func (c *Cluster) Meet(ctx context.Context, key string) {
 	c.awaitSnapshot(ctx, func(s *memberSnapshot) bool { _, ok := s.orders[key]; return ok })
 	unproven := slices.DeleteFunc(slices.Clone(c.Members()), func(m Member) bool {
@@ -341,10 +345,10 @@ const idPlaceholder = "member"
 // requests. It is longer than any response takes.
 const connDrainTimeout = 5 * time.Second
 
-// rotateConnections makes new requests use new connections, and retires the old ones. Outbound
+// retireOldConnections makes new requests use new connections, and retires the old ones. Outbound
 // connections are closed when they are idle. Inbound connections are closed after their next
 // response, or after connDrainTimeout at the latest.
-func (c *Cluster) rotateConnections(epoch uint64) {
+func (c *Cluster) retireOldConnections(epoch uint64) {
 	old := c.client.Swap(c.newClient())
 	old.CloseIdleConnections()
 	c.tasks.Go("drain", func(ctx context.Context) {

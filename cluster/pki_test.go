@@ -91,13 +91,13 @@ func (c *testCA) renew(p *PKI, valid time.Duration, names ...string) {
 
 func TestPKI_OperatorsCertificatesReplaceTheDerivedOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
+		fleet := newTestFleet(t)
 		ca, shared := newTestCA(t), (*PKI)(nil)
 		shared = ca.issueNodeCert(time.Hour) // Instances must be distinguished even if they share a certificate.
-		nodes := l.startNodes(3, func(c *Config) { c.PKI = shared })
-		defer l.closeAll()
-		derived := l.startNode(3)
-		foreign := l.startNode(4, func(c *Config) { c.PKI = newTestCA(t).issueNodeCert(time.Hour) })
+		nodes := fleet.startNodes(3, func(c *Config) { c.PKI = shared })
+		defer fleet.closeAll()
+		derived := fleet.startNode(3)
+		foreign := fleet.startNode(4, func(c *Config) { c.PKI = newTestCA(t).issueNodeCert(time.Hour) })
 		waitFor(t, 5*time.Second, func() error { return checkMemberCount(3, nodes...) })
 		for i, from := range nodes {
 			if err := postAndCheck(t.Context(), from, nodes[(i+1)%3], "x"); err != nil {
@@ -125,11 +125,11 @@ func TestPKI_OperatorsCertificatesReplaceTheDerivedOnes(t *testing.T) {
 
 func TestPKI_KeepsRealTimeAndReadsRenewedFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
+		fleet := newTestFleet(t)
 		ca := newTestCA(t)
 		pki := ca.issueNodeCert(10 * time.Minute)
-		nodes := l.startNodes(2, func(c *Config) { c.PKI = pki })
-		defer l.closeAll()
+		nodes := fleet.startNodes(2, func(c *Config) { c.PKI = pki })
+		defer fleet.closeAll()
 		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, nodes...) })
 		time.Sleep(11 * time.Minute)
 		nodes[0].client.Load().CloseIdleConnections()
@@ -151,10 +151,10 @@ func TestPKI_KeepsRealTimeAndReadsRenewedFiles(t *testing.T) {
 // With an operator's PKI, the certificate does not show a node that it has dialled itself.
 func TestPKI_JoinedIsAnotherInstance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
+		fleet := newTestFleet(t)
 		pki := newTestCA(t).issueNodeCert(time.Hour)
-		c := l.startNode(0, func(c *Config) { c.PKI, c.AdvertiseAddr, c.BindAddr = pki, "192.0.2.1", "10.0.0.77" })
-		defer l.closeAll()
+		c := fleet.startNode(0, func(c *Config) { c.PKI, c.AdvertiseAddr, c.BindAddr = pki, "192.0.2.1", "10.0.0.77" })
+		defer fleet.closeAll()
 		time.Sleep(time.Minute)
 		if c.hasJoined() || c.exchanged.Load() {
 			t.Error("joined itself")
@@ -164,14 +164,14 @@ func TestPKI_JoinedIsAnotherInstance(t *testing.T) {
 
 func TestPKI_RotationOfRingAndCertificatesLosesNoRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
+		fleet := newTestFleet(t)
 		ca := newTestCA(t)
 		var files []*PKI
-		nodes := l.startNodes(3, func(c *Config) {
+		nodes := fleet.startNodes(3, func(c *Config) {
 			c.PKI, c.Handler = ca.issueNodeCert(time.Hour), sometimesSlowHandler()
 			files = append(files, c.PKI)
 		})
-		defer l.closeAll()
+		defer fleet.closeAll()
 		waitFor(t, 5*time.Second, func() error { return checkMemberCount(3, nodes...) })
 		stop := startRequestLoad(t, nodes)
 		rotateSecrets(t, nodes)
@@ -188,7 +188,7 @@ func TestPKI_RotationOfRingAndCertificatesLosesNoRequest(t *testing.T) {
 		if err := checkMemberCount(3, nodes...); err != nil {
 			t.Error(err)
 		}
-		late := l.startNode(3, func(c *Config) { c.PKI, c.Secrets = files[0], [][]byte{testSecret(1)} })
+		late := fleet.startNode(3, func(c *Config) { c.PKI, c.Secrets = files[0], [][]byte{testSecret(1)} })
 		time.Sleep(time.Minute)
 		if err := errors.Join(checkMemberCount(3, nodes...), checkMemberCount(1, late)); err != nil {
 			t.Error(err)
@@ -198,18 +198,18 @@ func TestPKI_RotationOfRingAndCertificatesLosesNoRequest(t *testing.T) {
 
 func TestPKI_CertificateCarriesTheNameDemanded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
+		fleet := newTestFleet(t)
 		ca := newTestCA(t)
 		var log logBuffer
 		good := ca.issueNodeCert(time.Hour)
-		c := l.startNode(0, func(c *Config) { c.PKI, c.Log = good, log.logger() })
-		defer l.closeAll()
+		c := fleet.startNode(0, func(c *Config) { c.PKI, c.Log = good, log.logger() })
+		defer fleet.closeAll()
 		// A node that does not require a peer name may present a certificate without one.
 		for i, names := range [][]string{nil, {"pacs.hospital.example"}, {"*.hospital.example"}, {good.PeerName, "pacs.hospital.example"}} {
 			other := *ca.issueNodeCert(time.Hour)
 			other.PeerName = ""
 			ca.renew(&other, time.Hour, names...)
-			node := l.startNode(1+i, func(c *Config) { c.PKI, c.AllowInsecure, c.Peers = &other, true, nodeIPs(0, 1) })
+			node := fleet.startNode(1+i, func(c *Config) { c.PKI, c.AllowInsecure, c.Peers = &other, true, nodeIPs(0, 1) })
 			time.Sleep(30 * time.Second)
 			taken := len(names) == 2
 			if node.hasJoined() != taken {
@@ -277,10 +277,10 @@ var errAny = errors.New("any error")
 // A restarted node has the address of the old instance, and perhaps its certificate.
 func TestPKI_DialChecksWhichInstanceAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
+		fleet := newTestFleet(t)
 		pki := newTestCA(t).issueNodeCert(time.Hour)
-		nodes := l.startNodes(2, func(c *Config) { c.PKI = pki })
-		defer l.closeAll()
+		nodes := fleet.startNodes(2, func(c *Config) { c.PKI = pki })
+		defer fleet.closeAll()
 		to := nodes[1].Self()
 		for want, wrong := range map[string]error{to.ID: nil, "": nil, newID(): errOtherInstance} {
 			c, _, err := nodes[0].transport.dial(t.Context(), to.Addr, alpnHTTP, want)

@@ -14,9 +14,10 @@ import (
 )
 
 // These constants schedule the background pings. The pings keep the connections for requests open,
-// and detect members that cannot be reached at their advertised address. The thresholds are long
-// enough that a restart, a crash or a pause is over, or detected by gossip, before a member is
-// reported.
+// and detect members that cannot be reached at their advertised address.
+//
+// A restart, a crash or a pause must not be reported as a wrong address. The thresholds are
+// therefore long enough for such a fault to end, or for gossip to detect it.
 const (
 	pingInterval         = 40 * time.Second // between pings of a neighbour; well below clientIdleTimeout
 	pingDelayAfterChange = 2 * time.Second  // so that the nodes of a starting fleet do not all dial at once
@@ -25,7 +26,7 @@ const (
 	minFailureDuration   = 12 * time.Second // a member is reported after pings have failed for this long
 	minFailures          = 3                // and at least this often
 	aliveWindow          = 2 * time.Minute  // how long a sign of life counts
-	evidenceRetention    = 30 * time.Second // the same for an instance that gossip has declared dead
+	evidenceRetention    = 30 * time.Second // how long a former member's failures are remembered after its last sign of life
 	maxDetectionTime     = 3 * time.Minute  // by then gossip has detected a crash, in any profile
 	neighboursPerSide    = 4                // neighbours by id; a full mesh would need a quadratic number of connections
 	maxReportedProblems  = 8                // limit on the problems that are reported at a time
@@ -136,10 +137,10 @@ func (r *reachTracker) notePingFailure(m Member, err error) {
 	}
 }
 
-// dueForPing returns the members to ping now, and the time until the next ping is due. It selects
+// takeMembersDueForPing returns the members to ping now, and the time until the next ping is due. It selects
 // neighbours, members that could not be reached, and members that cannot reach this node. Members
 // must be sorted by id.
-func (r *reachTracker) dueForPing(members []Member) (list []Member, wait time.Duration) {
+func (r *reachTracker) takeMembersDueForPing(members []Member) (list []Member, wait time.Duration) {
 	now := time.Now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -157,8 +158,9 @@ func (r *reachTracker) dueForPing(members []Member) (list []Member, wait time.Du
 		}
 	}
 	maps.DeleteFunc(r.byID, func(_ string, state *reachState) bool {
-		// A wrong address makes gossip declare live members dead on both sides. Evidence of it is
-		// therefore kept for as long as the former member still proves to be alive.
+		// A wrong address makes gossip declare live members dead on both sides. So keep the
+		// evidence of a wrong address even for a former member, for as long as it shows signs of
+		// life.
 		hasEvidence := state.failures > 0 || state.seesUsAt.IsValid()
 		return !state.isMember && (!hasEvidence || now.Sub(state.lastAliveAt) > evidenceRetention)
 	})
@@ -208,8 +210,8 @@ func (r *reachTracker) sourceIfUnreachable(id string) (from netip.Addr, unreacha
 	return netip.Addr{}, false
 }
 
-// describeProblem returns a message for operators about the member's wrong advertised address.
-func (state *reachState) describeProblem(own netip.AddrPort, members []Member) string {
+// describeWrongAddr returns a message for operators about the member's wrong advertised address.
+func (state *reachState) describeWrongAddr(own netip.AddrPort, members []Member) string {
 	m := state.member
 	detail := "but connections to that address fail (" + rootCause(state.err) + ")"
 	other := slices.IndexFunc(members, func(n Member) bool { return n.ID != m.ID && n.Addr == m.Addr })
@@ -249,7 +251,7 @@ func (c *Cluster) reachabilityLoop(ctx context.Context) {
 		if !taskgroup.Sleep(ctx, jitter(pingDelayAfterChange)) {
 			return
 		}
-		due, wait := c.reach.dueForPing(c.Members())
+		due, wait := c.reach.takeMembersDueForPing(c.Members())
 		taskgroup.ForEach(c.log, "call", maxParallel, due, func(m Member) {
 			pingCtx, cancel := context.WithTimeout(ctx, dialTimeout)
 			defer cancel()
@@ -291,7 +293,7 @@ func (c *Cluster) reachabilityProblems() []string {
 			list = append(list, fmt.Sprintf("peer %q cannot connect to this instance at %s, and sees its traffic come from %s: set Gossip.AdvertiseAddr on this instance, or open the firewall",
 				state.member.Name, c.Addr(), state.seesUsAt))
 		case state.isUnreachable(now):
-			list = append(list, state.describeProblem(c.Addr(), members))
+			list = append(list, state.describeWrongAddr(c.Addr(), members))
 		}
 	}
 	return list

@@ -15,7 +15,7 @@ import (
 // respond.
 func pingedWithin(r *reachTracker, members []Member, within time.Duration) (ids []string) {
 	for range within / time.Second {
-		due, _ := r.dueForPing(members)
+		due, _ := r.takeMembersDueForPing(members)
 		for _, m := range due {
 			ids = append(ids, m.ID)
 			r.noteResponse(m, "")
@@ -60,8 +60,8 @@ func TestLog_LimitsLinesAboutMemberChanges(t *testing.T) {
 	for i := range 1000 {
 		now[strconv.Itoa(i)] = Member{}
 	}
-	c.logChange(nil, now)
-	c.logChange(now, nil)
+	c.logJoinsAndLeaves(nil, now)
+	c.logJoinsAndLeaves(now, nil)
 	if got := strings.Count(text.String(), "event=member_"); got != logBurst {
 		t.Errorf("%d lines, want %d", got, logBurst)
 	}

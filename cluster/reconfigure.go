@@ -59,6 +59,6 @@ func (c *Cluster) SetSecrets(secrets [][]byte) error {
 	c.setSelf(self)
 	c.metrics.rotations.Inc()
 	c.log.Info("gossip key ring changed", "event", "gossip_key_changed", "fingerprints", formatFingerprints(keyRing.fingerprints))
-	c.rotateConnections(keyRing.epoch)
+	c.retireOldConnections(keyRing.epoch)
 	return nil
 }

@@ -75,15 +75,15 @@ func TestRoguePeer_CannotOverrideAMembersOwnState(t *testing.T) {
 	for _, kinds := range all {
 		t.Run(fmt.Sprint(kinds), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l := newTestFleet(t)
-				nodes := l.startNodes(5)
-				defer l.closeAll()
+				fleet := newTestFleet(t)
+				nodes := fleet.startNodes(5)
+				defer fleet.closeAll()
 				waitFor(t, 5*time.Second, func() error { return checkMemberCount(5, nodes...) })
-				defer l.startForging(kinds...)()
+				defer fleet.startForging(kinds...)()
 				if wrong, all := countWrongViews(nodes); wrong > 0 {
 					t.Errorf("%d of %d views are wrong", wrong, all)
 				}
-				l.net.Host(nodeIP(4)) // A real crash must still be detected.
+				fleet.net.Host(nodeIP(4)) // A real crash must still be detected.
 				waitFor(t, 15*time.Second, func() error {
 					for _, c := range nodes[:4] {
 						if n := len(c.Order(testKey(1))); n != 4 {
@@ -100,15 +100,15 @@ func TestRoguePeer_CannotOverrideAMembersOwnState(t *testing.T) {
 // The rogue peer gossips that the new nodes have left before any member has heard of them.
 func TestRoguePeer_CannotKeepNewcomersOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
-		old := l.startNodes(3)
-		defer l.closeAll()
+		fleet := newTestFleet(t)
+		old := fleet.startNodes(3)
+		defer fleet.closeAll()
 		waitFor(t, 5*time.Second, func() error { return checkMemberCount(3, old...) })
-		l.startNode(3)
-		l.startNode(4)
-		defer l.startForging("it is gone")()
-		waitFor(t, 15*time.Second, func() error { return checkMemberCount(5, l.nodes...) })
-		if wrong, all := countWrongViews(l.nodes); wrong > 0 {
+		fleet.startNode(3)
+		fleet.startNode(4)
+		defer fleet.startForging("it is gone")()
+		waitFor(t, 15*time.Second, func() error { return checkMemberCount(5, fleet.nodes...) })
+		if wrong, all := countWrongViews(fleet.nodes); wrong > 0 {
 			t.Errorf("%d of %d views are wrong", wrong, all)
 		}
 	})
@@ -118,9 +118,9 @@ func TestRoguePeer_CannotKeepNewcomersOut(t *testing.T) {
 // ignores that node. The newcomer must still add it as a member once it responds.
 func TestRoguePeer_CannotHideAMemberThatResponds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
-		nodes := l.startNodes(2, func(cfg *Config) { cfg.Peers = nil })
-		defer l.closeAll()
+		fleet := newTestFleet(t)
+		nodes := fleet.startNodes(2, func(cfg *Config) { cfg.Peers = nil })
+		defer fleet.closeAll()
 		c, err := nodes[1].transport.DialTimeout(nodes[0].Addr().String(), time.Second)
 		if err != nil {
 			t.Fatal(err)
@@ -152,12 +152,12 @@ func FuzzParseMemberHeader(f *testing.F) {
 func TestRoguePeer_RisingIncarnationsRemoveNoMember(t *testing.T) {
 	for _, every := range []time.Duration{100 * time.Millisecond, time.Second, 10 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
-			l := newTestFleet(t)
-			nodes := l.startNodes(5)
-			defer l.closeAll()
+			fleet := newTestFleet(t)
+			nodes := fleet.startNodes(5)
+			defer fleet.closeAll()
 			waitFor(t, 5*time.Second, func() error { return checkMemberCount(5, nodes...) })
 			at := netip.MustParseAddrPort("10.0.8.8:7946")
-			conn, err := l.net.Host(at.Addr().String()).ListenPacket(l.t.Context(), at)
+			conn, err := fleet.net.Host(at.Addr().String()).ListenPacket(fleet.t.Context(), at)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -14,25 +14,25 @@ import (
 
 // rogueClient has the gossip secret and sends malformed or forged streams.
 type rogueClient struct {
-	l       *testFleet
+	fleet   *testFleet
 	keyRing *keyring
 	id      string
 }
 
-func newRogueClient(t *testing.T, l *testFleet) *rogueClient {
+func newRogueClient(t *testing.T, fleet *testFleet) *rogueClient {
 	t.Helper()
 	id := newID()
 	keyRing, err := newKeyring([][]byte{testSecret(1)}, "default", id, nil, time.Now)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &rogueClient{l: l, keyRing: keyRing, id: id}
+	return &rogueClient{fleet: fleet, keyRing: keyRing, id: id}
 }
 
 // sendStream opens a membership stream, writes b, and returns how long the other side kept the
 // stream open.
 func (r *rogueClient) sendStream(ctx context.Context, to *Cluster, b []byte) (time.Duration, error) {
-	raw, err := r.l.hosts[0].Dial(ctx, to.Addr())
+	raw, err := r.fleet.hosts[0].Dial(ctx, to.Addr())
 	if err != nil {
 		return 0, err
 	}
@@ -48,12 +48,12 @@ func (r *rogueClient) sendStream(ctx context.Context, to *Cluster, b []byte) (ti
 	return time.Since(start), nil
 }
 
-func TestRogueStream_IsRefusedAtTheHeaderAndCostsNoMemory(t *testing.T) {
+func TestRogueStream_IsRefusedAtTheHeaderAndUsesBoundedMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
-		c := l.startNode(0)
-		defer l.closeAll()
-		rogue := newRogueClient(t, l)
+		fleet := newTestFleet(t)
+		c := fleet.startNode(0)
+		defer fleet.closeAll()
+		rogue := newRogueClient(t, fleet)
 		hugeMeta := encodeMessage(t, msgPushPull, pushPullHeader{Nodes: maxNodes})
 		hugeMeta = append(hugeMeta, "\x81\xa4Meta\xc6\xff\xff\xff\xff"...) // one field of 4 GiB
 		deep := append(encodeMessage(t, msgPushPull, pushPullHeader{Nodes: 1}), "\x81\xa5Xtra"...)
@@ -61,13 +61,13 @@ func TestRogueStream_IsRefusedAtTheHeaderAndCostsNoMemory(t *testing.T) {
 			deep = append(deep, 0x91) // deeply nested lists
 		}
 		attacks := map[string][]byte{
-			"a million nodes": encodeMessage(t, msgPushPull, pushPullHeader{Nodes: 1 << 20}),
-			"20 MiB of state": append(encodeMessage(t, msgPushPull, pushPullHeader{UserStateLen: 20 << 20}), make([]byte, 100_000)...),
-			"2 MiB of nodes":  append(encodeMessage(t, msgPushPull, pushPullHeader{Nodes: maxNodes}), make([]byte, 200_000)...),
-			"a bomb":          {9, 1, 2, 3},
-			"nothing":         nil,
-			"huge metadata":   hugeMeta,
-			"deep nesting":    deep,
+			"a million nodes":    encodeMessage(t, msgPushPull, pushPullHeader{Nodes: 1 << 20}),
+			"20 MiB of state":    append(encodeMessage(t, msgPushPull, pushPullHeader{UserStateLen: 20 << 20}), make([]byte, 100_000)...),
+			"2 MiB of nodes":     append(encodeMessage(t, msgPushPull, pushPullHeader{Nodes: maxNodes}), make([]byte, 200_000)...),
+			"compressed message": {9, 1, 2, 3},
+			"empty stream":       nil,
+			"huge metadata":      hugeMeta,
+			"deep nesting":       deep,
 		}
 		var before, after runtime.MemStats
 		runtime.GC() // Garbage from earlier tests must not count.
@@ -75,7 +75,7 @@ func TestRogueStream_IsRefusedAtTheHeaderAndCostsNoMemory(t *testing.T) {
 		for name, b := range attacks {
 			for range 10 {
 				if d, err := rogue.sendStream(t.Context(), c, b); err != nil || d > 15*time.Second {
-					t.Errorf("%s: listened to for %v, %v", name, d, err)
+					t.Errorf("%s: the stream stayed open for %v, error %v", name, d, err)
 				}
 			}
 		}
@@ -85,7 +85,7 @@ func TestRogueStream_IsRefusedAtTheHeaderAndCostsNoMemory(t *testing.T) {
 			t.Errorf("%d MB more memory", grown>>20)
 		}
 		if c.Status().Refused["refused stream protocol"] == 0 {
-			t.Error("not counted")
+			t.Error("the refused streams were not counted")
 		}
 		if len(c.Members()) != 1 {
 			t.Errorf("members: %v", c.Members())
@@ -95,9 +95,9 @@ func TestRogueStream_IsRefusedAtTheHeaderAndCostsNoMemory(t *testing.T) {
 
 func TestValidateMember_RefusesMalformedMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
-		c := l.startNode(0)
-		defer l.closeAll()
+		fleet := newTestFleet(t)
+		c := fleet.startNode(0)
+		defer fleet.closeAll()
 		good := memberlist.Node{
 			Name: newID(), Addr: []byte{10, 0, 0, 9}, Port: 7946, Meta: c.Self().Meta.encode(), PMin: 1, PMax: 5, PCur: 2,
 		}
@@ -105,20 +105,20 @@ func TestValidateMember_RefusesMalformedMembers(t *testing.T) {
 			t.Fatal(err)
 		}
 		for name, change := range map[string]func(*memberlist.Node){
-			"no id":          func(n *memberlist.Node) { n.Name = "../../etc" },
-			"no address":     func(n *memberlist.Node) { n.Addr = nil },
-			"half address":   func(n *memberlist.Node) { n.Addr = []byte{1, 2, 3} },
-			"any address":    func(n *memberlist.Node) { n.Addr = []byte{0, 0, 0, 0} },
-			"multicast":      func(n *memberlist.Node) { n.Addr = []byte{224, 0, 0, 1} },
-			"no port":        func(n *memberlist.Node) { n.Port = 0 },
-			"no metadata":    func(n *memberlist.Node) { n.Meta = nil },
-			"other protocol": func(n *memberlist.Node) { n.PMin = 3 },
-			"a delegate's":   func(n *memberlist.Node) { n.DMax = 1 },
+			"invalid id":                func(n *memberlist.Node) { n.Name = "../../etc" },
+			"no address":                func(n *memberlist.Node) { n.Addr = nil },
+			"truncated address":         func(n *memberlist.Node) { n.Addr = []byte{1, 2, 3} },
+			"unspecified address":       func(n *memberlist.Node) { n.Addr = []byte{0, 0, 0, 0} },
+			"multicast":                 func(n *memberlist.Node) { n.Addr = []byte{224, 0, 0, 1} },
+			"no port":                   func(n *memberlist.Node) { n.Port = 0 },
+			"no metadata":               func(n *memberlist.Node) { n.Meta = nil },
+			"other protocol":            func(n *memberlist.Node) { n.PMin = 3 },
+			"unknown delegate protocol": func(n *memberlist.Node) { n.DMax = 1 },
 		} {
 			n := good
 			change(&n)
 			if err := c.gossip.validateMember(&n); err == nil {
-				t.Errorf("%s: taken for a member", name)
+				t.Errorf("%s: accepted as a member", name)
 			}
 		}
 	})

@@ -84,7 +84,7 @@ func srvRecord(host string, port uint16) dnsmessage.ResourceBody {
 }
 
 func TestPeers_AreFoundThroughSRVRecords(t *testing.T) {
-	first := realNode(t)
+	first := startLoopbackNode(t)
 	dns := fakeDNS{
 		dnsQuestion("_gossip._tcp.fleet.example.", dnsmessage.TypeSRV): {srvRecord("gone.fleet.example.", 7946), srvRecord("first.fleet.example.", first.Addr().Port())},
 		dnsQuestion("first.fleet.example.", dnsmessage.TypeA):          {&dnsmessage.AResource{A: [4]byte{127, 0, 0, 1}}},

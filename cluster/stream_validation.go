@@ -141,7 +141,7 @@ func (r *msgpackReader) next(n int) []byte {
 	return head
 }
 
-func (r *msgpackReader) fail(expected string, tag byte) {
+func (r *msgpackReader) failUnexpectedTag(expected string, tag byte) {
 	r.err = fmt.Errorf("%w: %s expected, found %#x", errStream, expected, tag)
 }
 
@@ -156,7 +156,7 @@ func (r *msgpackReader) readTag() (byte, bool) {
 func (r *msgpackReader) readMapLen() int {
 	tag, ok := r.readTag()
 	if ok && tag&0xf0 != 0x80 {
-		r.fail("a map", tag)
+		r.failUnexpectedTag("a map", tag)
 	}
 	return int(tag & 0x0f)
 }
@@ -164,7 +164,7 @@ func (r *msgpackReader) readMapLen() int {
 func (r *msgpackReader) readString() string {
 	tag, ok := r.readTag()
 	if ok && tag&0xe0 != 0xa0 {
-		r.fail("a short name", tag)
+		r.failUnexpectedTag("a short name", tag)
 	}
 	return string(r.next(int(tag & 0x1f)))
 }
@@ -183,7 +183,7 @@ func (r *msgpackReader) readNumber() uint64 {
 	case tag >= 0xcc && tag <= 0xcf, tag >= 0xd0 && tag <= 0xd3:
 		return r.readUint(1 << ((tag - 0xcc) & 3)) // A negative number reads as a huge one.
 	default:
-		r.fail("a number", tag)
+		r.failUnexpectedTag("a number", tag)
 		return 0
 	}
 }

@@ -99,7 +99,8 @@ type zeroReader struct{}
 
 func (zeroReader) Read(b []byte) (int, error) { return len(b), nil }
 
-// A header of 67 bytes that claims a million nodes made memberlist allocate 3 GB.
+// Without validation, a header of 67 bytes that claims a million nodes makes memberlist allocate 3
+// GB.
 func TestValidatingConn_RefusesAMillionNodesAtTheHeader(t *testing.T) {
 	header := encodeMessage(t, msgPushPull, pushPullHeader{Nodes: 1 << 20, UserStateLen: 0, Join: true})
 	header = append(header, make([]byte, 67-len(header))...)

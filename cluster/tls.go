@@ -53,9 +53,9 @@ func serverTLS(keyRing *keyring) *tls.Config {
 	}
 }
 
-// clientTLS returns the TLS configuration for dialling with one protocol. The caller checks which
-// instance responded after the handshake, because an alert during the handshake would look like a
-// wrong secret to the other side.
+// clientTLS returns the TLS configuration for dialling with one protocol. It does not check which
+// instance responds, so the caller must do that after the handshake. A check during the handshake
+// would send a TLS alert, which the other side would report as a wrong secret.
 func clientTLS(keyRing *keyring, protocol string) *tls.Config {
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
@@ -90,9 +90,9 @@ func (k *keyring) handshake(ctx context.Context, c *tls.Conn, side string) (id s
 	return id, err
 }
 
-// roundTrips returns the number of round trips in a dial: one for TCP, one for TLS 1.3, and with a
+// roundTripsPerDial returns the number of round trips in a dial: one for TCP, one for TLS 1.3, and with a
 // PKI one for the key ring proof.
-func (k *keyring) roundTrips() time.Duration {
+func (k *keyring) roundTripsPerDial() time.Duration {
 	if k.derivedCA {
 		return 2
 	}

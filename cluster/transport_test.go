@@ -13,8 +13,8 @@ import (
 )
 
 // rawDial opens a TLS connection with the given configuration, without using a Cluster.
-func rawDial(ctx context.Context, l *testFleet, from string, to *Cluster, cfg *tls.Config) error {
-	raw, err := l.net.Host(from).Dial(ctx, to.Addr())
+func rawDial(ctx context.Context, fleet *testFleet, from string, to *Cluster, cfg *tls.Config) error {
+	raw, err := fleet.net.Host(from).Dial(ctx, to.Addr())
 	if err != nil {
 		return err
 	}
@@ -29,9 +29,9 @@ func rawDial(ctx context.Context, l *testFleet, from string, to *Cluster, cfg *t
 
 func TestTLS_RefusesClientsWithoutProtocolCertificateOrTLS13(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
-		c := l.startNode(0)
-		defer l.closeAll()
+		fleet := newTestFleet(t)
+		c := fleet.startNode(0)
+		defer fleet.closeAll()
 		keyRing := testKeyring(t, "default", testSecret(1))
 		good := func() *tls.Config {
 			return &tls.Config{
@@ -49,7 +49,7 @@ func TestTLS_RefusesClientsWithoutProtocolCertificateOrTLS13(t *testing.T) {
 			cfg := good()
 			change(cfg)
 			start := time.Now()
-			if err := rawDial(t.Context(), l, "10.9.9.9", c, cfg); err == nil || !strings.Contains(err.Error(), "tls") {
+			if err := rawDial(t.Context(), fleet, "10.9.9.9", c, cfg); err == nil || !strings.Contains(err.Error(), "tls") {
 				t.Errorf("%s: %v", name, err)
 			}
 			if d := time.Since(start); d > time.Second {
@@ -58,7 +58,7 @@ func TestTLS_RefusesClientsWithoutProtocolCertificateOrTLS13(t *testing.T) {
 		}
 		// A valid client stays connected until the timeout for its request header.
 		start := time.Now()
-		err := rawDial(t.Context(), l, "10.9.9.9", c, good())
+		err := rawDial(t.Context(), fleet, "10.9.9.9", c, good())
 		if d := time.Since(start); err == nil || d < handshakeTimeout/2 {
 			t.Errorf("the good one: %v after %v", err, d)
 		}
@@ -67,15 +67,15 @@ func TestTLS_RefusesClientsWithoutProtocolCertificateOrTLS13(t *testing.T) {
 
 func TestCIDRs_RefuseAndNameTheSetting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
+		fleet := newTestFleet(t)
 		var log logBuffer
-		first := l.startNode(0, func(c *Config) {
+		first := fleet.startNode(0, func(c *Config) {
 			c.AllowedCIDRs = []netip.Prefix{netip.MustParsePrefix("10.0.0.1/32"), netip.MustParsePrefix("10.0.0.2/32")}
 			c.Log = log.logger()
 		})
-		second := l.startNode(1)
-		third := l.startNode(2)
-		defer l.closeAll()
+		second := fleet.startNode(1)
+		third := fleet.startNode(2)
+		defer fleet.closeAll()
 		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, first) })
 		time.Sleep(time.Minute)
 		if err := errors.Join(checkMemberCount(2, first), checkMemberCount(3, second)); err != nil {
@@ -95,13 +95,13 @@ func TestCIDRs_RefuseAndNameTheSetting(t *testing.T) {
 
 func TestPackets_InvalidOnesAreDroppedSilentlyAndCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
+		fleet := newTestFleet(t)
 		var log logBuffer
-		c := l.startNode(0, func(cfg *Config) { cfg.Log = log.logger() })
-		defer l.closeAll()
+		c := fleet.startNode(0, func(cfg *Config) { cfg.Log = log.logger() })
+		defer fleet.closeAll()
 		time.Sleep(time.Second)
 		before := log.String()
-		outsider := l.net.Host("10.9.9.9")
+		outsider := fleet.net.Host("10.9.9.9")
 		p, err := outsider.ListenPacket(t.Context(), netip.AddrPort{})
 		if err != nil {
 			t.Fatal(err)
@@ -126,9 +126,9 @@ func TestPackets_InvalidOnesAreDroppedSilentlyAndCounted(t *testing.T) {
 
 func TestDial_ChecksWhichInstanceAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newTestFleet(t)
-		nodes := l.startNodes(2)
-		defer l.closeAll()
+		fleet := newTestFleet(t)
+		nodes := fleet.startNodes(2)
+		defer fleet.closeAll()
 		to := nodes[1].Self()
 		for want, wrong := range map[string]error{to.ID: nil, "": nil, newID(): errOtherInstance} {
 			for _, protocol := range []string{alpnGossip, alpnHTTP} {

@@ -10,9 +10,9 @@ import (
 )
 
 var closeCases = []testCase{
-	{name: "Close_IsIdempotentAndEndsService", run: closeEndsService},
+	{name: "Close_IsIdempotentAndEndsService", run: closedBackendRejectsCalls},
 	{name: "Close_EndsFlightsInTime", run: closeEndsFlights},
-	{name: "Close_LeavesOthersServing", shared: true, run: closeLeavesOthers},
+	{name: "Close_LeavesOthersServing", shared: true, run: closeDoesNotAffectOtherMembers},
 }
 
 func closeNow(t testing.TB, b backend.Backend) {
@@ -24,7 +24,7 @@ func closeNow(t testing.TB, b backend.Backend) {
 	}
 }
 
-func closeEndsService(t *testing.T, h Harness) {
+func closedBackendRejectsCalls(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	b := f.members[0]
 	e := f.mustFill(t, 0, backend.Stamp{})
@@ -67,7 +67,7 @@ func closeEndsFlights(t *testing.T, h Harness) {
 	}
 }
 
-func closeLeavesOthers(t *testing.T, h Harness) {
+func closeDoesNotAffectOtherMembers(t *testing.T, h Harness) {
 	f := h.newFleet(t, 3)
 	first := f.mustFillConcurrently(t, 1, backend.Stamp{})
 	closeNow(t, f.members[0])

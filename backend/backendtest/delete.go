@@ -11,10 +11,10 @@ import (
 
 var deleteCases = []testCase{
 	{name: "Delete_WhatIsUnderWayIsNotBornDead", run: deleteDuringAFill},
-	{name: "Delete_TheSameBytesAgainAreANewAcquisition", run: deleteThenRepeat},
+	{name: "Delete_TheSameBytesAgainAreANewAcquisition", run: providerRepeatsDeletedToken},
 	{name: "Delete_TellsWhoeverWatches", run: deleteNotifiesWatchers},
-	{name: "Delete_EndsWhatOthersHold", shared: true, run: deleteEndsOthers},
-	{name: "Clear_EndsWhatWasFilledElsewhere", shared: true, run: clearEndsOthers},
+	{name: "Delete_EndsWhatOthersHold", shared: true, run: deleteRemovesEntryOnAllMembers},
+	{name: "Clear_EndsWhatWasFilledElsewhere", shared: true, run: clearAfterFleetWideFill},
 }
 
 func deleteDuringAFill(t *testing.T, h Harness) {
@@ -41,7 +41,7 @@ func deleteDuringAFill(t *testing.T, h Harness) {
 	f.wantCalls(t, 2)
 }
 
-func deleteThenRepeat(t *testing.T, h Harness) {
+func providerRepeatsDeletedToken(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	first := f.mustFill(t, 0, backend.Stamp{})
 	if _, err := f.members[0].Delete(t.Context(), key); err != nil {
@@ -70,7 +70,7 @@ func deleteNotifiesWatchers(t *testing.T, h Harness) {
 }
 
 // A delete on one member removes the entry from all members.
-func deleteEndsOthers(t *testing.T, h Harness) {
+func deleteRemovesEntryOnAllMembers(t *testing.T, h Harness) {
 	f := h.newFleet(t, 3)
 	changes := f.recordChanges()
 	first := f.mustFillConcurrently(t, 1, backend.Stamp{})
@@ -88,7 +88,7 @@ func deleteEndsOthers(t *testing.T, h Harness) {
 	}
 }
 
-func clearEndsOthers(t *testing.T, h Harness) {
+func clearAfterFleetWideFill(t *testing.T, h Harness) {
 	f := h.newFleet(t, 3)
 	first := f.mustFillConcurrently(t, 1, backend.Stamp{})
 	if err := f.members[1].Clear(t.Context()); err != nil {

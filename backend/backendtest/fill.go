@@ -21,9 +21,9 @@ const latency = 100 * time.Millisecond
 var fillCases = []testCase{
 	{name: "Fill_ManyCallersOneAcquisition", run: manyCallersOneAcquisition},
 	{name: "Fill_LiveEntryCostsNoCall", run: liveEntryCostsNoCall},
-	{name: "Fill_KeepsTheFillsEntry", run: keepsTheFillsEntry},
-	{name: "Fill_LateComplainerAdoptsNewToken", run: lateCallerAdopts},
-	{name: "Fill_JoinedFlightOfAnOlderStaleIsNotEnough", run: joinedFlightIsNotEnough},
+	{name: "Fill_KeepsTheFillsEntry", run: fillStoresTheGrantedEntry},
+	{name: "Fill_LateComplainerAdoptsNewToken", run: lateCallerGetsTheNewerEntry},
+	{name: "Fill_JoinedFlightOfAnOlderStaleIsNotEnough", run: staleFlightResultCausesAnotherAcquisition},
 	{name: "Fill_GenerationsGrow", run: generationsGrow},
 	{name: "Fill_RepeatedTokenKeepsItsID", run: repeatedTokenKeepsID},
 	{name: "Fill_CallerWhoGivesUpLeavesTheFlight", run: flightOutlivesCancelledCaller},
@@ -85,7 +85,7 @@ func liveEntryCostsNoCall(t *testing.T, h Harness) {
 	f.wantCalls(t, 1)
 }
 
-func keepsTheFillsEntry(t *testing.T, h Harness) {
+func fillStoresTheGrantedEntry(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	var made backend.Entry
 	f.idp.setScript(func(_ context.Context, _ int, e backend.Entry) (backend.Entry, error) {
@@ -105,7 +105,7 @@ func keepsTheFillsEntry(t *testing.T, h Harness) {
 	}
 }
 
-func lateCallerAdopts(t *testing.T, h Harness) {
+func lateCallerGetsTheNewerEntry(t *testing.T, h Harness) {
 	f := h.newFleet(t, 3)
 	last := len(f.members) - 1
 	first := f.mustFill(t, 0, backend.Stamp{})
@@ -119,7 +119,7 @@ func lateCallerAdopts(t *testing.T, h Harness) {
 
 // A caller without a token starts a flight. A second caller joins it, but already regards the
 // flight's result as stale, so it needs another acquisition.
-func joinedFlightIsNotEnough(t *testing.T, h Harness) {
+func staleFlightResultCausesAnotherAcquisition(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	b := f.members[0]
 	release, entered := make(chan struct{}), make(chan backend.Stamp, 1)

@@ -27,8 +27,8 @@ var refusalCases = []testCase{
 	{name: "Refusal_OfAKnownClientNeedsASecondOpinion", run: knownClientIsRefused},
 }
 
-// stillRefused fails the test unless a Fill is refused.
-func (f testFleet) stillRefused(t *testing.T, stale backend.Stamp) {
+// wantFillRefused fails the test unless a Fill is refused.
+func (f testFleet) wantFillRefused(t *testing.T, stale backend.Stamp) {
 	t.Helper()
 	_ = f.mustBeRefused(t, 0, stale)
 }
@@ -63,7 +63,7 @@ func refusalReachesEveryWaiter(t *testing.T, h Harness) {
 func refusalIsHonoured(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	f.idp.setScript(refuseWith(backend.Refusal{Code: "AUTH-003", RetryAfter: 1500 * time.Millisecond}))
-	f.stillRefused(t, backend.Stamp{})
+	f.wantFillRefused(t, backend.Stamp{})
 	f.idp.setScript(grantAtOnce)
 	left := f.mustBeRefused(t, 0, backend.Stamp{}).RetryAfter
 	if left <= 0 || left > 1500*time.Millisecond {
@@ -97,7 +97,7 @@ func internalFailureIsARefusal(t *testing.T, h Harness) {
 	if r := f.mustBeRefused(t, 0, backend.Stamp{}); r.RetryAfter <= 0 {
 		t.Fatal("an internal failure is asked for again at once")
 	}
-	f.stillRefused(t, backend.Stamp{})
+	f.wantFillRefused(t, backend.Stamp{})
 	f.wantCalls(t, 1)
 }
 
@@ -105,7 +105,7 @@ func unexpiredIsServedInBackoff(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	first := f.mustFill(t, 0, backend.Stamp{})
 	f.idp.setScript(refuseWith(backend.Refusal{Code: "AUTH-003", RetryAfter: time.Minute}))
-	f.stillRefused(t, first.Stamp)
+	f.wantFillRefused(t, first.Stamp)
 	if e := mustGet(t, f.members[0], key); e.Stamp != first.Stamp {
 		t.Fatalf("holds %v, want %v", e.Stamp, first.Stamp)
 	}
@@ -143,7 +143,7 @@ func retryAfterIsBounded(t *testing.T, h Harness) {
 func refusalBindsTheFleet(t *testing.T, h Harness) {
 	f := h.newFleet(t, 3)
 	f.idp.setScript(refuseWith(backend.Refusal{Code: "AUTH-003", RetryAfter: time.Minute}))
-	f.stillRefused(t, backend.Stamp{})
+	f.wantFillRefused(t, backend.Stamp{})
 	for i := range f.members {
 		if r := f.mustBeRefused(t, i, backend.Stamp{}); r.Code != "AUTH-003" || r.RetryAfter <= 0 {
 			t.Fatal(fmt.Errorf("member %d: %w", i, r))
@@ -230,7 +230,7 @@ func operatorOverridesProviderDown(t *testing.T, h Harness) {
 	if err := f.fillAsOperator(t, len(f.members)-1); err != nil {
 		t.Fatalf("an operator is refused: %v", err)
 	}
-	for i, m := range f.members { // the token ends each member's backoff, so each can get the next one
+	for i, m := range f.members { // The new token ends the backoff on every member, so each member can renew it.
 		var e backend.Entry
 		eventually(t, func() (err error) {
 			e, err = m.Fill(t.Context(), key, backend.Want{}, f.idp.fillOf(key))

@@ -14,7 +14,7 @@ import (
 var rejectionCases = []testCase{
 	{name: "Complaint_ReplacesAndTheNewOneIsServed", run: rejectionReplaces},
 	{name: "Complaint_RefusedTokenStaysWhereNothingReplacesIt", run: rejectedTokenStays},
-	{name: "Complaint_LateOneAdoptsTheNewToken", run: lateRejectionAdopts},
+	{name: "Complaint_LateOneAdoptsTheNewToken", run: lateRejectionGetsTheReplacement},
 	{name: "Complaint_SameBytesAgainArePaced", run: repeatedTokenHitsCooldown},
 	{name: "Complaint_AfterOtherBytesTheRefusedOnesMayComeBack", run: rejectedTokenMayReturn},
 	{name: "Complaint_IsPacedUntilConfirmed", run: cooldownUntilConfirmed},
@@ -103,7 +103,7 @@ func rejectedTokenStays(t *testing.T, h Harness) {
 	f.wantCalls(t, 2)
 }
 
-func lateRejectionAdopts(t *testing.T, h Harness) {
+func lateRejectionGetsTheReplacement(t *testing.T, h Harness) {
 	f := h.newFleet(t, 3)
 	first := f.mustFill(t, 0, backend.Stamp{})
 	second := f.mustReplace(t, 0, rejectedBy(first.Stamp, serverX))
@@ -195,7 +195,7 @@ func acceptingServerSkipsSharedCooldown(t *testing.T, h Harness) {
 	first := f.mustFill(t, 0, backend.Stamp{})
 	second := f.mustReplace(t, 0, neverAccepted(first.Stamp, serverX))
 	f.mustHitCooldown(t, 0, neverAccepted(second.Stamp, serverX))
-	f.mustHitCooldown(t, 0, neverAccepted(second.Stamp, serverY)) // as far as the backend knows, Y is like X
+	f.mustHitCooldown(t, 0, neverAccepted(second.Stamp, serverY)) // Y reports no earlier accepted token, so the shared cooldown applies to it
 	third := f.mustReplace(t, 0, rejectedBy(second.Stamp, serverY))
 	f.mustHitCooldown(t, 0, neverAccepted(third.Stamp, serverX))
 	f.wantCalls(t, 3)
@@ -211,7 +211,8 @@ func dueTokenSkipsCooldown(t *testing.T, h Harness) {
 	f.wantCalls(t, 3)
 }
 
-// After a delete, any caller would get a new token, and so does a caller that reports a rejection.
+// After a delete there is no live token, so a new one is needed anyway. A caller that reports a
+// rejection therefore gets it without waiting for the cooldown.
 func deletedTokenSkipsCooldown(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	first := f.mustFill(t, 0, backend.Stamp{})
@@ -329,8 +330,8 @@ func cooldownDoubles(t *testing.T, h Harness) {
 	}
 }
 
-// Permissions that differ from study to study cost no more token requests than regular renewal
-// does.
+// An archive that forbids access to some studies causes ambiguous rejections again and again. Their
+// cooldown must grow until they cost no more token requests than regular renewal does.
 func ambiguousCooldownGrows(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	replacements := 0

@@ -14,17 +14,17 @@ import (
 
 var storeCases = []testCase{
 	{name: "Get_EmptyIsAMiss", run: emptyIsAMiss},
-	{name: "Set_GetReturnsTheVeryBytes", run: setGetReturnsTheVeryBytes},
+	{name: "Set_GetReturnsTheVeryBytes", run: getReturnsExactlyTheSetBytes},
 	{name: "Set_ReplacesByANewerAcquisition", run: setReplaces},
-	{name: "Set_RefusesWhatCannotBeKept", run: setRefuses},
-	{name: "Get_RemainingTimeOnlyFalls", run: remainingTimeFalls},
+	{name: "Set_RefusesWhatCannotBeKept", run: setRejectsInvalidEntries},
+	{name: "Get_RemainingTimeOnlyFalls", run: remainingTTLDecreases},
 	{name: "Get_ExpiredIsAMiss", run: expiredIsAMiss},
-	{name: "Get_AgesByTheWholeTime", long: true, run: agesByTheWholeTime},
+	{name: "Get_AgesByTheWholeTime", long: true, run: entryAgesByTheElapsedTime},
 	{name: "Delete_EndsWhatIsHeld", run: deleteRemovesEntry},
 	{name: "Delete_EndsWhatAFlightIsAboutToReturn", run: deleteInvalidatesFlightResult},
-	{name: "Clear_EndsEveryKey", run: clearEndsEveryKey},
+	{name: "Clear_EndsEveryKey", run: clearDeletesEveryKey},
 	{name: "Set_IsSeenByOtherMembers", shared: true, run: setIsSeenByOthers},
-	{name: "Clear_ReachesOtherMembers", shared: true, run: clearReachesOthers},
+	{name: "Clear_ReachesOtherMembers", shared: true, run: clearRemovesEntryOnAllMembers},
 }
 
 // mustGet returns a member's entry for key, and fails the test if there is none.
@@ -74,7 +74,7 @@ func emptyIsAMiss(t *testing.T, h Harness) {
 	}
 }
 
-func setGetReturnsTheVeryBytes(t *testing.T, h Harness) {
+func getReturnsExactlyTheSetBytes(t *testing.T, h Harness) {
 	b := h.newMember(t)
 	for i, value := range [][]byte{sealedValue(1), {0}, []byte("\r\n"), bytes.Repeat([]byte{0xff}, backend.MaxValue)} {
 		mustSet(t, b, keyOf(i), value, lifetime)
@@ -101,7 +101,7 @@ func setReplaces(t *testing.T, h Harness) {
 	}
 }
 
-func setRefuses(t *testing.T, h Harness) {
+func setRejectsInvalidEntries(t *testing.T, h Harness) {
 	b := h.newMember(t)
 	mustSet(t, b, key, sealedValue(1), lifetime)
 	for name, err := range map[string]error{
@@ -118,7 +118,7 @@ func setRefuses(t *testing.T, h Harness) {
 	}
 }
 
-func remainingTimeFalls(t *testing.T, h Harness) {
+func remainingTTLDecreases(t *testing.T, h Harness) {
 	b := h.newMember(t)
 	mustSet(t, b, key, sealedValue(1), lifetime)
 	last := mustGet(t, b, key).TTL
@@ -141,7 +141,7 @@ func expiredIsAMiss(t *testing.T, h Harness) {
 	mustGet(t, b, keyOf(1))
 }
 
-func agesByTheWholeTime(t *testing.T, h Harness) {
+func entryAgesByTheElapsedTime(t *testing.T, h Harness) {
 	b := h.newMember(t)
 	mustSet(t, b, key, sealedValue(1), lifetime)
 	sleep(lifetime - time.Minute)
@@ -208,7 +208,7 @@ func awaitEntry(t testing.TB, b backend.Backend) backend.Entry {
 	}
 }
 
-func clearEndsEveryKey(t *testing.T, h Harness) {
+func clearDeletesEveryKey(t *testing.T, h Harness) {
 	b := h.newMember(t)
 	const keys = 20
 	for i := range keys {
@@ -236,7 +236,7 @@ func setIsSeenByOthers(t *testing.T, h Harness) {
 	f.wantCalls(t, 0)
 }
 
-func clearReachesOthers(t *testing.T, h Harness) {
+func clearRemovesEntryOnAllMembers(t *testing.T, h Harness) {
 	f := h.newFleet(t, 3)
 	first := f.mustFill(t, 0, backend.Stamp{})
 	// Use Get instead of Fill. If a replicated copy satisfies a Fill, its request to another member

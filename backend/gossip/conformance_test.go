@@ -14,12 +14,12 @@ import (
 )
 
 func TestBackendContract(t *testing.T) {
-	backendtest.Run(t, backendtest.Harness{Fleet: contractFleet, Shared: true, Bubble: true})
+	backendtest.Run(t, backendtest.Harness{Fleet: newConformanceFleet, Shared: true, Bubble: true})
 }
 
-// contractFleet returns n joined members that are configured for the suite's keys. There are more
+// newConformanceFleet returns n joined members that are configured for the suite's keys. There are more
 // keys than the member metadata can list, so every member counts as having every key.
-func contractFleet(t testing.TB, n int, resolve func(int) backend.Resolver) []backend.Backend {
+func newConformanceFleet(t testing.TB, n int, resolve func(int) backend.Resolver) []backend.Backend {
 	t.Helper()
 	keys, net, log := backendtest.Keys(), memnet.New(1), slog.New(slog.DiscardHandler)
 	members, hosts := make([]backend.Backend, n), make([]*memnet.Host, n)

@@ -140,7 +140,7 @@ func parseRecord(b []byte) (r digestRecord, rest []byte, err error) {
 	}
 	r.remaining = min(time.Duration(binary.BigEndian.Uint32(f))*time.Millisecond, backend.MaxTTL)
 	if r.kind == recBackoff {
-		r.code = trimZeros(f[4:])
+		r.code = trimZeroPadding(f[4:])
 		if !backend.IsCode(r.code) {
 			return digestRecord{}, nil, fmt.Errorf("%w: code", errMalformed)
 		}
@@ -148,7 +148,7 @@ func parseRecord(b []byte) (r digestRecord, rest []byte, err error) {
 	return r, b[n:], nil
 }
 
-func trimZeros(b []byte) string {
+func trimZeroPadding(b []byte) string {
 	for len(b) > 0 && b[len(b)-1] == 0 {
 		b = b[:len(b)-1]
 	}

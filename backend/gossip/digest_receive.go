@@ -18,9 +18,9 @@ const (
 	// maxUnprovenSenders limits the concurrent pulls from senders that have not proven a
 	// credential.
 	maxUnprovenSenders = 16
-	// falseDigestDelay is the wait before the next pull from a sender whose digest claimed more
-	// than the sender holds. It is short, because any member could have forged the digest in that
-	// sender's name.
+	// falseDigestDelay is the wait before the next pull from a sender, after that sender turned out
+	// not to hold the state that its digest described. The delay is short, because any member could
+	// have forged the digest in the sender's name.
 	falseDigestDelay = time.Second
 )
 
@@ -44,9 +44,12 @@ func (g *Gossip) Gossip(msg []byte) {
 // MergeState implements cluster.Delegate.
 func (g *Gossip) MergeState(state []byte) { g.Gossip(state) }
 
-// applyRecord handles one record of a digest. New state is gossiped again after it has been pulled.
-// memberlist sends a broadcast only a few times and to random nodes, so the originator by itself
-// would reach most of the fleet but not all of it.
+// applyRecord handles one record of a digest. It relays an authentic rejection record, and
+// schedules a pull for any other record that is newer than the local state.
+//
+// After the pull, this node gossips the new state again. That is necessary because memberlist sends
+// a broadcast only a few times and to random nodes, so a single broadcast can miss part of the
+// fleet.
 func (g *Gossip) applyRecord(from, key string, r digestRecord) {
 	if r.kind == recRejection {
 		if proof, ok := g.rejectionProof(key, r); ok && hmac.Equal(proof[:], r.proof[:]) {

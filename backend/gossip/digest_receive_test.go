@@ -75,8 +75,8 @@ func TestDigest_GenuineRecordsArePulledWithoutDelay(t *testing.T) {
 	})
 }
 
-// Any number of unknown senders must not start the same number of goroutines, nor block the digests
-// of known members.
+// Digests from many unknown senders must start only a limited number of goroutines, and must not
+// block the digests of known members.
 func TestDigest_PullsFromUnprovenSendersAreBounded(t *testing.T) {
 	inFleet(t, 2, func(t *testing.T, f *testFleet) {
 		g := f.nodes[0].gossip
@@ -97,7 +97,7 @@ func TestDigest_PullsFromUnprovenSendersAreBounded(t *testing.T) {
 	})
 }
 
-// paddedPeers adds members that never respond to a cluster.
+// paddedPeers wraps a cluster and adds members that never respond.
 type paddedPeers struct {
 	Peers
 	silent      []cluster.Member

@@ -58,7 +58,8 @@ func (g *Gossip) State() []byte {
 }
 
 // announceRejection tells all nodes, including this one, that a rejected token is being replaced.
-// They then hold back uploads to the same archive that cannot be replayed.
+// Until the replacement arrives, the nodes hold back those uploads to the rejecting archive that
+// could not be sent a second time.
 func (g *Gossip) announceRejection(key string, want backend.Want) {
 	if p, ok := prefixOf(key); ok {
 		r := digestRecord{kind: recRejection, prefix: p, stamp: want.Stale, server: want.Refused.Server}
@@ -80,7 +81,9 @@ func (g *Gossip) relayRejection(key string, r digestRecord) {
 }
 
 // rejectionDedupWindow is how long repeats of a rejection record are ignored. It is longer than
-// gossip keeps retransmitting a message, and equal to the shortest replacement cooldown. So a
-// member that replays a record can delay uploads only to an archive that did reject the token, and
-// no more often than that archive itself could.
+// gossip keeps retransmitting a message.
+//
+// The window also limits the harm of a replayed record, which delays uploads to the archive that
+// rejected the token. It equals the shortest replacement cooldown, so replays can cause that delay
+// no more often than the archive itself could.
 const rejectionDedupWindow = backend.MinPace

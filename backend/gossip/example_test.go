@@ -19,20 +19,20 @@ import (
 )
 
 var (
-	keyFile           string // written by orthanc-oauth keygen
-	address           = "127.0.0.1"
-	port              int // usually 7946
-	peers             = []string{"127.0.0.1"}
-	endpoint, archive string
+	keyFile              string // written by orthanc-oauth keygen
+	bindAddr             = "127.0.0.1"
+	port                 int // usually 7946
+	peers                = []string{"127.0.0.1"}
+	tokenURL, archiveURL string
 )
 
 // A program joins a fleet. Its HTTP client adds a token to each request, and the whole fleet
 // requests that token only once.
 func Example() {
-	stop, err := prepare()
+	stop, err := startExampleEnvironment()
 	defer stop()
 	if err == nil {
-		err = search(context.Background(), os.Stdout)
+		err = joinFleetAndQuery(context.Background(), os.Stdout)
 	}
 	if err != nil {
 		fmt.Println(err)
@@ -40,23 +40,23 @@ func Example() {
 	// Output: the archive gets Bearer secret-token
 }
 
-func search(ctx context.Context, out io.Writer) error {
+func joinFleetAndQuery(ctx context.Context, out io.Writer) error {
 	secrets, err := cluster.ReadSecrets(keyFile)
 	if err != nil {
 		return err
 	}
-	member, err := gossip.NewMember(cluster.Config{BindAddr: address, BindPort: port, Peers: peers, Secrets: secrets, Log: slog.Default()})
+	member, err := gossip.NewMember(cluster.Config{BindAddr: bindAddr, BindPort: port, Peers: peers, Secrets: secrets, Log: slog.Default()})
 	if err != nil {
 		return err
 	}
-	manager, err := tokens.Open(tokens.Config{Backend: member}, tokens.Server{Name: "archive", URL: archive, Client: provider.Config{
-		TokenEndpoint: endpoint, ClientID: "radiology", ClientSecret: provider.NewSecret(os.Getenv("CLIENT_SECRET")), Scope: "dicom",
+	manager, err := tokens.Open(tokens.Config{Backend: member}, tokens.Server{Name: "archive", URL: archiveURL, Client: provider.Config{
+		TokenEndpoint: tokenURL, ClientID: "radiology", ClientSecret: provider.NewSecret(os.Getenv("CLIENT_SECRET")), Scope: "dicom",
 	}})
 	if err != nil {
 		return err
 	}
 	defer manager.Close(context.Background())
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, archive+"/studies", nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, archiveURL+"/studies", nil)
 	if err != nil {
 		return err
 	}
@@ -69,16 +69,16 @@ func search(ctx context.Context, out io.Writer) error {
 	return err
 }
 
-// prepare sets up the example's environment: a key file, a provider, and an archive that echoes the
+// startExampleEnvironment sets up the example's environment: a key file, a provider, and an archive that echoes the
 // Authorization header.
-func prepare() (stop func(), err error) {
+func startExampleEnvironment() (stop func(), err error) {
 	idp := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = fmt.Fprint(w, `{"access_token":"secret-token","token_type":"Bearer","expires_in":3600}`)
 	}))
 	pacs := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = fmt.Fprintln(w, "the archive gets", r.Header.Get("Authorization"))
 	}))
-	endpoint, archive = idp.URL, pacs.URL
+	tokenURL, archiveURL = idp.URL, pacs.URL
 	dir, err := os.MkdirTemp("", "")
 	stop = func() { idp.Close(); pacs.Close(); _ = os.RemoveAll(dir) }
 	if err != nil {

@@ -12,12 +12,14 @@ import (
 )
 
 const (
-	// maxLeaderAttempts is how many leaders a node tries before it leads itself. Members that
-	// earlier flights marked as suspects count towards it, but at least one leader is always tried.
+	// maxLeaderAttempts is how many leaders a node tries before it leads itself. Members that are
+	// skipped as suspects count as attempts. However many suspects there are, at least one member
+	// is really tried.
 	maxLeaderAttempts = 3
-	// leaderSearchTimeout is how long a node keeps moving on to the next leader. A leader that
-	// responds "pending" may take longer. The timeout is enough for three unresponsive nodes on a
-	// fast link, and still leaves time to lead.
+	// leaderSearchTimeout is the time after which a node stops trying further members and leads
+	// itself. It does not interrupt the wait for a leader that responds "pending". The timeout is
+	// enough for three unresponsive nodes on a fast link, and leaves time for the node's own token
+	// request.
 	leaderSearchTimeout = backend.FlightBudget * 2 / 5
 	// backoffPeekInterval is how often a node checks whether its peers hold a token, while a
 	// backoff keeps it from the provider.
@@ -33,29 +35,32 @@ func (g *Gossip) Fill(ctx context.Context, key string, want backend.Want, fill b
 	})
 }
 
-// runRequester is the flight (singleflight call) of a node that needs an entry. Before it returns a
-// refusal, whether from a backoff or from the provider, it checks whether a peer holds a token.
-// Unresponsive peers make that check slow, so the backoff may have ended by the time it finishes.
+// runRequester is the flight (singleflight call) of a node that needs an entry. It finds a leader,
+// unless a fleet-wide backoff is running.
+//
+// Before it returns any refusal, it checks whether a peer holds a token. Unresponsive peers make
+// that check slow. If the backoff has ended in the meantime, runRequester goes on to find a leader.
 func (g *Gossip) runRequester(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
 	if refusal := g.fleetBackoff(key); refusal != nil {
 		e, err := g.findTokenAtPeers(ctx, key, want, refusal)
 		switch {
 		case err != nil && want.Insists:
-			// An operator overrides the backoff. Lead here, because peers would still apply it.
+			// An operator overrides the backoff. This node leads itself, because a peer would still
+			// apply the backoff.
 			return g.lead(ctx, leadRequest{key: key, want: want, fill: fill})
 		case err == nil, g.fleetBackoff(key) != nil:
 			return e, err
 		}
 	}
-	e, err := g.findLeader(ctx, key, want, fill)
+	e, err := g.obtainFromFirstLeader(ctx, key, want, fill)
 	if refusal, refused := errors.AsType[*backend.Refusal](err); refused {
 		return g.findTokenAtPeers(ctx, key, want, refusal)
 	}
 	return e, err
 }
 
-// fleetBackoff returns the running backoff of key if it binds the whole fleet. A backoff that binds
-// only this node is no reason not to ask another node to lead.
+// fleetBackoff returns the running backoff of key if it binds the whole fleet, and otherwise nil.
+// During a backoff that binds only this node, the node can still ask a peer to lead.
 func (g *Gossip) fleetBackoff(key string) *backend.Refusal {
 	if r := g.store.Backoff(key); r != nil && !r.Own() {
 		return r
@@ -92,14 +97,14 @@ func (g *Gossip) joinMissingPeers(key string) {
 	}
 }
 
-// findLeader walks the key's order (its hash-ring preference list) and asks each member to lead.
+// obtainFromFirstLeader walks the key's order (its hash-ring preference list) and asks each member to lead.
 // This node leads when its own turn comes. It also leads as a last resort, because a duplicate
 // token is a nuisance, whereas no token is an outage.
 //
 // A node that cannot reach the provider keeps trying other members, until the flight ends or
 // maxLeaderAttempts of them have failed to reach the provider too. It tries the provider again
 // itself once its backoff is over.
-func (g *Gossip) findLeader(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
+func (g *Gossip) obtainFromFirstLeader(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
 	s := leaderSearch{Gossip: g, key: key, want: want, fill: fill}
 	deadline := g.cfg.Clock.Now() + leaderSearchTimeout
 	for m, more := s.nextMember(); more; m, more = s.nextMember() {
@@ -115,12 +120,12 @@ func (g *Gossip) findLeader(ctx context.Context, key string, want backend.Want, 
 		if s.peerFailures >= maxLeaderAttempts {
 			break
 		}
-		if e, err := s.tryMember(ctx, m); !errors.Is(err, errNextNode) {
+		if e, err := s.askMemberToLead(ctx, m); !errors.Is(err, errNextNode) {
 			return e, err
 		}
 	}
 	for {
-		if e, ok := s.awaitProviderConnect(ctx, key, want); ok { // no other member could help
+		if e, ok := s.awaitEntryWhileConnecting(ctx, key, want); ok { // no other member could help
 			return e, nil
 		}
 		if !s.canReachProvider() {
@@ -170,10 +175,10 @@ func (s *leaderSearch) canReachProvider() bool {
 	return s.reachability.Lost(s.key) == nil && (!s.selfFailed || s.store.Backoff(s.key) == nil)
 }
 
-// tryMember asks m to lead, or leads if m is this node, and records the outcome. It skips suspects,
+// askMemberToLead asks m to lead, or leads if m is this node, and records the outcome. It skips suspects,
 // and skips this node if it cannot reach the provider. It returns errNextNode if the search should
 // continue.
-func (s *leaderSearch) tryMember(ctx context.Context, m cluster.Member) (e backend.Entry, err error) {
+func (s *leaderSearch) askMemberToLead(ctx context.Context, m cluster.Member) (e backend.Entry, err error) {
 	switch {
 	case s.suspects.has(m.ID):
 		s.skipped = append(s.skipped, m.ID)

@@ -135,8 +135,8 @@ func TestFill_LeaderPaused_NextTakesOverWithinTwoSeconds(t *testing.T) {
 	})
 }
 
-// A caller may need two flights, if it first joins that of another caller. Both must fit into its
-// time budget.
+// A caller may wait for two flights: first for another caller's flight that it joined, and then for
+// its own. Both together must fit into its time budget.
 func TestFill_ANodeThatIsCutOffTriesThreeLeadersOnlyOnce(t *testing.T) {
 	inFleet(t, 8, func(t *testing.T, f *testFleet) {
 		order, held := f.nodesInOrder(), f.mustFillAll(1, backend.Stamp{})
@@ -277,9 +277,11 @@ func TestClose_RepeatsAPushThatWasNotFetched(t *testing.T) {
 }
 
 // checkHandOver gives a token to the first leaving node only, closes all leaving nodes at once, and
-// requires the staying nodes to have the token afterwards. Fetching the token fails until the
-// staying nodes have received the given number of pushes, so the test cannot pass by way of gossip,
-// which may come too late.
+// requires the staying nodes to have the token afterwards.
+//
+// Every attempt to fetch the token fails until the staying nodes have received the number of pushes
+// in offers. That makes the test depend on the pushes. Gossip could deliver the token too, but in
+// production it may come too late.
 func (f *testFleet) checkHandOver(leaving, staying []*testNode, offers int32) {
 	f.t.Helper()
 	stamp := backend.Stamp{Gen: 1, ID: backend.NewID()}

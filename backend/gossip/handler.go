@@ -61,7 +61,8 @@ func (g *Gossip) authenticateRequest(from cluster.Member, r *http.Request, body 
 	}
 	fill, ok := g.credentials().Resolve(key)
 	if !ok {
-		// Ignoring other keys also limits how much state peers can make this node store.
+		// This node is not configured for the key. Ignoring such keys also limits how much state
+		// peers can make it store.
 		return peerRequest{}, statusUnknown
 	}
 	ex := exchangeID{op: r.URL.Path, from: from.ID, to: g.selfID(), nonce: r.Header.Get(hNonce)}
@@ -71,8 +72,9 @@ func (g *Gossip) authenticateRequest(from cluster.Member, r *http.Request, body 
 	}
 	g.receiveUsage(key, r.Header)
 	req := peerRequest{from: from, key: key, fill: fill, body: body, exchangeID: ex}
-	// A leaving node still serves peeks, because its successors fetch its entries that way. It also
-	// serves waits, because it finishes its last flight first.
+	// A leaving node serves only two operations. It serves peeks, because that is how the other
+	// nodes fetch its entries. It serves waits, because it finishes its last flight before it
+	// stops.
 	if g.leaving.Load() && r.URL.Path != opPeek && r.URL.Path != opWait {
 		return req, statusLeaving
 	}
@@ -210,7 +212,7 @@ func (g *Gossip) servePush(w http.ResponseWriter, r *http.Request, req peerReque
 	if refusal != nil || offered.Newer(held.Stamp) {
 		sendProcessing(w)
 		if _, err := g.peekPeer(g.tasks.Context(), req.from, req.key, peekToRead); err != nil {
-			g.respond(w, req, statusNone) // makes the peer push again; a leaving peer sends no later digest
+			g.respond(w, req, statusNone) // "None" makes the peer push again. If the peer is leaving, no later digest would offer the entry.
 			return nil
 		}
 	}

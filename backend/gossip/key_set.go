@@ -33,8 +33,8 @@ func (k *keySet) byPrefix(p keyPrefix) (string, bool) {
 	return key, ok
 }
 
-// excludes reports whether the set is not empty and does not contain key.
-func (k *keySet) excludes(key string) bool {
+// isSetButLacks reports whether the set is not empty and does not contain key.
+func (k *keySet) isSetButLacks(key string) bool {
 	k.mu.RLock()
 	defer k.mu.RUnlock()
 	return len(k.keys) > 0 && !slices.Contains(slices.Collect(maps.Values(k.keys)), key)

@@ -41,9 +41,11 @@ func (g *Gossip) leaderOrder(key string) []cluster.Member {
 	return []cluster.Member{{Self: true}}
 }
 
-// eligiblePeers returns the key's order without this node and without suspects. Members at the end
-// of the order only claim to have the key, and anyone with the gossip secret can forge them. They
-// are included only to fill the list up to readFanout.
+// eligiblePeers returns the key's order without this node and without suspects.
+//
+// The order ends with members that claim to have the key but have not proven a credential. Anyone
+// with the gossip secret can forge such members, so they are included only while the list is
+// shorter than readFanout.
 func (g *Gossip) eligiblePeers(key string) (out []cluster.Member) {
 	for _, m := range g.leaderOrder(key) {
 		if !m.Self && !g.suspects.has(m.ID) && (m.Vouched() || len(out) < readFanout) {

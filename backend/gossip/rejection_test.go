@@ -183,7 +183,8 @@ func (f *testFleet) checkServiceContinues(inService backend.Entry) (stop func())
 	return func() { cancel(); all.Wait() }
 }
 
-// The second is measured from the acquisition, and holds for a rejection on any node.
+// The limit of one second counts from the acquisition. It must hold whichever node reports the
+// rejection.
 func TestRejection_TheNewTokenReachesEveryNodeWithinASecond(t *testing.T) {
 	inFleet(t, 10, func(t *testing.T, f *testFleet) {
 		var mu sync.Mutex
@@ -698,8 +699,8 @@ func TestRejection_DuringACooldownFindsAPeersToken(t *testing.T) {
 	})
 }
 
-// After a delete, any caller would get a new token, so a rejection report costs no extra token
-// request.
+// After a delete there is no live token, so a new one is needed anyway. A rejection report
+// therefore gets it without waiting for the cooldown.
 func TestRejection_DeletedTokenSkipsTheCooldown(t *testing.T) {
 	inFleet(t, 5, func(t *testing.T, f *testFleet) {
 		first := f.mustFillAll(1, backend.Stamp{})

@@ -19,9 +19,9 @@ type peekPurpose int
 
 const (
 	peekToRead        peekPurpose = iota // find a copy of the entry
-	peekBeforeRefusal                    // the same, but callers get a refusal if none is found, so wait longer
+	peekBeforeRefusal                    // find a copy as the last chance to avoid a refusal, with a longer timeout
 	peekToSupersede                      // find the highest generation, before a Delete or a Set
-	peekToAcquire                        // the same before an acquisition, and find competing leaders
+	peekToAcquire                        // find the highest generation and competing leaders, before an acquisition
 )
 
 // readFanout is how many peers a node queries if it only needs a copy. A few are enough, because
@@ -33,9 +33,9 @@ const readFanout = 3
 // the peers that are leading a flight for the key. It stops early once the store satisfies want.
 // Peers whose IDs are in skip are left out.
 //
-// To supersede an entry, a node must know every existing one, so it queries all peers that have the
-// key. To read, it queries the first readFanout peers of the order, and replaces failed ones with
-// at most as many again.
+// A node that is about to supersede an entry must know every existing entry, so it queries all
+// peers that have the key. A node that only reads queries the first readFanout peers of the order.
+// For each query that fails, it tries one more peer, up to twice that number in total.
 func (g *Gossip) peekPeers(ctx context.Context, key string, want backend.Want, purpose peekPurpose, skip ...string) (leaders []cluster.Member) {
 	targets := slices.DeleteFunc(g.eligiblePeers(key), func(m cluster.Member) bool { return slices.Contains(skip, m.ID) })
 	initial := len(targets)
@@ -95,7 +95,7 @@ func (g *Gossip) peekPeer(ctx context.Context, m cluster.Member, key string, pur
 	case purpose == peekBeforeRefusal && m.Vouched():
 		timeout = func(cluster.Member) time.Duration { return maxPeekTimeout }
 	}
-	r, err := g.callForKey(ctx, m, opPeek, key, header, timeout)
+	r, err := g.callPeerAndMergeReply(ctx, m, opPeek, key, header, timeout)
 	if err != nil {
 		g.cfg.Log.Debug("peer did not respond to a token lookup", "peer", m.Name, "error", err)
 		return false, err
@@ -113,10 +113,11 @@ func (g *Gossip) pushToPeers(ctx context.Context, key string, refusal *backend.R
 }
 
 // pushToNewMembers offers this node's state to the members that have entered a key's order since
-// the last call, and updates previousOrders. Only the first of the earlier members does so.
+// the last call, and updates previousOrders. To avoid duplicate pushes, a node pushes only if it
+// comes first in the order among the members that were already there.
 //
-// Without it, the two sides of a healed partition would stay out of sync until the next full state
-// exchange, and each could serve a token that the other has deleted.
+// Without these pushes, the two sides of a healed partition would stay out of sync until the next
+// full state exchange. Each side could then serve a token that the other has deleted.
 func (g *Gossip) pushToNewMembers(previousOrders map[string][]cluster.Member) {
 	for _, key := range g.configuredKeys.unionWith(nil) {
 		order, previous := g.leaderOrder(key), previousOrders[key]
@@ -143,7 +144,7 @@ func (g *Gossip) pushToPeer(ctx context.Context, m cluster.Member, key string, r
 		if try > 0 {
 			taskgroup.Sleep(ctx, time.Duration(try)*minPeekTimeout)
 		}
-		r, err := g.callForKey(ctx, m, opPush, key, g.pushHeader(key, refusal), g.pushStageTimeout)
+		r, err := g.callPeerAndMergeReply(ctx, m, opPush, key, g.pushHeader(key, refusal), g.pushStageTimeout)
 		missed := errors.Is(err, errSilent) || err == nil && r.status == statusNone
 		if !missed || ctx.Err() != nil {
 			return

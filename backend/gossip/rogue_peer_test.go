@@ -150,8 +150,8 @@ func unsignedResponder(a peerStatus, header map[string]string) http.HandlerFunc 
 
 const farAhead = "1099511627775.ffffffffffffffffffffffffffffffff"
 
-// attacks lists the misbehaviours of a rogue member. The function once is called five times a
-// second.
+// attacks lists the misbehaviours of a rogue member. An entry's "once" function performs one round
+// of the attack, and is called five times a second.
 var attacks = map[string]struct {
 	answer http.HandlerFunc
 	once   func(rogue *rogueMember)
@@ -261,14 +261,14 @@ type workloadStats struct {
 
 // runMinuteOfLoad makes every node use and renew tokens of 20 s for a minute, as package tokens
 // would. If attack is not nil, it is called five times a second.
-func (f *testFleet) runMinuteOfLoad(attack func()) (d workloadStats) {
+func (f *testFleet) runMinuteOfLoad(attack func()) (stats workloadStats) {
 	f.idp.configure(func(p *fakeProvider) { p.lifetime = 20 * time.Second })
 	var mu sync.Mutex
 	for _, n := range f.liveNodes() {
 		n.gossip.Watch(func(_ string, c backend.Change) {
 			if c.Replacing.Refused != nil {
 				mu.Lock()
-				d.heldBack++
+				stats.heldBack++
 				mu.Unlock()
 			}
 		})
@@ -286,10 +286,10 @@ func (f *testFleet) runMinuteOfLoad(attack func()) (d workloadStats) {
 					n.fillNewerThan(f.t.Context(), e.Stamp)
 				}
 				mu.Lock()
-				d.gets++
-				d.slowest = max(d.slowest, took)
+				stats.gets++
+				stats.slowest = max(stats.slowest, took)
 				if err != nil {
-					d.failed++
+					stats.failed++
 				}
 				mu.Unlock()
 			}
@@ -300,8 +300,8 @@ func (f *testFleet) runMinuteOfLoad(attack func()) (d workloadStats) {
 		time.Sleep(200 * time.Millisecond)
 	}
 	all.Wait()
-	d.calls = f.idp.callCount()
-	return d
+	stats.calls = f.idp.callCount()
+	return stats
 }
 
 func TestRoguePeer_TakesNoTokenAwayAndCostsNoCalls(t *testing.T) {
@@ -316,20 +316,20 @@ func TestRoguePeer_TakesNoTokenAwayAndCostsNoCalls(t *testing.T) {
 			inFleet(t, 5, func(t *testing.T, f *testFleet) {
 				rogue := f.joinRogue(a.answer)
 				defer rogue.leave()
-				d := f.runMinuteOfLoad(func() {
+				stats := f.runMinuteOfLoad(func() {
 					if a.once != nil {
 						a.once(rogue)
 					}
 				})
-				t.Logf("%-24s %+v", name, d)
-				if d.failed > 0 {
-					t.Errorf("%d of %d gets failed", d.failed, d.gets)
+				t.Logf("%-24s %+v", name, stats)
+				if stats.failed > 0 {
+					t.Errorf("%d of %d gets failed", stats.failed, stats.gets)
 				}
-				if d.calls > baseline.calls+3 {
-					t.Errorf("%d calls, %d without an attack", d.calls, baseline.calls)
+				if stats.calls > baseline.calls+3 {
+					t.Errorf("%d calls, %d without an attack", stats.calls, baseline.calls)
 				}
-				if d.heldBack > 0 {
-					t.Errorf("uploads were held back %d times", d.heldBack)
+				if stats.heldBack > 0 {
+					t.Errorf("uploads were held back %d times", stats.heldBack)
 				}
 				synctest.Wait()
 			})

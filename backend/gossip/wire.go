@@ -21,9 +21,9 @@ const (
 	Version    = 1
 )
 
-// versionFor returns the protocol version to use with a peer. It reports false if the two nodes
+// commonVersion returns the protocol version to use with a peer. It reports false if the two nodes
 // have none in common.
-func versionFor(m cluster.Member) (int, bool) {
+func commonVersion(m cluster.Member) (int, bool) {
 	v := min(Version, int(m.Meta.ProtocolMax))
 	return v, v >= MinVersion && v >= int(m.Meta.ProtocolMin)
 }
@@ -71,9 +71,11 @@ const (
 	hMAC           = "Oauth-Mac"
 )
 
-// peerStatus is the outcome that a peer reports in its response. For /lead, three cases must never
-// be confused: "pending" means repeat the request, "refused" goes to every waiting caller, and
-// "leaving" and "unknown" mean try the next node.
+// peerStatus is the outcome that a peer reports in its response. After a /lead request, the
+// requester must distinguish three cases:
+//   - On "pending", it repeats the request.
+//   - On "refused", it returns the refusal to the waiting callers.
+//   - On "leaving" or "unknown", it tries the next node.
 type peerStatus string
 
 const (
@@ -158,12 +160,12 @@ const (
 	flagDue       = 'r' // due for renewal
 )
 
-func formatRejection(c backend.Rejection) string {
-	text := []byte(c.Server.String() + ":")
+func formatRejection(rejection backend.Rejection) string {
+	text := []byte(rejection.Server.String() + ":")
 	for _, f := range []struct {
 		yes    bool
 		letter byte
-	}{{c.Accepted, flagAccepted}, {c.Confirmed, flagConfirmed}, {c.Doubtful, flagAmbiguous}, {c.Due, flagDue}} {
+	}{{rejection.Accepted, flagAccepted}, {rejection.Confirmed, flagConfirmed}, {rejection.Doubtful, flagAmbiguous}, {rejection.Due, flagDue}} {
 		if f.yes {
 			text = append(text, f.letter)
 		}
@@ -175,23 +177,23 @@ func formatRejection(c backend.Rejection) string {
 // build may add.
 func parseRejection(s string) (*backend.Rejection, error) {
 	server, letters, ok := strings.Cut(s, ":")
-	c := &backend.Rejection{}
-	if n, err := hex.Decode(c.Server[:], []byte(server[:min(len(server), 2*len(c.Server))])); err != nil || !ok || n != len(c.Server) || len(server) != 2*n {
+	rejection := &backend.Rejection{}
+	if n, err := hex.Decode(rejection.Server[:], []byte(server[:min(len(server), 2*len(rejection.Server))])); err != nil || !ok || n != len(rejection.Server) || len(server) != 2*n {
 		return nil, fmt.Errorf("%w: rejection report", errMalformed)
 	}
 	for _, l := range []byte(letters) {
 		switch l {
 		case flagAccepted:
-			c.Accepted = true
+			rejection.Accepted = true
 		case flagConfirmed:
-			c.Confirmed = true
+			rejection.Confirmed = true
 		case flagAmbiguous:
-			c.Doubtful = true
+			rejection.Doubtful = true
 		case flagDue:
-			c.Due = true
+			rejection.Due = true
 		}
 	}
-	return c, nil
+	return rejection, nil
 }
 
 func setFloor(h http.Header, f backend.Floor) {
@@ -215,11 +217,13 @@ func readFloor(h http.Header) (f backend.Floor, err error) {
 	return f, err
 }
 
-func setCooldown(h http.Header, p *backend.CooldownError) { h.Set(hCooldown, formatMillis(p.Left)) }
+func setCooldown(h http.Header, cooldown *backend.CooldownError) {
+	h.Set(hCooldown, formatMillis(cooldown.Left))
+}
 
-// readCooldown returns the *backend.CooldownError in a response. The leader may have computed it
-// for another rejection report in the same flight, but the result is always attributed to the
-// rejection in want.
+// readCooldown returns the *backend.CooldownError in a response. The error always names the
+// rejection in want as its cause. That holds even if the leader computed the cooldown for another
+// caller's rejection, which shared the same flight.
 func readCooldown(h http.Header, want backend.Want) error {
 	left, err := parseMillis(h.Get(hCooldown))
 	if err != nil || want.Refused == nil {

@@ -233,7 +233,7 @@ func TestVersion_HighestInCommon(t *testing.T) {
 		{2, 3, 1, false},
 		{0, 0, 0, false},
 	} {
-		v, ok := versionFor(cluster.Member{Meta: cluster.Meta{ProtocolMin: c.low, ProtocolMax: c.high}})
+		v, ok := commonVersion(cluster.Member{Meta: cluster.Meta{ProtocolMin: c.low, ProtocolMax: c.high}})
 		if ok != c.ok || ok && v != c.want {
 			t.Errorf("peer of %d to %d: speak %d, %v", c.low, c.high, v, ok)
 		}

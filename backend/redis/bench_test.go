@@ -25,15 +25,15 @@ func BenchmarkMiss(b *testing.B) {
 	overTLS := redis.Config{Prefix: prefix, Options: redis.Options{
 		Addrs: []string{secure}, TLS: &redis.TLS{CAFile: a.CA, ServerName: "redis.test"},
 	}}
-	b.Run("tcp", func(b *testing.B) { compareMiss(b, configFor(s), &goredis.Options{Addr: s.Addr}) })
+	b.Run("tcp", func(b *testing.B) { compareReadTimes(b, configFor(s), &goredis.Options{Addr: s.Addr}) })
 	b.Run("tls", func(b *testing.B) {
-		compareMiss(b, overTLS, &goredis.Options{Addr: secure, TLSConfig: &tls.Config{InsecureSkipVerify: true}})
+		compareReadTimes(b, overTLS, &goredis.Options{Addr: secure, TLSConfig: &tls.Config{InsecureSkipVerify: true}})
 	})
 }
 
-// compareMiss alternates between the methods, so that other load on the machine affects all of them
+// compareReadTimes alternates between the methods, so that other load on the machine affects all of them
 // equally.
-func compareMiss(b *testing.B, cfg redis.Config, bare *goredis.Options) {
+func compareReadTimes(b *testing.B, cfg redis.Config, bare *goredis.Options) {
 	m := newMember(b, cfg)
 	if err := m.Set(b.Context(), key, make([]byte, 2<<10), lifetime); err != nil {
 		b.Fatal(err)
@@ -132,7 +132,7 @@ func newColdFleetBench(b *testing.B) *coldFleetBench {
 
 // startFleet starts ten processes and calls Prepare in each, as a node does at start-up.
 func (c *coldFleetBench) startFleet(b *testing.B) []*memberProcess {
-	fleet := fleetOf(b, 10, c.server, c.idp)
+	fleet := startProcesses(b, 10, c.server, c.idp)
 	runOnAll(b, fleet, childCommand{Key: key, Prepare: true})
 	c.listening += len(fleet)
 	eventually(b, func() error {
@@ -193,8 +193,8 @@ func BenchmarkTakeOver(b *testing.B) {
 	var took []time.Duration
 	for b.Loop() {
 		p.delay.Store(int64(time.Minute))
-		fleet := fleetOf(b, 3, s, p)
-		took = append(took, takeOver(b, s, p, fleet, keyOf(len(took))))
+		fleet := startProcesses(b, 3, s, p)
+		took = append(took, measureTakeOver(b, s, p, fleet, keyOf(len(took))))
 		for _, p := range fleet {
 			p.kill()
 		}

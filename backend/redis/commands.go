@@ -45,9 +45,9 @@ func (r *Redis) rejectionHint(key string, w backend.Want) string {
 // isConfigured reports whether this node is configured for key.
 func (r *Redis) isConfigured(key string) bool { return (*r.configuredKeys.Load())[key] }
 
-// allKeys returns the keys that this node is configured for or holds, sorted and without
+// configuredAndHeldKeys returns the keys that this node is configured for or holds, sorted and without
 // duplicates.
-func (r *Redis) allKeys() []string {
+func (r *Redis) configuredAndHeldKeys() []string {
 	all := slices.AppendSeq(r.local.Keys(), maps.Keys(*r.configuredKeys.Load()))
 	slices.Sort(all)
 	return slices.Compact(all)

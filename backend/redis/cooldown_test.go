@@ -90,8 +90,9 @@ func TestCooldown_ReplacementDuringAnOutageIsCountedAfterwards(t *testing.T) {
 	p.wantCalls(t, 1)
 }
 
-// Replacements that were exempt from the cooldown still double it. The cooldown after a plain 401
-// has a fixed limit, and the limit after an ambiguous rejection is the token's lifetime.
+// Each replacement doubles the cooldown, even a replacement that did not have to wait for it. After
+// a plain 401, the cooldown grows up to a fixed limit. After an ambiguous rejection, it grows up to
+// the token's lifetime.
 func TestCooldown_DoublesUpToItsLimit(t *testing.T) {
 	s := redistest.Start(t)
 	m := newMember(t, configFor(s))

@@ -96,9 +96,9 @@ func (r *credentialRefresher) reauthenticate(ctx context.Context) error {
 	return nil
 }
 
-// run calls reauthenticate at every interval until ctx ends. It logs only the first of consecutive
+// reauthenticateLoop calls reauthenticate at every interval until ctx ends. It logs only the first of consecutive
 // failures.
-func (r *credentialRefresher) run(ctx context.Context) {
+func (r *credentialRefresher) reauthenticateLoop(ctx context.Context) {
 	for failing := false; taskgroup.Sleep(ctx, r.interval); {
 		err := r.reauthenticate(ctx)
 		if err != nil && !failing {

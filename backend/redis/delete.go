@@ -41,7 +41,7 @@ func (r *Redis) Clear(ctx context.Context) error {
 	}
 	remove := func(key string) error { _, err := r.Delete(ctx, key); return err }
 	var failed error
-	for _, key := range r.allKeys() {
+	for _, key := range r.configuredAndHeldKeys() {
 		failed = cmp.Or(failed, remove(key)) // continue after an error, so that every key is at least deleted locally
 	}
 	if failed != nil {

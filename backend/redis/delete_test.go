@@ -184,7 +184,8 @@ func TestClear_DeletesEntriesThatRedisHasLost(t *testing.T) {
 	p.wantCalls(t, 2)
 }
 
-// After a delete, any caller would get a new token, so no cooldown holds a rejection report back.
+// After a delete there is no live token, so a new one is needed anyway. A rejection report
+// therefore gets it without waiting for the cooldown.
 func TestDelete_LiftsTheCooldown(t *testing.T) {
 	s := redistest.Start(t)
 	m := newMember(t, configFor(s))
@@ -322,7 +323,7 @@ func runRandomOperations(t *testing.T, m *redis.Redis, server backend.Server, p 
 			last, err = m.Fill(ctx, key, backend.Want{Stale: last.Stamp}, p.fill)
 		}
 		cancel()
-		if err != nil && !isCooldownError(err) && !strings.Contains(err.Error(), "another node was first") {
+		if err != nil && !isCooldownError(err) {
 			t.Errorf("after %v: %v", last.Stamp, err)
 		}
 	}

@@ -19,8 +19,8 @@ import (
 	"orthanc-oauth/internal/testkit/redistest"
 )
 
-// leastACL grants exactly the permissions that the backend needs.
-var leastACL = []string{
+// minimalACL grants exactly the permissions that the backend needs.
+var minimalACL = []string{
 	"ACL", "SETUSER", "oauth", "on", ">canary", "resetkeys", "~" + prefix + "*", "resetchannels", "&" + prefix + "*",
 	"-@all", "+evalsha", "+eval", "+get", "+set", "+del", "+strlen", "+pttl", "+pexpire", "+time",
 	"+scan", "+getrange", "+publish", "+subscribe", "+ping",
@@ -66,7 +66,7 @@ func exerciseAllOperations(t *testing.T, m *redis.Redis) {
 
 func TestDeployment_LeastACLIsEnough(t *testing.T) {
 	s := redistest.Start(t)
-	s.Do(leastACL...)
+	s.Do(minimalACL...)
 	s.Do("ACL", "SETUSER", "default", "off")
 	cfg := configFor(s)
 	cfg.Options.Username, cfg.Options.Password = "oauth", redis.NewSecret("canary")
@@ -77,7 +77,7 @@ func TestDeployment_LeastACLIsEnough(t *testing.T) {
 // Without pub/sub, a node finds the changes of other nodes by reading.
 func TestDeployment_WorksWithoutChannels(t *testing.T) {
 	s := redistest.Start(t)
-	s.Do(leastACL...)
+	s.Do(minimalACL...)
 	s.Do("ACL", "SETUSER", "oauth", "resetchannels", "-publish", "-subscribe")
 	cfg := configFor(s)
 	cfg.Options.Username, cfg.Options.Password = "oauth", redis.NewSecret("canary")
@@ -201,17 +201,17 @@ func TestDeployment_Cluster(t *testing.T) {
 	t.Parallel()
 	nodes := redistest.StartCluster(t, 3, 0)
 	for _, n := range nodes {
-		n.Do(append(leastACL, clusterACL...)...)
+		n.Do(append(minimalACL, clusterACL...)...)
 	}
-	cfg := withGenerousTimeouts(clusterOf(nodes[:1]))
+	cfg := withGenerousTimeouts(clusterConfigFor(nodes[:1]))
 	cfg.Options.Username, cfg.Options.Password = "oauth", redis.NewSecret("canary")
 	m := newMember(t, cfg)
 	exerciseAllOperations(t, m)
 	checkClearOnAllMasters(t, m, nodes)
 }
 
-// clusterOf returns the configuration of a member that uses the given nodes as seeds.
-func clusterOf(nodes []*redistest.Server) redis.Config {
+// clusterConfigFor returns the configuration of a member that uses the given nodes as seeds.
+func clusterConfigFor(nodes []*redistest.Server) redis.Config {
 	cfg := redis.Config{Prefix: prefix, Options: redis.Options{Mode: redis.ModeCluster}}
 	for _, n := range nodes {
 		cfg.Options.Addrs = append(cfg.Options.Addrs, n.Addr)

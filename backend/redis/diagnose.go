@@ -27,7 +27,8 @@ type diagnosis struct {
 
 	mu sync.Mutex
 	// unreached lists the announced addresses whose last connection attempt has not succeeded, the
-	// most recent last. An address is announced if it comes from a Sentinel or a cluster node.
+	// most recent last. An announced address is one that a Sentinel or a cluster node named, as
+	// opposed to a configured one.
 	unreached []string
 }
 
@@ -79,7 +80,8 @@ func (d *diagnosis) isSentinel(ctx context.Context) bool {
 }
 
 // explainUnknownCommand wraps err in errSentinelPort if the server does not know a command because
-// it is a Sentinel. It does not ask the server again while the state already reflects its reply.
+// it is a Sentinel. Finding that out takes a ROLE request. The request is skipped if the current
+// failure reason shows that it has been made already.
 func (r *Redis) explainUnknownCommand(ctx context.Context, err error) error {
 	if r.diagnosis.opts.Mode == ModeSentinel || !strings.Contains(err.Error(), unknownCommand) {
 		return err

@@ -28,7 +28,7 @@ func newCachingDialer(tasks *taskgroup.Group, timeout time.Duration) func(ctx co
 		if len(found) == 0 {
 			return nil, err
 		}
-		return dialFirst(ctx, network, port, found)
+		return dialFirstReachable(ctx, network, port, found)
 	}
 }
 
@@ -41,9 +41,9 @@ func lookupHost(ctx context.Context, host string) ([]netip.AddrPort, error) {
 	return found, err
 }
 
-// dialFirst connects to the first of addrs that accepts the connection. Each address but the last
+// dialFirstReachable connects to the first of addrs that accepts the connection. Each address but the last
 // gets half of the remaining time, so that an unroutable one cannot use it all up.
-func dialFirst(ctx context.Context, network, port string, addrs []netip.AddrPort) (conn net.Conn, err error) {
+func dialFirstReachable(ctx context.Context, network, port string, addrs []netip.AddrPort) (conn net.Conn, err error) {
 	for i, a := range addrs {
 		part, cancel := ctx, context.CancelFunc(func() {})
 		if end, limited := ctx.Deadline(); limited && i < len(addrs)-1 {

@@ -22,7 +22,7 @@ func TestDocs_RulesAreThoseTested(t *testing.T) {
 		t.Fatal(err)
 	}
 	page := string(raw)
-	rules := strings.NewReplacer(">canary", ">password", prefix, redis.DefaultPrefix).Replace(strings.Join(leastACL, " "))
+	rules := strings.NewReplacer(">canary", ">password", prefix, redis.DefaultPrefix).Replace(strings.Join(minimalACL, " "))
 	for mark, want := range map[string]string{
 		"acl":         "```\n" + rules + "\n```\n",
 		"acl cluster": "```\n" + strings.Join(clusterACL, " ") + "\n```\n",
@@ -48,7 +48,7 @@ func TestDocs_RulesAreThoseTested(t *testing.T) {
 // An operator whose ACL is too narrow learns from the log which commands to allow.
 func TestHint_OfDeniedNamesEveryCommand(t *testing.T) {
 	words := strings.FieldsFunc(redis.Hint("denied"), func(r rune) bool { return r != '-' && (r < 'a' || r > 'z') })
-	for _, rule := range leastACL {
+	for _, rule := range minimalACL {
 		if command, allowed := strings.CutPrefix(rule, "+"); allowed && !slices.Contains(words, command) {
 			t.Errorf("the hint does not name %s", command)
 		}

@@ -61,14 +61,14 @@ func decode(raw []byte) (backend.Entry, error) {
 	if n := len(raw) - end - 1; n == 0 || n > backend.MaxValue {
 		return backend.Entry{}, fmt.Errorf("%w: %d sealed bytes", errForeign, len(raw)-end-1)
 	}
-	// The time that the value has spent in Redis is not added to its age. An age that is too low
-	// can only end a backoff early.
-	age := ageOf(string(raw[:end+1]))
+	// The age in the header dates from when the value was stored, so it is too low by the time
+	// spent in Redis. The only possible effect is that a backoff ends early.
+	age := parseHeaderAge(string(raw[:end+1]))
 	return backend.Entry{Stamp: stamp, Value: raw[end+1:], Age: age, From: backend.FromRedis}, nil
 }
 
-// ageOf returns the age in a value's header, or 0 if it is missing or invalid.
-func ageOf(raw string) time.Duration {
+// parseHeaderAge returns the age in a value's header, or 0 if it is missing or invalid.
+func parseHeaderAge(raw string) time.Duration {
 	header, _, _ := strings.Cut(raw[:min(len(raw), maxHeader)], "\n")
 	if len(header) < stampOffset+stampLen {
 		return 0
@@ -110,9 +110,9 @@ func parseFloor(text string) uint64 {
 	return gen
 }
 
-// parseHint parses the part of a rejectionHint that follows the key and the sender: a stamp and an
+// parseRejectionHint parses the part of a rejectionHint that follows the key and the sender: a stamp and an
 // archive.
-func parseHint(text string) (w backend.Want, err error) {
+func parseRejectionHint(text string) (w backend.Want, err error) {
 	if len(text) <= stampLen || text[stampLen] != ' ' {
 		return w, fmt.Errorf("%w: malformed hint", errForeign)
 	}

@@ -51,7 +51,7 @@ func TestValue_FieldsAreReadFromTheHeaderOnly(t *testing.T) {
 		magic + " age=1500\n":               0,
 		"":                                  0,
 	} {
-		if got := ageOf(raw); got != want {
+		if got := parseHeaderAge(raw); got != want {
 			t.Errorf("%q: %v, want %v", raw, got, want)
 		}
 	}
@@ -148,7 +148,7 @@ func FuzzParseHint(f *testing.F) {
 	f.Add(stampText(stamp) + " ")
 	f.Add(stampText(stamp))
 	f.Fuzz(func(t *testing.T, text string) {
-		w, err := parseHint(text)
+		w, err := parseRejectionHint(text)
 		if err != nil {
 			if !errors.Is(err, errForeign) {
 				t.Fatalf("not reported as foreign: %v", err)

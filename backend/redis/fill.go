@@ -14,14 +14,16 @@ const (
 	// maxFlightFailures is how many consecutive Redis operations of a flight may fail before the
 	// node acquires a token for itself. With the default timeout, that takes 0.5 s.
 	maxFlightFailures = 2
-	// maxStoreAttempts limits how often a new token is stored again with a higher generation,
-	// because a concurrent delete raised the floor above it.
+	// maxStoreAttempts limits the attempts to store a new token. An attempt fails if a concurrent
+	// delete has raised the floor to the token's generation. The next attempt then uses a higher
+	// generation.
 	maxStoreAttempts  = 3
 	lockRenewInterval = time.Second // well below lockTTL
 	// writeBackTimeout limits the time for storing a new token and releasing the lock. The token is
 	// served even if this times out.
 	writeBackTimeout = 500 * time.Millisecond
-	// A waiting node polls quickly for as long as a healthy provider may take, and then slowly.
+	// A node that waits for the lock holder polls at fastPollInterval during fastPollPeriod, which
+	// is enough for a healthy provider. After that it polls at slowPollInterval.
 	fastPollInterval = 20 * time.Millisecond
 	fastPollPeriod   = time.Second
 	slowPollInterval = 200 * time.Millisecond
@@ -63,10 +65,10 @@ func (f *lockFlight) run(ctx context.Context) (backend.Entry, error) {
 	}
 	for failures := 0; ; { // counts consecutive failures
 		nonce := f.nonce
-		if f.localRefusal() != nil {
+		if f.refusalBlockingThisNode() != nil {
 			nonce = "" // only read: this node may adopt another node's token, but must not acquire
 		}
-		v, err := r.readAndLock(ctx, f.key, unusable, nonce)
+		snapshot, err := r.readAndLock(ctx, f.key, unusable, nonce)
 		switch {
 		case ctx.Err() != nil:
 			return backend.Entry{}, ctx.Err()
@@ -77,38 +79,38 @@ func (f *lockFlight) run(ctx context.Context) (backend.Entry, error) {
 			continue
 		}
 		failures, unusable.hint = 0, "" // the hint is published only once
-		if e, err := f.handleSnapshot(ctx, v); err != nil && !backend.IsOpening(err) || !e.IsZero() {
+		if e, err := f.handleSnapshot(ctx, snapshot); err != nil && !backend.IsOpening(err) || !e.IsZero() {
 			return e, err
 		}
-		unusable.foreignPrefix = v.foreignPrefix
-		if v.storedStamp.Newer(unusable.stamp) {
-			unusable.stamp = v.storedStamp
+		unusable.foreignPrefix = snapshot.foreignPrefix
+		if snapshot.storedStamp.Newer(unusable.stamp) {
+			unusable.stamp = snapshot.storedStamp
 		}
 		f.awaitNextPoll(ctx, woken, startedAt)
 	}
 }
 
-// localRefusal returns the refusal that keeps this node from requesting a token, whatever other
+// refusalBlockingThisNode returns the refusal that keeps this node from requesting a token, whatever other
 // nodes do: a running backoff, or an unreachable provider. It returns nil if there is none.
-func (f *lockFlight) localRefusal() *backend.Refusal {
+func (f *lockFlight) refusalBlockingThisNode() *backend.Refusal {
 	return cmp.Or(f.r.local.Bars(f.key, f.want), f.r.reachability.Lost(f.key))
 }
 
 // handleSnapshot acts on one read of Redis, and acquires a token if the read took the lock. It
 // returns the zero Entry and a nil error if the flight has to keep waiting.
-func (f *lockFlight) handleSnapshot(ctx context.Context, v keySnapshot) (backend.Entry, error) {
-	e, err := f.resolveWithoutProvider(ctx, v)
+func (f *lockFlight) handleSnapshot(ctx context.Context, snapshot keySnapshot) (backend.Entry, error) {
+	e, err := f.resolveWithoutProvider(ctx, snapshot)
 	switch {
 	case err != nil || !e.IsZero():
-		if v.locked {
-			f.releaseLock(ctx, v, nil)
+		if snapshot.locked {
+			f.releaseLock(ctx, snapshot, nil)
 		}
 		return e, err
-	case v.locked:
-		return f.acquireUnderLock(ctx, v)
-	case v.cooldown > 0:
-		return backend.Entry{}, &backend.CooldownError{By: *f.want.Refused, Left: v.cooldown}
-	case v.lockErr != nil:
+	case snapshot.locked:
+		return f.acquireUnderLock(ctx, snapshot)
+	case snapshot.cooldown > 0:
+		return backend.Entry{}, &backend.CooldownError{By: *f.want.Refused, Left: snapshot.cooldown}
+	case snapshot.lockErr != nil:
 		return f.acquireWithoutRedis(ctx)
 	}
 	return backend.Entry{}, nil
@@ -117,18 +119,18 @@ func (f *lockFlight) handleSnapshot(ctx context.Context, v keySnapshot) (backend
 // resolveWithoutProvider returns an entry that satisfies the flight, from Redis or from the local
 // copy, or else the refusal that forbids a token request. It returns neither if a token must be
 // requested.
-func (f *lockFlight) resolveWithoutProvider(ctx context.Context, v keySnapshot) (backend.Entry, error) {
-	if f.want.Takes(v.entry) {
-		return v.entry, nil
+func (f *lockFlight) resolveWithoutProvider(ctx context.Context, snapshot keySnapshot) (backend.Entry, error) {
+	if f.want.Takes(snapshot.entry) {
+		return snapshot.entry, nil
 	}
-	if e, ok := f.r.writeBackLocalEntry(ctx, f.key, f.want, v); ok {
+	if e, ok := f.r.writeBackLocalEntry(ctx, f.key, f.want, snapshot); ok {
 		return e, nil
 	}
-	if v.refusal != nil && v.refusal.bindsFleet() {
+	if snapshot.refusal != nil && snapshot.refusal.bindsFleet() {
 		// Record it locally too, so that the backoff survives an outage of Redis.
-		f.r.local.AdoptRefusal(f.key, &v.refusal.Refusal)
+		f.r.local.AdoptRefusal(f.key, &snapshot.refusal.Refusal)
 	}
-	if refusal := f.localRefusal(); refusal != nil {
+	if refusal := f.refusalBlockingThisNode(); refusal != nil {
 		return backend.Entry{}, refusal
 	}
 	return backend.Entry{}, nil
@@ -150,28 +152,28 @@ func (f *lockFlight) awaitNextPoll(ctx context.Context, woken <-chan struct{}, s
 
 // acquireUnderLock requests a token while this flight holds the lock, and shares the token or the
 // refusal through Redis.
-func (f *lockFlight) acquireUnderLock(ctx context.Context, v keySnapshot) (backend.Entry, error) {
+func (f *lockFlight) acquireUnderLock(ctx context.Context, snapshot keySnapshot) (backend.Entry, error) {
 	returned := false
 	defer func() {
 		if !returned { // the fill panicked
-			f.releaseLock(ctx, v, nil)
+			f.releaseLock(ctx, snapshot, nil)
 		}
 	}()
 	holding, stop := context.WithCancel(ctx)
 	defer stop()
-	f.r.tasks.Go("renew lock", func(context.Context) { f.keepLockAlive(holding) }) // holding ends with the flight, which Close ends first
+	f.r.tasks.Go("renew lock", func(context.Context) { f.keepLockAlive(holding) }) // Close cancels the flights first, and that cancels holding.
 	fill := f.fill
-	if f.r.local.Silent(f.key) || v.refusal != nil && v.refusal.Reach == backend.Unanswered {
+	if f.r.local.Silent(f.key) || snapshot.refusal != nil && snapshot.refusal.Reach == backend.Unanswered {
 		fill = fill.Second()
 	}
 	a, err := f.r.local.AskFor(ctx, f.key, f.want, fill)
 	returned = true
 	f.r.reachability.Ended(f.key, err)
 	if err != nil {
-		f.releaseLock(ctx, v, err)
+		f.releaseLock(ctx, snapshot, err)
 		return backend.Entry{}, err
 	}
-	return f.storeAcquisition(ctx, a, v)
+	return f.storeAcquisition(ctx, a, snapshot)
 }
 
 // storeAcquisition stores a new token in Redis and returns the entry to serve. The token is served
@@ -179,22 +181,22 @@ func (f *lockFlight) acquireUnderLock(ctx context.Context, v keySnapshot) (backe
 // precedence, including one that another node acquired while a slow provider kept this node
 // waiting. If the floor (delete tombstone) has risen in the meantime, the token gets a higher
 // generation.
-func (f *lockFlight) storeAcquisition(ctx context.Context, a backend.Acquisition, v keySnapshot) (backend.Entry, error) {
+func (f *lockFlight) storeAcquisition(ctx context.Context, a backend.Acquisition, snapshot keySnapshot) (backend.Entry, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeBackTimeout)
 	defer cancel()
-	if f.r.clock.Now()-v.receivedAt > lockTTL {
+	if f.r.clock.Now()-snapshot.receivedAt > lockTTL {
 		_, _ = f.r.readKey(ctx, f.key) // the lock may have expired; if this read fails, saveEntry still detects a newer entry
 	}
 	if e, overtaken := f.r.local.Overtaken(f.key, f.want, a); overtaken {
-		f.releaseLock(ctx, v, nil)
+		f.releaseLock(ctx, snapshot, nil)
 		return e, nil
 	}
 	var e backend.Entry
 	for range maxStoreAttempts {
 		e = f.r.local.Propose(f.key, f.want, a)
-		stored, err := f.r.saveEntry(ctx, f.key, f.nonce, e, v, f.want.Refused)
+		stored, err := f.r.saveEntry(ctx, f.key, f.nonce, e, snapshot, f.want.Refused)
 		if err != nil {
-			f.r.deferCooldown(f.key, f.want, e)
+			f.r.rememberPendingCooldown(f.key, f.want, e)
 			break
 		}
 		if stored != saveOK {
@@ -206,8 +208,9 @@ func (f *lockFlight) storeAcquisition(ctx context.Context, a backend.Acquisition
 			break
 		}
 	}
-	// Admit the entry locally only now. Once it is visible, it can be deleted, and a deleted token
-	// must not be sealed again above the new floor.
+	// Add the entry to the local store only after Redis has settled its generation. If it were
+	// visible earlier, an operator could delete it, and the loop above would then bring the deleted
+	// token back with a higher generation.
 	e, admitErr := f.r.local.AdmitAs(f.key, f.want, a, e.Gen)
 	if newer, err := f.r.local.Decide(f.key, backend.Want{Stale: e.Stamp}); err == nil {
 		e = newer // another node acquired a newer token in the meantime
@@ -228,7 +231,7 @@ func (f *lockFlight) acquireWithoutRedis(ctx context.Context) (backend.Entry, er
 		return backend.Entry{}, backend.ErrAlone
 	}
 	e, err := f.r.local.AcquireAlone(ctx, f.key, f.want, f.fill)
-	f.r.deferCooldown(f.key, f.want, e)
+	f.r.rememberPendingCooldown(f.key, f.want, e)
 	if err != nil {
 		return backend.Entry{}, err
 	}
@@ -237,24 +240,25 @@ func (f *lockFlight) acquireWithoutRedis(ctx context.Context) (backend.Entry, er
 
 // releaseLock releases the lock. If cause is a failed token request, it also stores the refusal in
 // Redis for the other nodes.
-func (f *lockFlight) releaseLock(ctx context.Context, v keySnapshot, cause error) {
+func (f *lockFlight) releaseLock(ctx context.Context, snapshot keySnapshot, cause error) {
 	shared, px, pxat := "", int64(0), int64(0)
 	if cause != nil && !backend.IsShutdown(cause) && !backend.IsOpening(cause) {
 		refusal := backend.AsRefusal(cause)
 		s := sharedRefusal{Refusal: *refusal, tries: 1}
-		if v.refusal != nil && v.refusal.Own() && refusal.Own() {
-			s.tries = v.refusal.tries + 1
+		if snapshot.refusal != nil && snapshot.refusal.Own() && refusal.Own() {
+			s.tries = snapshot.refusal.tries + 1
 		}
 		shared = s.encode()
 		delay := refusal.RetryAfter
 		if longer := f.r.local.Backoff(f.key); longer != nil {
 			delay = max(delay, longer.RetryAfter)
 		}
-		px, pxat = f.r.expiryArgs(v, delay)
+		px, pxat = f.r.expiryArgs(snapshot, delay)
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeBackTimeout)
 	defer cancel()
-	// The health tracker counts and logs an error, and the lock then expires by itself.
+	// An error needs no handling here: the health tracker counts and logs it, and the lock expires
+	// by itself.
 	_, _ = f.r.runScript(ctx, f.key, releaseScript, []string{suffixBackoff, suffixLock},
 		f.nonce, shared, px, pxat, f.r.channelName(), f.r.changeMessage(f.key))
 }

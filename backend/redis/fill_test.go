@@ -85,7 +85,7 @@ func TestFleet_CallersThatJoinAFlightDoNotReadRedis(t *testing.T) {
 	p.wantCalls(t, 1)
 }
 
-// Prepare leaves a subscription, the loaded script, and the connection that loaded it.
+// After Prepare, the node is subscribed, the script is loaded, and a connection is open.
 func TestPrepare_LeavesNothingToConnectFor(t *testing.T) {
 	s := redistest.Start(t)
 	m := newMember(t, configFor(s))
@@ -263,7 +263,7 @@ func TestForeignValue_IsAMissAndOverwritten(t *testing.T) {
 				t.Fatalf("another node finds %v (%v), want %v", got.Stamp, err, e.Stamp)
 			}
 			counted := name != "lock is a list" && !strings.Contains(name, "floor")
-			if n := errorsOf(t, reg, "foreign"); counted && n == 0 {
+			if n := mustCountErrors(t, reg, "foreign"); counted && n == 0 {
 				t.Error("not counted")
 			}
 		})
@@ -279,8 +279,8 @@ func (validatorFunc) MAC(string, ...string) []byte            { return nil }
 func (validatorFunc) Tell(string) []byte                      { return nil }
 func (validatorFunc) Hear(string, []byte)                     {}
 
-// A genuine entry after more than a million acquisitions is told from a forged one by validating
-// its seal.
+// An entry whose generation is more than a million ahead may be genuine or forged. The backend must
+// accept it only if its seal is valid.
 func TestValue_FarAheadGenerationIsAcceptedIfItValidates(t *testing.T) {
 	s := redistest.Start(t)
 	s.Do("SET", valueKey(), "oo1 "+floorValue(1<<21)+" "+strings.Repeat("ab", 16)+" px=3600000\nsealed", "PX", "3600000")

@@ -20,8 +20,7 @@ import (
 	"orthanc-oauth/internal/netx/netutil"
 )
 
-// The failure reasons that the code refers to. State and the error metric can report further
-// reasons, which appear only in reasonTable.
+// The failure reasons that need a constant. reasonTable has the full list.
 const (
 	reasonOK           = "ok"
 	reasonUnreachable  = "unreachable"
@@ -37,7 +36,7 @@ const (
 	reasonSentinel     = "sentinel"
 	reasonSentinelPort = "sentinelport"
 	reasonPool         = "pool"
-	reasonForeign      = "foreign" // this and reasonLock are only counted, because Redis itself works
+	reasonForeign      = "foreign" // reasonForeign and reasonLock are counted as errors, but do not mark Redis as unhealthy
 	reasonLock         = "lock"
 	reasonOther        = "other"
 )
@@ -217,8 +216,8 @@ func (h *healthTracker) runThroughBreaker(key string, op func() error) error {
 	return err
 }
 
-// countError counts an error without changing the health state. DNS errors and a Sentinel's port
-// are counted under the labels that they have always had, because existing alerts depend on them.
+// countError counts an error without changing the health state. Three reasons are counted under a
+// more general label, because existing alerts depend on those labels.
 func (h *healthTracker) countError(reason string) {
 	switch reason {
 	case reasonName:
@@ -244,8 +243,9 @@ func (h *healthTracker) recordFailure(key string, err error, readsWork bool) {
 	}
 }
 
-// recordResponse records a successful operation. It ends the outage only if reads had been failing.
-// A read-only or full Redis serves reads too, and its state would otherwise flap.
+// recordResponse records a successful operation, which may have been only a read. It ends an outage
+// only if reads had been failing. A read-only or full Redis serves reads throughout its outage, and
+// would otherwise alternate between healthy and unhealthy.
 func (h *healthTracker) recordResponse() {
 	h.mu.Lock()
 	over := h.readsFailed

@@ -139,7 +139,7 @@ func (f faultCase) run(t *testing.T) {
 	if ok || !slices.Contains(strings.Fields(f.reason), reason) {
 		t.Errorf("state %v %q, want %q; log:\n%s", ok, reason, f.reason, log.String())
 	}
-	if errorsOf(t, reg, reason) == 0 {
+	if mustCountErrors(t, reg, reason) == 0 {
 		t.Errorf("%s is not counted", reason)
 	}
 	if n := strings.Count(log.String(), "level=WARN"); n != 1 {
@@ -254,7 +254,7 @@ func TestFault_BrokenConnectionsAreReplacedUnnoticed(t *testing.T) {
 	}
 }
 
-// 200 requests of different keys meet a hung Redis through a pool of 20.
+// Redis hangs while 200 requests for different keys share a pool of 20 connections.
 func TestFault_FullPoolIsNotLoggedAsASecondFault(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -282,7 +282,7 @@ func TestFault_FullPoolIsNotLoggedAsASecondFault(t *testing.T) {
 	if n := strings.Count(log.String(), "level=WARN"); n > 2 {
 		t.Errorf("%d warnings of one fault:\n%s", n, log.String())
 	}
-	if errorsOf(t, reg, "pool") == 0 {
+	if mustCountErrors(t, reg, "pool") == 0 {
 		t.Error("a full pool is not counted")
 	}
 }

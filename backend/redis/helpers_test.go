@@ -179,8 +179,8 @@ func (b *logBuffer) logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(b, &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
-// errorsOf returns the cache errors counted for a reason.
-func errorsOf(t *testing.T, reg *prometheus.Registry, reason string) float64 {
+// mustCountErrors returns the cache errors counted for a reason.
+func mustCountErrors(t *testing.T, reg *prometheus.Registry, reason string) float64 {
 	t.Helper()
 	n, err := countErrors(reg, reason)
 	if err != nil {

@@ -24,11 +24,11 @@ type idleSyscallConn struct {
 
 // withIdleTimeout wraps conn so that it is closed after timeout without a read or a write.
 func withIdleTimeout(conn net.Conn, timeout time.Duration) net.Conn {
-	r := &idleConn{Conn: conn, timeout: timeout, timer: time.AfterFunc(timeout, func() { _ = conn.Close() })}
+	idle := &idleConn{Conn: conn, timeout: timeout, timer: time.AfterFunc(timeout, func() { _ = conn.Close() })}
 	if raw, ok := conn.(syscall.Conn); ok {
-		return idleSyscallConn{r, raw}
+		return idleSyscallConn{idle, raw}
 	}
-	return r
+	return idle
 }
 
 // Read implements net.Conn.

@@ -131,11 +131,12 @@ func isInvalidAddr(addr string) bool {
 func (o Options) newClient(log *slog.Logger) (goredis.UniversalClient, *credentialRefresher) {
 	u := o.universalOptions()
 	if o.TLS != nil {
-		// Options.dial speaks TLS, so the library never uses these settings. It only needs to
-		// see that there are some: otherwise it picks the plain port of a cluster node.
+		// Options.dial performs the TLS handshake, so go-redis never uses this configuration. It
+		// must still be set, because go-redis otherwise connects to the plain port of a cluster
+		// node.
 		u.TLSConfig = &tls.Config{MinVersion: tls.VersionTLS12}
 	}
-	var k *credentialRefresher
+	var refresher *credentialRefresher
 	switch {
 	case o.Credentials == nil:
 	case o.Mode == ModeSentinel:
@@ -144,16 +145,16 @@ func (o Options) newClient(log *slog.Logger) (goredis.UniversalClient, *credenti
 		u.CredentialsProviderContext = o.Credentials
 		u.ConnMaxLifetime = credentialConnLifetime
 	default:
-		k = newCredentialRefresher(o, log)
-		u.StreamingCredentialsProvider = k
+		refresher = newCredentialRefresher(o, log)
+		u.StreamingCredentialsProvider = refresher
 	}
 	switch o.Mode {
 	case ModeSentinel:
-		return goredis.NewFailoverClient(u.Failover()), k
+		return goredis.NewFailoverClient(u.Failover()), refresher
 	case ModeCluster:
-		return goredis.NewClusterClient(u.Cluster()), k
+		return goredis.NewClusterClient(u.Cluster()), refresher
 	default:
-		return goredis.NewClient(u.Simple()), k
+		return goredis.NewClient(u.Simple()), refresher
 	}
 }
 
@@ -178,7 +179,7 @@ func (o Options) universalOptions() *goredis.UniversalOptions {
 		DialTimeout:           o.DialTimeout,
 		ReadTimeout:           o.ReadTimeout,
 		WriteTimeout:          o.ReadTimeout,
-		PoolTimeout:           o.ReadTimeout * 2 / 5, // two waits must end before the operation times out, to tell a full pool from a hung server
+		PoolTimeout:           o.ReadTimeout * 2 / 5, // A wait for the pool and its retry must both end before the operation times out. Otherwise a full pool would look like a hung server.
 		ContextTimeoutEnabled: true,
 		ConnMaxIdleTime:       o.idleTimeout,
 		DialerRetries:         1,
@@ -202,7 +203,7 @@ func (o Options) dial(ctx context.Context, network, addr string) (net.Conn, erro
 	if err != nil {
 		return nil, err
 	}
-	conn = withIdleTimeout(conn, o.idleTimeout+o.idleTimeout/8) // slightly longer, so that go-redis no longer hands the connection out
+	conn = withIdleTimeout(conn, o.idleTimeout+o.idleTimeout/8) // The extra eighth ensures that go-redis stops using the connection before it is closed.
 	if o.TLS == nil {
 		return conn, nil
 	}

@@ -72,7 +72,8 @@ func TestOutage_NodeServesAndAcquiresLocallyWhileRedisHangs(t *testing.T) {
 	})
 }
 
-// During a failover each node would otherwise renew the token for itself.
+// A renewal that is not urgent waits for Redis to return. Otherwise each node would request its own
+// token during every failover.
 func TestOutage_PatientRenewalWaitsForRedis(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
@@ -381,7 +382,7 @@ func TestLock_WithoutAnExpiryIsTakenOver(t *testing.T) {
 		if _, err := m.Fill(t.Context(), key, backend.Want{}, fillWithID(1)); err != nil {
 			t.Errorf("%s: %v", what, err)
 		}
-		if n := errorsOf(t, reg, "lock"); n != 1 {
+		if n := mustCountErrors(t, reg, "lock"); n != 1 {
 			t.Errorf("%s: counted %v times, want once", what, n)
 		}
 		if s.Do("EXISTS", lockKey()) != "0" {
@@ -394,8 +395,8 @@ func TestLock_WithoutAnExpiryIsTakenOver(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	cfg := configFor(s)
 	cfg.Registerer = reg
-	if _, err := newMember(t, cfg).Fill(t.Context(), key, backend.Want{}, fillWithID(1)); err != nil || errorsOf(t, reg, "lock") != 0 {
-		t.Errorf("%v, taken over %v times", err, errorsOf(t, reg, "lock"))
+	if _, err := newMember(t, cfg).Fill(t.Context(), key, backend.Want{}, fillWithID(1)); err != nil || mustCountErrors(t, reg, "lock") != 0 {
+		t.Errorf("%v, taken over %v times", err, mustCountErrors(t, reg, "lock"))
 	}
 }
 

@@ -244,8 +244,8 @@ func startProvider(t testing.TB, delay time.Duration) *httpProvider {
 	return p
 }
 
-// fleetOf starts n processes.
-func fleetOf(t testing.TB, n int, s *redistest.Server, p *httpProvider) []*memberProcess {
+// startProcesses starts n processes.
+func startProcesses(t testing.TB, n int, s *redistest.Server, p *httpProvider) []*memberProcess {
 	t.Helper()
 	fleet := make([]*memberProcess, n)
 	for i := range fleet {
@@ -288,7 +288,7 @@ func keyOf(i int) string { return fmt.Sprintf("%064x", i) }
 // process.
 func TestProcesses_ColdFleetAcquiresOnce(t *testing.T) {
 	s, p := redistest.Start(t), startProvider(t, 100*time.Millisecond)
-	fleet := fleetOf(t, 10, s, p)
+	fleet := startProcesses(t, 10, s, p)
 	runOnAll(t, fleet, childCommand{}) // wait until all processes are running
 	maxCalls := 0
 	for i := range 3 {
@@ -303,7 +303,7 @@ func TestProcesses_ColdFleetAcquiresOnce(t *testing.T) {
 func TestProcesses_SlowProviderGetsOneRequest(t *testing.T) {
 	t.Parallel()
 	s, p := redistest.Start(t), startProvider(t, 8*time.Second)
-	r := runOnAll(t, fleetOf(t, 10, s, p), childCommand{Key: key, Callers: 20})
+	r := runOnAll(t, startProcesses(t, 10, s, p), childCommand{Key: key, Callers: 20})
 	t.Logf("8 s provider: all served after %v", r.Slowest)
 	if n := int(p.calls.Load()); n < 1 || n > 1+r.Unanswered || r.Failed != 0 {
 		t.Fatalf("%d acquisitions with %d processes that Redis left unanswered; %d callers failed: %s", n, r.Unanswered, r.Failed, r.Error)
@@ -315,17 +315,17 @@ func TestProcesses_SlowProviderGetsOneRequest(t *testing.T) {
 func TestProcesses_NextTakesOverFromAKilledHolder(t *testing.T) {
 	t.Parallel()
 	s, p := redistest.Start(t), startProvider(t, time.Minute)
-	fleet := fleetOf(t, 3, s, p)
-	took := takeOver(t, s, p, fleet, key)
+	fleet := startProcesses(t, 3, s, p)
+	took := measureTakeOver(t, s, p, fleet, key)
 	t.Logf("holder killed: the next served after %v", took)
 	if n := p.calls.Load(); n != 2 {
 		t.Fatalf("%d acquisitions, want the lost one and one more", n)
 	}
 }
 
-// takeOver kills the first process while it is acquiring, and returns how long the callers of the
+// measureTakeOver kills the first process while it is acquiring, and returns how long the callers of the
 // other processes then waited.
-func takeOver(t testing.TB, s *redistest.Server, p *httpProvider, fleet []*memberProcess, key string) time.Duration {
+func measureTakeOver(t testing.TB, s *redistest.Server, p *httpProvider, fleet []*memberProcess, key string) time.Duration {
 	t.Helper()
 	before := p.calls.Load()
 	if err := fleet[0].commands.Encode(childCommand{Key: key, Callers: 1}); err != nil {
@@ -346,8 +346,8 @@ func takeOver(t testing.TB, s *redistest.Server, p *httpProvider, fleet []*membe
 	return r.Slowest
 }
 
-// memberMain runs this process as a fleet member, if it was started with childEnv.
-func memberMain() (status int, isMember bool) {
+// runAsMemberIfChild runs this process as a fleet member, if it was started with childEnv.
+func runAsMemberIfChild() (status int, isMember bool) {
 	text := os.Getenv(childEnv)
 	if text == "" {
 		return 0, false

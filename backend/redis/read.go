@@ -54,17 +54,17 @@ type unusableValue struct {
 // also tries to take the lock. It sends this node's floor (delete tombstone) along, in case Redis
 // has lost it.
 func (r *Redis) readAndLock(ctx context.Context, key string, unusable unusableValue, nonce string) (keySnapshot, error) {
-	floor, c, rejectedID := r.local.Floor(key), backend.Rejection{Accepted: true}, ""
+	floor, rejection, rejectedID := r.local.Floor(key), backend.Rejection{Accepted: true}, ""
 	if unusable.want.Refused != nil {
-		c, rejectedID = *unusable.want.Refused, unusable.want.Stale.ID.String()
+		rejection, rejectedID = *unusable.want.Refused, unusable.want.Stale.ID.String()
 	}
-	cooldownKeys := c.PaceKeys()
+	cooldownKeys := rejection.PaceKeys()
 	sent := r.clock.Now()
 	reply, err := r.runScript(ctx, key, readAndLockScript,
 		[]string{suffixValue, suffixBackoff, suffixLock, suffixFloor, cooldownSuffix(cooldownKeys[0]), cooldownSuffix(cooldownKeys[len(cooldownKeys)-1])},
 		stampText(unusable.stamp), nonce, lockTTL.Milliseconds(), maxRawSize, unusable.foreignPrefix,
 		floorText(floor.Gen), max(1, floor.TTL.Milliseconds()),
-		rejectedID, c.Due, c.Confirmed, backend.PaceMargin.Milliseconds(),
+		rejectedID, rejection.Due, rejection.Confirmed, backend.PaceMargin.Milliseconds(),
 		r.channelName(), r.changeMessage(key), genText(r.local.MaxCredible(key)), unusable.hint)
 	if err != nil {
 		return keySnapshot{}, err
@@ -83,45 +83,46 @@ func (r *Redis) parseSnapshot(key string, reply []any, trip time.Duration) (keyS
 	number := func(i int) int64 { n, _ := reply[i].(int64); return n }
 	left := func(i int) time.Duration { return time.Duration(number(i))*time.Millisecond - trip }
 
-	v := keySnapshot{locked: number(4) > 0, serverMillis: number(6), receivedAt: r.clock.Now(), cooldown: left(9)}
+	snapshot := keySnapshot{locked: number(4) > 0, serverMillis: number(6), receivedAt: r.clock.Now(), cooldown: left(9)}
 	if floor := parseFloor(text(7)); r.local.Credible(key, floor) {
 		r.local.Raise(key, backend.Floor{Gen: floor, TTL: left(8)})
 	}
-	r.mergeValue(key, &v, text(0), left(1), number(1) != noExpiry)
+	r.mergeValue(key, &snapshot, text(0), left(1), number(1) != noExpiry)
 	if text(2) != "" {
-		v.refusal = r.parseRefusal(text(2), left(3))
+		snapshot.refusal = r.parseRefusal(text(2), left(3))
 	}
 	switch {
-	case v.locked:
+	case snapshot.locked:
 		r.health.recordWrite()
 		if number(4) == 2 {
 			r.health.countError(reasonLock)
 			r.health.log.Warn("redis lock without expiry found, taking it over", "key", key[:min(8, len(key))])
 		}
 	case number(4) < 0:
-		v.lockErr = replyError(text(5))
-		r.health.recordFailure(key, v.lockErr, true)
+		snapshot.lockErr = replyError(text(5))
+		r.health.recordFailure(key, snapshot.lockErr, true)
 	}
-	return v, nil
+	return snapshot, nil
 }
 
-// mergeValue decodes the stored value into v and merges it into the local store. A value counts as
+// mergeValue decodes the stored value into snapshot and merges it into the local store. A value counts as
 // foreign, and so as a miss, if it is corrupt, was written by another program, or would outlive any
 // token.
-func (r *Redis) mergeValue(key string, v *keySnapshot, raw string, ttl time.Duration, expires bool) {
+func (r *Redis) mergeValue(key string, snapshot *keySnapshot, raw string, ttl time.Duration, expires bool) {
 	if raw == "" {
 		return
 	}
 	e, err := decode([]byte(raw))
 	if err != nil || ttl > backend.MaxTTL || !expires || !r.isGenerationCredible(key, e) {
 		r.health.countError(reasonForeign)
-		v.foreignPrefix = raw[:min(len(raw), stampOffset+stampLen)]
+		snapshot.foreignPrefix = raw[:min(len(raw), stampOffset+stampLen)]
 		return
 	}
-	v.storedStamp, e.TTL = e.Stamp, ttl
-	// The entry cannot be served if this node holds a newer one that Redis has lost.
+	snapshot.storedStamp, e.TTL = e.Stamp, ttl
+	// Serve the stored entry only if the local store accepts it. The store refuses it if, for
+	// example, this node holds a newer entry that Redis has lost.
 	if r.local.Merge(key, e) {
-		v.entry = e
+		snapshot.entry = e
 	} else {
 		r.local.Saw(key, e.Gen)
 	}

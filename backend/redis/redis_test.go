@@ -19,7 +19,7 @@ import (
 
 func TestMain(m *testing.M) {
 	redis.RedirectDriverLog(slog.New(slog.DiscardHandler))
-	if status, isMember := memberMain(); isMember {
+	if status, isMember := runAsMemberIfChild(); isMember {
 		os.Exit(status)
 	}
 	// The parallel tests mostly wait for servers and use little CPU.

@@ -38,7 +38,7 @@ func (r *Redis) ensureRunning(ctx context.Context) error {
 		r.tasks.Go("listen", r.runSubscriber)
 		r.tasks.Go("read", r.runReader)
 		if r.credRefresher != nil {
-			r.tasks.Go("credentials", r.credRefresher.run)
+			r.tasks.Go("credentials", r.credRefresher.reauthenticateLoop)
 		}
 	})
 	return nil
@@ -52,9 +52,9 @@ func (r *Redis) queueReads(keys ...string) {
 	notifyNonBlocking(r.readSignal)
 }
 
-// queueKnownKeys schedules a read of every key for which this node has seen a generation.
-func (r *Redis) queueKnownKeys() {
-	r.queueReads(slices.DeleteFunc(r.allKeys(), func(key string) bool { return r.local.Highest(key) == 0 })...)
+// queueReadsOfSeenKeys schedules a read of every key for which this node has seen a generation.
+func (r *Redis) queueReadsOfSeenKeys() {
+	r.queueReads(slices.DeleteFunc(r.configuredAndHeldKeys(), func(key string) bool { return r.local.Highest(key) == 0 })...)
 }
 
 // runReader performs the queued reads, which fetch other nodes' changes and write back data that
@@ -68,7 +68,7 @@ func (r *Redis) runReader(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-r.health.recovered:
-			r.queueKnownKeys()
+			r.queueReadsOfSeenKeys()
 		case <-tick.C:
 			if key, unhealthy := r.health.lastFailedKey(); unhealthy {
 				r.probeWrite(ctx, key)
@@ -79,19 +79,20 @@ func (r *Redis) runReader(ctx context.Context) {
 			taskgroup.Sleep(ctx, fastPollInterval)
 			r.readQueue.Range(func(key, _ any) bool {
 				r.readQueue.Delete(key)
-				r.syncKey(ctx, key.(string))
+				r.readAndWriteBack(ctx, key.(string))
 				return ctx.Err() == nil
 			})
 		}
 	}
 }
 
-// syncKey reads a key in the background, and writes the local entry back if Redis lacks it.
-func (r *Redis) syncKey(ctx context.Context, key string) {
+// readAndWriteBack reads a key in the background, and writes the local entry back if Redis lacks it.
+func (r *Redis) readAndWriteBack(ctx context.Context, key string) {
 	if v, err := r.readKey(ctx, key); err == nil {
 		r.writeBackLocalEntry(ctx, key, backend.Want{}, v)
 	}
-	// Whether or not there is a new token, any announced replacement is over.
+	// Release the uploads that a rejection hint is holding back. A change of the key means that the
+	// replacement is over, whether or not it produced a token.
 	r.local.Tell(key, backend.Change{Refused: true})
 }
 
@@ -105,7 +106,7 @@ func (r *Redis) probeWrite(ctx context.Context, key string) {
 
 // probeAnyKey calls probeWrite for one of this node's keys, or for a placeholder if it has none.
 func (r *Redis) probeAnyKey(ctx context.Context) {
-	r.probeWrite(ctx, append(r.allKeys(), "probe")[0])
+	r.probeWrite(ctx, append(r.configuredAndHeldKeys(), "probe")[0])
 }
 
 // runSubscriber keeps the node subscribed to the change channel, and resubscribes with a backoff.
@@ -114,7 +115,7 @@ func (r *Redis) runSubscriber(ctx context.Context) {
 		began := r.clock.Now()
 		err := r.subscribeAndReceive(ctx)
 		if r.clock.Now()-began > maxResubscribeDelay {
-			delay = minResubscribeDelay // it worked for a while
+			delay = minResubscribeDelay // The subscription worked for a while, so the backoff starts over.
 		}
 		if reason := classifyError(err); reason == reasonDenied {
 			r.health.countError(reason)
@@ -123,8 +124,8 @@ func (r *Redis) runSubscriber(ctx context.Context) {
 		if !taskgroup.Sleep(ctx, delay/2+rand.N(delay)) {
 			return
 		}
-		// A broken subscription is the first sign of an outage, and the only one until a token has
-		// to be renewed.
+		// A broken subscription may mean an outage. Probe now, because no other operation would
+		// notice the outage until a token has to be renewed.
 		if ok, _, _ := r.health.currentState(); ok {
 			r.probeAnyKey(ctx)
 		}
@@ -164,7 +165,7 @@ func (r *Redis) subscribeAndReceive(ctx context.Context) error {
 func (r *Redis) handleMessage(msg any) {
 	switch m := msg.(type) {
 	case *goredis.Subscription:
-		r.queueKnownKeys() // earlier messages were missed, and Redis may have lost its data
+		r.queueReadsOfSeenKeys() // earlier messages were missed, and Redis may have lost its data
 	case *goredis.Message:
 		key, rest, _ := strings.Cut(m.Payload, " ")
 		switch from, hint, isHint := strings.Cut(rest, " "); {
@@ -186,7 +187,7 @@ func (r *Redis) handleMessage(msg any) {
 // uploads to the same archive wait for the result. It does nothing if the replacement has already
 // arrived.
 func (r *Redis) handleRejectionHint(key, hint string) {
-	want, err := parseHint(hint)
+	want, err := parseRejectionHint(hint)
 	if err != nil {
 		r.health.countError(reasonForeign)
 		return

@@ -9,8 +9,8 @@ import (
 
 // expiryArgs returns the two forms in which the scripts take an expiry: ttl itself, and the time on
 // Redis's clock at which it ends. Both are in milliseconds.
-func (r *Redis) expiryArgs(v keySnapshot, ttl time.Duration) (px, pxat int64) {
-	return ttl.Milliseconds(), v.serverMillis + (r.clock.Now() - v.receivedAt + ttl).Milliseconds()
+func (r *Redis) expiryArgs(snapshot keySnapshot, ttl time.Duration) (px, pxat int64) {
+	return ttl.Milliseconds(), snapshot.serverMillis + (r.clock.Now() - snapshot.receivedAt + ttl).Milliseconds()
 }
 
 // saveResult is the outcome of saveEntry.
@@ -24,8 +24,8 @@ const (
 
 // saveEntry stores e unless Redis holds a newer entry, and releases the lock if nonce holds it. If
 // e replaces a rejected token, it also starts the cooldowns for that rejection.
-func (r *Redis) saveEntry(ctx context.Context, key, nonce string, e backend.Entry, v keySnapshot, rejection *backend.Rejection) (saveResult, error) {
-	px, pxat := r.expiryArgs(v, e.TTL)
+func (r *Redis) saveEntry(ctx context.Context, key, nonce string, e backend.Entry, snapshot keySnapshot, rejection *backend.Rejection) (saveResult, error) {
+	px, pxat := r.expiryArgs(snapshot, e.TTL)
 	suffixes, maxCooldown := []string{suffixValue, suffixBackoff, suffixLock, suffixFloor}, time.Duration(0)
 	if rejection != nil {
 		for _, p := range rejection.PaceKeys() {
@@ -34,7 +34,7 @@ func (r *Redis) saveEntry(ctx context.Context, key, nonce string, e backend.Entr
 		maxCooldown = min(rejection.MaxPause(e.Age+e.TTL), backend.MaxTTL)
 	}
 	reply, err := r.runScript(ctx, key, storeScript, suffixes,
-		nonce, encode(e), px, pxat, v.foreignPrefix, r.channelName(), r.changeMessage(key),
+		nonce, encode(e), px, pxat, snapshot.foreignPrefix, r.channelName(), r.changeMessage(key),
 		e.Age.Milliseconds(), backend.MinPace.Milliseconds(), maxCooldown.Milliseconds(), backend.MaxTTL.Milliseconds(),
 		genText(r.local.MaxCredible(key)))
 	switch reply {
@@ -54,28 +54,30 @@ type pendingCooldown struct {
 	rejection *backend.Rejection
 }
 
-// deferCooldown remembers that e replaced a rejected token and has not reached Redis yet. It does
+// rememberPendingCooldown remembers that e replaced a rejected token and has not reached Redis yet. It does
 // nothing if want reports no rejection.
-func (r *Redis) deferCooldown(key string, want backend.Want, e backend.Entry) {
+func (r *Redis) rememberPendingCooldown(key string, want backend.Want, e backend.Entry) {
 	if want.Refused != nil && !e.IsZero() {
 		r.pendingCooldowns.Store(key, pendingCooldown{e.Stamp, want.Refused})
 	}
 }
 
-// writeBackLocalEntry stores this node's entry in Redis and returns it, if it satisfies want and is
-// newer than the entry in v. This restores tokens that were acquired during an outage, or that
-// Redis lost in a restart, a failover or an eviction. It never restores a deleted token, because
-// the read that produced v has exchanged the floors in both directions.
-func (r *Redis) writeBackLocalEntry(ctx context.Context, key string, want backend.Want, v keySnapshot) (backend.Entry, bool) {
+// writeBackLocalEntry stores this node's entry in Redis and returns it, if that entry satisfies
+// want and is newer than the one in snapshot. This restores tokens that were acquired during an
+// outage, or that Redis lost in a restart, a failover or an eviction.
+//
+// A deleted token is never restored. The read that produced the snapshot also merged Redis's floor
+// into the local store, which removed any deleted entry.
+func (r *Redis) writeBackLocalEntry(ctx context.Context, key string, want backend.Want, snapshot keySnapshot) (backend.Entry, bool) {
 	e, ok := r.localEntry(key, want)
-	if !ok || !e.Newer(v.storedStamp) {
+	if !ok || !e.Newer(snapshot.storedStamp) {
 		return backend.Entry{}, false
 	}
 	var rejection *backend.Rejection
 	if d, ok := r.pendingCooldowns.Load(key); ok && d.(pendingCooldown).stamp == e.Stamp {
 		rejection = d.(pendingCooldown).rejection
 	}
-	stored, err := r.saveEntry(ctx, key, "", e, v, rejection)
+	stored, err := r.saveEntry(ctx, key, "", e, snapshot, rejection)
 	if err != nil {
 		return e, true
 	}
