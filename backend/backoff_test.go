@@ -112,10 +112,10 @@ func TestStore_NewerTokenEndsAProviderDownBackoff(t *testing.T) {
 		age   time.Duration // age of the peer's token; this node's own request failed 10 s ago
 		ends  bool
 	}{
-		"down":                       {ProviderDown, time.Second, true},
-		"down since":                 {ProviderDown, 11 * time.Second, false},
-		"the provider's own":         {ProviderRefused, time.Second, false},
-		"unreachable from this node": {Unreachable, time.Second, false},
+		"down":                            {ProviderDown, time.Second, true},
+		"down, but the token is older":    {ProviderDown, 11 * time.Second, false},
+		"backoff ordered by the provider": {ProviderRefused, time.Second, false},
+		"unreachable from this node":      {Unreachable, time.Second, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := NewStore(NewClock(nil))

@@ -225,9 +225,9 @@ func TestCooldown_TableIsBoundedAndEvictsTheOldest(t *testing.T) {
 		t.Errorf("%d cooldowns, want %d", len(p), maxCooldowns)
 	}
 	if _, ok := p[PaceKey{Server: Server{9, 1}}]; ok {
-		t.Error("an old one is remembered")
+		t.Error("the oldest cooldown was not evicted")
 	}
 	if _, ok := p[PaceKey{Server: Server{10, 1}}]; !ok {
-		t.Error("a younger one is forgotten")
+		t.Error("a newer cooldown was evicted")
 	}
 }

@@ -49,9 +49,9 @@ func TestAcquire_ReturnsAnEntryThatArrivedMeanwhile(t *testing.T) {
 	first := s.mustAcquire(t, Want{}, 1)
 	second := s.mustAcquire(t, rejectedBy(first.Stamp, 'x'), 2)
 	for name, want := range map[string]Want{
-		"for a rejection": rejectedBy(first.Stamp, 'x'), // its cooldown is running
-		"for a refresh":   {Stale: first.Stamp},
-		"for a cold one":  {},
+		"for a rejection":              rejectedBy(first.Stamp, 'x'), // its cooldown is running
+		"for a refresh":                {Stale: first.Stamp},
+		"for a caller without a token": {},
 	} {
 		e, err := s.Acquire(t.Context(), testKey, want, func(context.Context) (Seal, error) {
 			t.Errorf("%s: asked the provider", name)
@@ -67,11 +67,11 @@ func TestAcquire_ReturnsAnEntryThatArrivedMeanwhile(t *testing.T) {
 // The generation is chosen after the provider has responded.
 func TestAdmit_AssignsAGenerationAboveAllKnownOnes(t *testing.T) {
 	for name, meanwhile := range map[string]func(s *Store){
-		"the floor rises":             func(s *Store) { s.Raise(testKey, Floor{Gen: 40, TTL: time.Hour}) },
-		"a deletion":                  func(s *Store) { s.Saw(testKey, 40); s.Delete(testKey) },
-		"a higher generation is seen": func(s *Store) { s.Saw(testKey, 40) },
-		"another one is there":        func(s *Store) { s.Merge(testKey, makeEntry(40, 40, time.Hour)) },
-		"what is stale is newer":      func(*Store) {},
+		"the floor rises":                   func(s *Store) { s.Raise(testKey, Floor{Gen: 40, TTL: time.Hour}) },
+		"a deletion":                        func(s *Store) { s.Saw(testKey, 40); s.Delete(testKey) },
+		"a higher generation is seen":       func(s *Store) { s.Saw(testKey, 40) },
+		"another entry has arrived":         func(s *Store) { s.Merge(testKey, makeEntry(40, 40, time.Hour)) },
+		"the caller's stale stamp is newer": func(*Store) {},
 	} {
 		s := NewStore(NewClock(nil))
 		s.Merge(testKey, makeEntry(1, 1, time.Hour))
@@ -161,7 +161,7 @@ func TestStore_LastGenerationIsNotPassed(t *testing.T) {
 			t.Errorf("%s: %v, want a refusal with a backoff", name, err)
 		}
 		if e, ok := s.Get(testKey); !ok || e.ID != (ID{6}) {
-			t.Errorf("%s: holds %v, want what was there", name, e.Stamp)
+			t.Errorf("%s: holds %v, want the previous entry", name, e.Stamp)
 		}
 		s.update(testKey, func(r *keyState, _ time.Duration) { r.backoff.Succeeded() })
 	}
@@ -175,7 +175,7 @@ func TestStore_LastGenerationIsNotPassed(t *testing.T) {
 }
 
 // Fill starts flights until one satisfies the caller, which could go on forever at MaxGen.
-func TestMemory_LastGenerationDoesNotBecomeALoop(t *testing.T) {
+func TestMemory_FillDoesNotLoopAtTheLastGeneration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMemory(NewClock(nil))
 		m.store.Saw(testKey, MaxGen)
@@ -240,15 +240,15 @@ func TestWaiter_RetriesIfTheJoinedFlightServedAnotherWant(t *testing.T) {
 		own  bool
 		ends bool
 	}{
-		{"something newer", mine, makeEntry(6, 6, 0), nil, false, true},
-		{"the same bytes", mine, makeEntry(6, 5, 0), nil, false, false},
-		{"what the refresh takes", Want{Stale: mine.Stale}, makeEntry(6, 5, 0), nil, false, true},
-		{"what has been deleted since", Want{}, makeEntry(3, 3, 0), nil, false, false},
-		{"deleted, of its own flight", Want{}, makeEntry(3, 3, 0), nil, true, false},
+		{"a newer entry", mine, makeEntry(6, 6, 0), nil, false, true},
+		{"the same token", mine, makeEntry(6, 5, 0), nil, false, false},
+		{"an entry that satisfies a refresh", Want{Stale: mine.Stale}, makeEntry(6, 5, 0), nil, false, true},
+		{"an entry that was deleted since", Want{}, makeEntry(3, 3, 0), nil, false, false},
+		{"a deleted entry from its own flight", Want{}, makeEntry(3, 3, 0), nil, true, false},
 		{"a refusal", Want{}, Entry{}, fmt.Errorf("fill: %w", &Refusal{}), true, true},
 		{"a refusal of a flight that had begun before", Want{}, Entry{}, fmt.Errorf("fill: %w", &Refusal{}), false, false},
-		{"the end of its own flight's time", Want{}, Entry{}, context.DeadlineExceeded, true, true},
-		{"the end of an older flight's time", Want{}, Entry{}, context.DeadlineExceeded, false, false},
+		{"timeout of its own flight", Want{}, Entry{}, context.DeadlineExceeded, true, true},
+		{"timeout of an older flight", Want{}, Entry{}, context.DeadlineExceeded, false, false},
 		{"any other error", mine, Entry{}, ErrClosed, false, true},
 		{"its own cooldown", mine, Entry{}, ownCooldown, true, true},
 		{"its own flight's cooldown, for another archive", mine, Entry{}, other, true, true},
@@ -263,7 +263,7 @@ func TestWaiter_RetriesIfTheJoinedFlightServedAnotherWant(t *testing.T) {
 	}
 	q := waiter{store: s, key: testKey}
 	if q.acceptsResult(Entry{}, &Refusal{}, false) || !q.acceptsResult(Entry{}, &Refusal{}, false) {
-		t.Error("the refusal of a second flight, which has begun since, is an answer")
+		t.Error("the refusal of a flight that began after the call was not accepted as final")
 	}
 }
 
@@ -305,7 +305,7 @@ func TestAsk_ErrAloneReachesOnlyPatientCallers(t *testing.T) {
 		for range 2 {
 			go func() {
 				if _, err := request(Want{Stale: first.Stamp, Patient: true}); !errors.Is(err, ErrAlone) {
-					t.Errorf("the patient got %v", err)
+					t.Errorf("the patient caller got %v", err)
 				}
 			}()
 		}

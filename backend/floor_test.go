@@ -9,16 +9,16 @@ func TestFloor_CoversEveryIDOfAGenerationForMaxTTL(t *testing.T) {
 	clock := newManualClock()
 	s := NewStore(clock.Clock)
 	if s.Delete(testKey) {
-		t.Error("deleted something where there was nothing")
+		t.Error("Delete reported an entry in an empty store")
 	}
 	s.Merge(testKey, makeEntry(3, 9, time.Hour))
 	if !s.Delete(testKey) {
-		t.Error("deleted nothing")
+		t.Error("Delete reported no entry")
 	}
 	clock.advance(MaxTTL - time.Minute)
 	for _, e := range []Entry{makeEntry(3, 9, time.Hour), makeEntry(3, 200, time.Hour), makeEntry(2, 1, time.Hour)} {
 		if s.Merge(testKey, e) {
-			t.Errorf("took %v in, at or below a floor of 3", e.Stamp)
+			t.Errorf("accepted %v, at or below a floor of 3", e.Stamp)
 		}
 	}
 	if f := s.Floor(testKey); f.Gen != 3 || f.TTL > time.Minute {
@@ -29,7 +29,7 @@ func TestFloor_CoversEveryIDOfAGenerationForMaxTTL(t *testing.T) {
 		t.Errorf("floor %+v is kept longer than any entry below it can live", f)
 	}
 	if !s.Merge(testKey, makeEntry(3, 9, time.Hour)) {
-		t.Error("forbidden by a floor that is no more")
+		t.Error("an expired floor still blocks an entry")
 	}
 }
 

@@ -209,7 +209,7 @@ func TestStore_RepeatedTokenKeepsTheLaterExpiry(t *testing.T) {
 	}
 	s.Merge(testKey, makeEntry(3, 3, time.Minute))
 	if e, _ := s.Get(testKey); e.TTL > time.Minute {
-		t.Fatalf("other bytes have %v left of a minute", e.TTL)
+		t.Fatalf("a different token with a TTL of one minute has %v left", e.TTL)
 	}
 }
 
@@ -280,7 +280,7 @@ func TestStore_BoundsKeys(t *testing.T) {
 	}
 }
 
-func TestStore_AgeIsTheLongestKnownAndGrows(t *testing.T) {
+func TestStore_KeepsTheHighestKnownAge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewStore(NewClock(nil))
 		s.Merge(testKey, withAge(makeEntry(1, 1, time.Hour), time.Minute))
@@ -332,13 +332,13 @@ func TestWatch_ReportsNewerEntriesAndHigherFloors(t *testing.T) {
 		{"the same again, with a longer life", func() { s.Merge(testKey, makeEntry(2, 2, 2*time.Hour)) }, 0, 0, 99},
 		{"an older one", func() { s.Merge(testKey, makeEntry(1, 1, time.Hour)) }, 0, 0, 99},
 		{"the same generation, a greater id", func() { s.Merge(testKey, makeEntry(2, 3, time.Hour)) }, 2, 3, 0},
-		{"the same bytes again", func() { s.Merge(testKey, makeEntry(3, 3, time.Hour)) }, 3, 3, 0},
+		{"the same token again", func() { s.Merge(testKey, makeEntry(3, 3, time.Hour)) }, 3, 3, 0},
 		{"an acquisition", func() { s.mustAcquire(t, Want{Stale: Stamp{Gen: 3, ID: ID{3}}}, 4) }, 4, 4, 0},
-		{"what was set", func() { _ = s.Set(testKey, []byte("x"), time.Hour) }, 5, 0, 0},
+		{"an entry stored with Set", func() { _ = s.Set(testKey, []byte("x"), time.Hour) }, 5, 0, 0},
 		{"a floor below it", func() { s.Raise(testKey, Floor{Gen: 4, TTL: time.Hour}) }, 5, 0, 4},
 		{"the same floor", func() { s.Raise(testKey, Floor{Gen: 4, TTL: 2 * time.Hour}) }, 0, 0, 99},
 		{"a deletion", func() { s.Delete(testKey) }, 0, 0, 5},
-		{"what lies below the floor", func() { s.Merge(testKey, makeEntry(5, 200, time.Hour)) }, 0, 0, 99},
+		{"an entry below the floor", func() { s.Merge(testKey, makeEntry(5, 200, time.Hour)) }, 0, 0, 99},
 		{"reads", func() { s.Get(testKey); s.Backoff(testKey); s.Paced(testKey, Want{}); s.Saw(testKey, 9) }, 0, 0, 99},
 		{"the next one", func() { s.Merge(testKey, makeEntry(10, 10, time.Hour)) }, 10, 10, 5},
 	} {

@@ -37,23 +37,23 @@ func checkAddrs(want func(i int) string, nodes ...*Cluster) error {
 
 func TestAddress_IsTheOneThatPeersReachAndNotTheBridge(t *testing.T) {
 	for name, change := range map[string]func(fleet *testFleet, c *Config){
-		"named among the peers":    func(*testFleet, *Config) {},
-		"by the way to the others": func(_ *testFleet, c *Config) { c.Peers = []string{publicIP(0)} },
-		"by a name": func(fleet *testFleet, c *Config) {
+		"own address is in the peer list":  func(*testFleet, *Config) {},
+		"chosen by the route to the peers": func(_ *testFleet, c *Config) { c.Peers = []string{publicIP(0)} },
+		"peers given by name": func(fleet *testFleet, c *Config) {
 			fleet.net.SetDNS("fleet.example", publicIP(0), publicIP(1), publicIP(2))
 			c.Peers = []string{"fleet.example"}
 		},
-		"by names of which each leads to the bridge as well": func(fleet *testFleet, c *Config) {
+		"each peer name also resolves to the bridge": func(fleet *testFleet, c *Config) {
 			fleet.net.SetDNS("a.example", docker0, publicIP(0))
 			fleet.net.SetDNS("b.example", docker0, publicIP(1))
 			c.Peers = []string{"a.example", "b.example"}
 		},
-		"of those that AllowedCIDRs have": func(fleet *testFleet, c *Config) {
+		"chosen by AllowedCIDRs": func(fleet *testFleet, c *Config) {
 			fleet.net.SetDNS("late.example")
 			c.Peers, c.AllowedCIDRs = []string{"late.example"}, []netip.Prefix{netip.MustParsePrefix("141.14.0.0/16")}
 			time.AfterFunc(2*time.Second, func() { fleet.net.SetDNS("late.example", publicIP(0), publicIP(1)) })
 		},
-		"by a name that is known late": func(fleet *testFleet, c *Config) {
+		"peer name resolves late": func(fleet *testFleet, c *Config) {
 			fleet.net.SetDNS("late.example")
 			c.Peers = []string{"late.example"}
 			time.AfterFunc(2*time.Second, func() { fleet.net.SetDNS("late.example", publicIP(0), publicIP(1)) })
@@ -92,10 +92,10 @@ func TestAddress_ThatIsWrongIsNoticed(t *testing.T) {
 	}{
 		// Each node either sees the others at its own address, or learns from them that its address
 		// is wrong.
-		"all at the bridge": {[]string{docker0, docker0, docker0}, [3]string{docker0 + ":7946", docker0 + ":7946", docker0 + ":7946"}},
-		"two at one":        {[]string{"", publicIP(1), ""}, [3]string{"", "", ""}},
-		"one at another's":  {[]string{"", "", publicIP(1)}, [3]string{`"node-2" advertises the address 141.14.1.2:7946`, "own address", `cannot connect to this instance at 141.14.1.2:7946`}},
-		"one nowhere":       {[]string{"", "", "192.0.2.9"}, [3]string{"192.0.2.9:7946", "192.0.2.9:7946", "cannot connect to this instance at 192.0.2.9:7946"}},
+		"all advertise the bridge address":   {[]string{docker0, docker0, docker0}, [3]string{docker0 + ":7946", docker0 + ":7946", docker0 + ":7946"}},
+		"one advertises its correct address": {[]string{"", publicIP(1), ""}, [3]string{"", "", ""}},
+		"one advertises another's address":   {[]string{"", "", publicIP(1)}, [3]string{`"node-2" advertises the address 141.14.1.2:7946`, "own address", `cannot connect to this instance at 141.14.1.2:7946`}},
+		"one advertises an unused address":   {[]string{"", "", "192.0.2.9"}, [3]string{"192.0.2.9:7946", "192.0.2.9:7946", "cannot connect to this instance at 192.0.2.9:7946"}},
 	} {
 		// Over a slow link, a member is contacted before gossip has delivered its advertised
 		// address.
@@ -172,7 +172,7 @@ func TestAddress_ReportOfAWrongAddressOutlastsTheReportersMembership(t *testing.
 			r.noteResponse(reporter, "141.14.1.3")
 			time.Sleep(pingRetryInterval)
 			if due, _ := r.takeMembersDueForPing(alone); len(due) != 1 {
-				t.Fatalf("%d members are due for a call, want the reporter", len(due))
+				t.Fatalf("%d members are due for a ping, want the reporter", len(due))
 			}
 		}
 		time.Sleep(evidenceRetention)

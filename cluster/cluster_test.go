@@ -81,7 +81,7 @@ func TestHandler_PanicIsAnErrorOfOneRequest(t *testing.T) {
 			t.Errorf("want the panic in the log, but not its value:\n%s", log.String())
 		}
 		if code, err := status("/abort"); err == nil {
-			t.Errorf("an answer broken off: %d", code)
+			t.Errorf("aborted response: status %d", code)
 		}
 		if err := nodes[0].Ping(t.Context(), nodes[1].Self()); err != nil {
 			t.Error(err)
@@ -117,10 +117,10 @@ func TestDo_BodiesAreBoundedBothWays(t *testing.T) {
 			return resp.StatusCode, got, err
 		}
 		if code, _, _ := send(MaxBody + 1); code != http.StatusRequestEntityTooLarge {
-			t.Errorf("a body too long: %d", code)
+			t.Errorf("oversized request body: status %d", code)
 		}
 		if code, n, err := send(MaxBody); code != http.StatusOK || !errors.As(err, new(*http.MaxBytesError)) || n > MaxBody {
-			t.Errorf("an answer too long: %d, %d bytes, %v", code, n, err)
+			t.Errorf("oversized response: status %d, %d bytes, %v", code, n, err)
 		}
 	})
 }

@@ -48,14 +48,14 @@ func TestUnauthenticatedConns_DoNotLockOutAPeerAtTheSameAddress(t *testing.T) {
 			n := len(pending.all)
 			pending.mu.Unlock()
 			if n > maxUnauthenticatedPerAddr {
-				t.Fatalf("%d strangers of one address", n)
+				t.Fatalf("%d unauthenticated connections from one address", n)
 			}
 			if n >= maxUnauthenticatedPerAddr-1 { // the fresh dial has just freed its slot
 				full++
 			}
 		}
 		if failed > 2 || full < 10 {
-			t.Errorf("%d of 20 fresh dials failed, the strangers were at their bound %d times", failed, full)
+			t.Errorf("%d of 20 new dials failed; the unauthenticated connections were at their limit %d times", failed, full)
 		}
 	})
 }
@@ -100,18 +100,18 @@ func TestUnauthenticatedConns_EvictTheOldestFromTheSameAddress(t *testing.T) {
 		}
 	}
 	if _, evicted := add(0); evicted != first {
-		t.Fatal("not the oldest of the address")
+		t.Fatal("did not evict the oldest connection from the address")
 	}
 	for i := 1; len(s.all) < maxUnauthenticated; i++ {
 		add(i)
 	}
 	mine, _ := s.oldestFrom(at(3)), 0
 	if _, evicted := add(3); evicted != mine {
-		t.Fatal("full: not the oldest of the newcomer's address")
+		t.Fatal("at the total limit: did not evict the oldest connection from the new one's address")
 	}
 	busiest := s.oldestFrom(at(0))
 	if _, evicted := add(999); evicted != busiest {
-		t.Fatal("full: not of the busiest address")
+		t.Fatal("at the total limit: did not evict from the busiest address")
 	}
 	if len(s.all) != maxUnauthenticated {
 		t.Fatalf("%d strangers", len(s.all))
@@ -139,13 +139,13 @@ func TestPeerConns_AreBoundedPerPeerAndReleased(t *testing.T) {
 		t.Fatal("admitted above the bound")
 	}
 	if !admit(&trackedConn{epoch: 1}, "b") {
-		t.Fatal("one peer keeps another out")
+		t.Fatal("one peer's connections locked another peer out")
 	}
 	if !admit(&trackedConn{epoch: 1, from: netip.MustParseAddr("10.0.0.1")}, "a") {
-		t.Fatal("who takes a peer's id keeps it out")
+		t.Fatal("an impostor with a peer's id locked that peer out")
 	}
 	if n := len(h.olderThan(1)); n != maxInboundPerPeer {
-		t.Fatalf("%d of an older ring", n)
+		t.Fatalf("%d connections of an older keyring", n)
 	}
 	for _, w := range list {
 		h.release(w)
@@ -165,9 +165,9 @@ func TestPeerConns_EvictFromTheBusiestAddress(t *testing.T) {
 	}
 	evict, ok := h.admit(&trackedConn{from: peer}, "another")
 	if !ok || evict == nil || evict.from != rogue || h.total != maxInboundTotal {
-		t.Errorf("admitted %v, %v has to go, %d are there", ok, evict, h.total)
+		t.Errorf("admitted %v, evicted %v, %d connections in total", ok, evict, h.total)
 	}
 	if len(h.byPeer[peerConnKey{"peer", peer}]) != 1 {
-		t.Error("a peer had to go for the thief")
+		t.Error("a genuine peer was evicted for the attacker")
 	}
 }

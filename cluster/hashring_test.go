@@ -40,7 +40,7 @@ func idsOf(members []Member) []string {
 	return list
 }
 
-func TestOrder_IsThatOfGroupcacheWithExclusions(t *testing.T) {
+func TestOrder_MatchesGroupcacheAsOwnersAreRemoved(t *testing.T) {
 	for _, n := range []int{1, 2, 3, 10, 20} {
 		ids := make([]string, n)
 		for i := range ids {
@@ -113,9 +113,9 @@ func TestOrder_ProvenMembersPrecedeThoseWithAllKeys(t *testing.T) {
 	}
 }
 
-func TestOrder_NoMemberNoKeyIsHarmless(t *testing.T) {
+func TestOrder_HandlesAnEmptyRingAndAnEmptyKey(t *testing.T) {
 	if got := newHashRing(nil).preferenceList("x"); len(got) != 0 {
-		t.Fatalf("order of nobody: %v", got)
+		t.Fatalf("order of an empty ring: %v", got)
 	}
 	if got := newHashRing(membersOf([]string{newID()})).preferenceList(""); len(got) != 1 {
 		t.Fatalf("order of the empty key: %v", got)

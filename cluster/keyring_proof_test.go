@@ -103,14 +103,14 @@ func TestProof_ClientWithOnlyACertificateGetsNoResponse(t *testing.T) {
 					t.Errorf("%s: answered %q", protocol, got)
 				}
 				if d := time.Since(start); d > handshakeTimeout {
-					t.Errorf("%s: listened to for %v", protocol, d)
+					t.Errorf("%s: the connection stayed open for %v", protocol, d)
 				}
 			}
 		}
 		silent := host.dial(nodes[0].Addr(), alpnHTTP)
 		start := time.Now()
 		if got, _ := io.ReadAll(silent); len(got) > 0 || time.Since(start) > handshakeTimeout {
-			t.Errorf("silence was answered %q after %v", got, time.Since(start))
+			t.Errorf("a client that sent no proof received %q after %v", got, time.Since(start))
 		}
 		synctest.Wait()
 		if s := nodes[0].Status().Refused; s["refused server key"] != 6 || s["refused server timeout"] != 1 {
@@ -149,13 +149,13 @@ func TestProof_ServerWithOnlyACertificateGetsNoRequest(t *testing.T) {
 			start := time.Now()
 			if resp, err := c.Do(req, Member{ID: newID(), Addr: addr}); err == nil {
 				_ = resp.Body.Close()
-				t.Errorf("%s: taken for an instance", name)
+				t.Errorf("%s: accepted as an instance", name)
 			}
 			if d := time.Since(start); d > handshakeTimeout+time.Second {
 				t.Errorf("%s: waited for %v", name, d)
 			}
 			if n := <-bytesReceived; n != proofSize {
-				t.Errorf("%s: told %d bytes", name, n)
+				t.Errorf("%s: received %d bytes", name, n)
 			}
 		}
 		if s := c.Status().Refused; s["refused client key"] != 3 || s["refused client timeout"] != 1 {
@@ -188,7 +188,7 @@ func TestProof_CannotBeRelayedToAnotherSession(t *testing.T) {
 		to := nodes[1].Self()
 		to.Addr = addr
 		if err := nodes[0].Ping(t.Context(), to); !errors.Is(err, errWrongKey) {
-			t.Errorf("a proof handed on: %v", err)
+			t.Errorf("relayed proof: %v", err)
 		}
 		if got := <-answered; strings.Trim(string(got), "\x00") != "" {
 			t.Errorf("answered %q", got)
@@ -207,7 +207,7 @@ func TestProof_AnotherSecretUnderTheSameCAIsCountedOnBothSides(t *testing.T) {
 		waitFor(t, 5*time.Second, func() error { return checkMemberCount(2, nodes...) })
 		time.Sleep(time.Minute)
 		if s := wrong.Status(); s.Joined || s.Refused["refused client key"] == 0 || s.JoinError == "" {
-			t.Errorf("the stranger: %+v", s)
+			t.Errorf("the node with the wrong secret: %+v", s)
 		}
 		if s := nodes[0].Status(); s.Refused["refused server key"] == 0 {
 			t.Errorf("the member: %+v", s.Refused)
@@ -246,7 +246,7 @@ func TestProof_CostsOneRoundTripOfADial(t *testing.T) {
 					t.Errorf("a ping over a new connection took %v, want %v", took, tt.want+rtt)
 				}
 				if got := nodes[0].RTT(nodes[1].Self().ID); got != rtt {
-					t.Errorf("round trip taken for %v", got)
+					t.Errorf("the round trip was measured as %v", got)
 				}
 			})
 		})

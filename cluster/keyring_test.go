@@ -32,7 +32,7 @@ func TestKey_AnotherSecretNeverJoinsAndIsCountedOnBothSides(t *testing.T) {
 		}
 		for _, c := range []*Cluster{wrong, other} {
 			if s := c.Status(); s.Joined || s.Refused["refused client key"] == 0 || s.JoinError == "" {
-				t.Errorf("the stranger: %+v", s)
+				t.Errorf("the node with the wrong secret: %+v", s)
 			}
 		}
 		if s := nodes[0].Status(); s.Refused["refused server key"] == 0 {

@@ -118,7 +118,7 @@ func TestMemberLimit_BoundsInventedMembersAndLogsOnce(t *testing.T) {
 			t.Errorf("%d counted, want %d", got, want)
 		}
 		if c.Status().Refused["refused member limit"] == 0 {
-			t.Error("status does not tell")
+			t.Error("Status does not show the refused members")
 		}
 		if n := log.count("member limit reached"); n != 1 {
 			t.Errorf("%d lines of log:\n%s", n, log.String())
@@ -146,10 +146,10 @@ func TestMemberLimit_AdmitsMembersWithACredential(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		if n := len(c.Members()); n != maxMembers {
-			t.Fatalf("%d members, want the crowd", n)
+			t.Fatalf("%d members, want all invented ones", n)
 		}
 		if n := len(c.Order(testKey(1))); n != 1+maxMembers/2-1 {
-			t.Errorf("%d in the order, want this node and those who say all", n)
+			t.Errorf("%d in the order, want this node and the members that set AllKeys", n)
 		}
 		others := []*Cluster{fleet.startNode(1), fleet.startNode(2)}
 		waitFor(t, time.Minute, func() error {
@@ -157,7 +157,7 @@ func TestMemberLimit_AdmitsMembersWithACredential(t *testing.T) {
 				order := node.Order(testKey(1))
 				for i := range 3 {
 					if len(order) < 3 || !order[i].Proven(testKey(1)) {
-						return fmt.Errorf("%s: %d is none of ours", node.Self().Name, i)
+						return fmt.Errorf("%s: position %d of the order is not a real member", node.Self().Name, i)
 					}
 				}
 			}

@@ -45,11 +45,11 @@ func TestMeta_NeverOutgrowsItsBound(t *testing.T) {
 		}
 		for i, b := range manyProofs(n) {
 			if got.hasProof(b) != (i < maxCredentialProofs) {
-				t.Fatalf("%d keys: shows the wrong badges", n)
+				t.Fatalf("%d keys: announces the wrong credential proofs", n)
 			}
 		}
 		if got.hasProof(credentialProof{255}) {
-			t.Fatalf("%d keys: shows what it has not", n)
+			t.Fatalf("%d keys: announces a proof that it does not have", n)
 		}
 	}
 }
@@ -85,12 +85,12 @@ func TestSetNote_ReachesAll(t *testing.T) {
 		time.Sleep(time.Minute)
 		for _, note := range []string{"one", "two", ""} {
 			if !all[0].SetNote(note) || all[0].SetNote(note) {
-				t.Errorf("%q is no news, or news twice", note)
+				t.Errorf("SetNote(%q) must report a change the first time only", note)
 			}
 			for range 100 { // Notes may all change at once, which must not make every node ping every other.
 				time.Sleep(100 * time.Millisecond)
 				if all[1].table.isVerifying(all[0].Self().ID) {
-					t.Errorf("a member is asked for its note")
+					t.Errorf("a changed note caused a ping")
 				}
 			}
 			for _, c := range all {
@@ -106,17 +106,17 @@ func TestSetNote_ReachesAll(t *testing.T) {
 
 func TestMeta_RefusesMalformedInput(t *testing.T) {
 	for name, b := range map[string][]byte{
-		"nothing":               {},
-		"another version":       {9, 1, 2, 1, 1},
-		"a length cut short":    {1, 1},
-		"a field cut short":     {1, 1, 200, 1},
-		"no protocol":           {1},
-		"protocol 2 to 1":       {1, 1, 2, 2, 1},
-		"protocol 0":            {1, 1, 2, 0, 1},
-		"half a badge":          {1, 1, 2, 1, 1, 3, 2, 1, 1},
-		"half a fingerprint":    {1, 1, 2, 1, 1, 2, 2, 1, 1},
-		"65 badges":             append([]byte{1, 1, 2, 1, 1, 3, 0x84, 0x02}, make([]byte, 65*4)...),
-		"longer than its bound": make([]byte, maxMetaBytes+1),
+		"nothing":                    {},
+		"another version":            {9, 1, 2, 1, 1},
+		"a length cut short":         {1, 1},
+		"a field cut short":          {1, 1, 200, 1},
+		"no protocol":                {1},
+		"protocol 2 to 1":            {1, 1, 2, 2, 1},
+		"protocol 0":                 {1, 1, 2, 0, 1},
+		"truncated credential proof": {1, 1, 2, 1, 1, 3, 2, 1, 1},
+		"truncated fingerprint":      {1, 1, 2, 1, 1, 2, 2, 1, 1},
+		"65 badges":                  append([]byte{1, 1, 2, 1, 1, 3, 0x84, 0x02}, make([]byte, 65*4)...),
+		"longer than its bound":      make([]byte, maxMetaBytes+1),
 	} {
 		if m, err := decodeMeta(b); err == nil {
 			t.Errorf("%s: %+v", name, m)
@@ -139,7 +139,7 @@ func FuzzDecodeMeta(f *testing.F) {
 			t.Fatalf("%d bytes", len(again))
 		}
 		if n, err := decodeMeta(again); err != nil || !bytes.Equal(n.encode(), again) {
-			t.Fatalf("%+v does not survive: %v", m, err)
+			t.Fatalf("%+v does not survive a round trip: %v", m, err)
 		}
 	})
 }

@@ -75,11 +75,11 @@ func TestPacket_SenderKeysAreBoundedAndDerivedOnlyForPeers(t *testing.T) {
 	for range 3 * maxSenderKeys {
 		outsider.sender = senderOf(newID())
 		if _, err := s.openPacket(nil, outsider.sealPacket([]byte("\x00ping"))); err == nil {
-			t.Fatal("a stranger's packet opens")
+			t.Fatal("a packet with the wrong secret was decrypted")
 		}
 	}
 	if n := len(s.senderKeys.keys); n > 0 {
-		t.Errorf("%d keys made for strangers", n)
+		t.Errorf("%d keys derived for senders with the wrong secret", n)
 	}
 	for range 3 * maxSenderKeys {
 		if _, err := s.openPacket(nil, packetOnlyKeyring(t, testSecret(1)).sealPacket([]byte("\x00ping"))); err != nil {
@@ -140,7 +140,7 @@ func BenchmarkPacket(b *testing.B) {
 		sealed := outsider.sealPacket(plain)
 		for b.Loop() {
 			if _, err := s.openPacket(scratch, sealed); err == nil {
-				b.Fatal("a stranger's packet opens")
+				b.Fatal("a packet with the wrong secret was decrypted")
 			}
 		}
 	})
@@ -174,7 +174,7 @@ func TestValidatePacket(t *testing.T) {
 		{"encrypted", []byte{10, 1}, false},
 		{"labelled", []byte{244, 1, 1}, false},
 		{"two checksums", []byte{msgCRC, 1, 2, 3, 4, msgCRC, 1, 2, 3, 4, msgPing, 1}, false},
-		{"nothing in a compound's part", compound("\x04a", ""), false},
+		{"empty part in a compound", compound("\x04a", ""), false},
 		{"compound cut in its lengths", []byte{msgCompound, 9, 0, 1}, false},
 		{"compound cut in its parts", []byte{msgCompound, 1, 0, 9, 4}, false},
 	}

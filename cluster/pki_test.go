@@ -149,7 +149,7 @@ func TestPKI_KeepsRealTimeAndReadsRenewedFiles(t *testing.T) {
 }
 
 // With an operator's PKI, the certificate does not show a node that it has dialled itself.
-func TestPKI_JoinedIsAnotherInstance(t *testing.T) {
+func TestPKI_ReachingItselfDoesNotCountAsJoined(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fleet := newTestFleet(t)
 		pki := newTestCA(t).issueNodeCert(time.Hour)
@@ -237,16 +237,16 @@ func TestPKI_NewAndSetSecretsRequireThePeerName(t *testing.T) {
 		carried  []string
 		wrong    error
 	}{
-		"none demanded":   {"", nil, ErrNoPeerName},
-		"an address":      {"10.0.0.1", []string{"10.0.0.1"}, errAny},
-		"a pattern":       {"*.pacs.example", []string{"One.Pacs.Example"}, nil},
-		"too deep":        {"*.pacs.example", []string{"a.one.pacs.example"}, errCertificate},
-		"a wildcard's":    {"one.pacs.example", []string{"*.pacs.example"}, errCertificate},
-		"another name":    {"one.pacs.example", []string{"two.pacs.example"}, errCertificate},
-		"no name":         {"one.pacs.example", nil, errCertificate},
-		"one of several":  {"one.pacs.example", []string{"two.pacs.example", "one.pacs.example"}, nil},
-		"a URL":           {"https://one.pacs.example", []string{"one.pacs.example"}, errAny},
-		"a star in front": {"*pacs.example", []string{"1pacs.example"}, errAny},
+		"no PeerName configured":      {"", nil, ErrNoPeerName},
+		"an address":                  {"10.0.0.1", []string{"10.0.0.1"}, errAny},
+		"a pattern":                   {"*.pacs.example", []string{"One.Pacs.Example"}, nil},
+		"too deep":                    {"*.pacs.example", []string{"a.one.pacs.example"}, errCertificate},
+		"wildcard in the certificate": {"one.pacs.example", []string{"*.pacs.example"}, errCertificate},
+		"another name":                {"one.pacs.example", []string{"two.pacs.example"}, errCertificate},
+		"no name":                     {"one.pacs.example", nil, errCertificate},
+		"one of several":              {"one.pacs.example", []string{"two.pacs.example", "one.pacs.example"}, nil},
+		"a URL":                       {"https://one.pacs.example", []string{"one.pacs.example"}, errAny},
+		"star inside a label":         {"*pacs.example", []string{"1pacs.example"}, errAny},
 	} {
 		t.Run(name, func(t *testing.T) {
 			pki := ca.issueNodeCert(time.Hour)

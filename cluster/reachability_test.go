@@ -41,14 +41,14 @@ func TestReachTracker_PingsNeighboursAndFailingMembers(t *testing.T) {
 		members[self].Self = true
 		r := new(reachTracker)
 		if got := pingedWithin(r, members, 5*time.Minute); len(got) != 2*neighboursPerSide {
-			t.Errorf("of 200 members %d are called, want %d", len(got), 2*neighboursPerSide)
+			t.Errorf("of 200 members %d are pinged, want %d", len(got), 2*neighboursPerSide)
 		}
 		r.noteRequestFailure(members[far].ID)
 		if got := pingedWithin(r, members, time.Minute); len(got) != 2*neighboursPerSide+1 || !slices.Contains(got, members[far].ID) {
-			t.Errorf("after a request to another one failed, %d are called", len(got))
+			t.Errorf("after a request to a non-neighbour failed, %d are pinged", len(got))
 		}
 		if got := pingedWithin(r, members, time.Minute); len(got) != 2*neighboursPerSide {
-			t.Errorf("after it has answered, %d are called", len(got))
+			t.Errorf("after it has responded, %d are pinged", len(got))
 		}
 	})
 }

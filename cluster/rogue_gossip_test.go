@@ -13,11 +13,11 @@ import (
 // forgeries are the false messages that a rogue peer with the gossip secret can send about a
 // member.
 var forgeries = map[string]func(m Member) roguepeer.Message{
-	"it is gone": func(m Member) roguepeer.Message { return roguepeer.LeftMessage(m.ID) },
-	"it is elsewhere": func(m Member) roguepeer.Message {
+	"member has left": func(m Member) roguepeer.Message { return roguepeer.LeftMessage(m.ID) },
+	"member has another address": func(m Member) roguepeer.Message {
 		return roguepeer.AliveMessage(m.ID, netip.MustParseAddrPort("10.0.9.9:7946"), m.Meta.encode())
 	},
-	"it has no credentials": func(m Member) roguepeer.Message {
+	"member has no credentials": func(m Member) roguepeer.Message {
 		return roguepeer.AliveMessage(m.ID, m.Addr, Meta{Name: m.Name, ProtocolMin: 1, ProtocolMax: 1}.encode())
 	},
 }
@@ -71,7 +71,7 @@ func countWrongViews(nodes []*Cluster) (wrong, all int) {
 }
 
 func TestRoguePeer_CannotOverrideAMembersOwnState(t *testing.T) {
-	all := [][]string{{"it is gone"}, {"it is elsewhere"}, {"it has no credentials"}, {"it is gone", "it is elsewhere", "it has no credentials"}}
+	all := [][]string{{"member has left"}, {"member has another address"}, {"member has no credentials"}, {"member has left", "member has another address", "member has no credentials"}}
 	for _, kinds := range all {
 		t.Run(fmt.Sprint(kinds), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -106,7 +106,7 @@ func TestRoguePeer_CannotKeepNewcomersOut(t *testing.T) {
 		waitFor(t, 5*time.Second, func() error { return checkMemberCount(3, old...) })
 		fleet.startNode(3)
 		fleet.startNode(4)
-		defer fleet.startForging("it is gone")()
+		defer fleet.startForging("member has left")()
 		waitFor(t, 15*time.Second, func() error { return checkMemberCount(5, fleet.nodes...) })
 		if wrong, all := countWrongViews(fleet.nodes); wrong > 0 {
 			t.Errorf("%d of %d views are wrong", wrong, all)

@@ -109,11 +109,11 @@ func TestLookupName_BoundsSRVRecords(t *testing.T) {
 		want    int
 		fails   bool
 	}{
-		"one instance under two names":  {[]dnsmessage.ResourceBody{srvRecord("a.example.", 1), srvRecord("b.example.", 1)}, 1, false},
-		"more records than anybody has": {many, maxJoinTargets, false},
-		"a service that is a service":   {[]dnsmessage.ResourceBody{srvRecord(name, 1)}, 0, true},
-		"no such service":               {[]dnsmessage.ResourceBody{srvRecord(".", 0)}, 0, false},
-		"no records":                    {nil, 0, true},
+		"one instance under two names":        {[]dnsmessage.ResourceBody{srvRecord("a.example.", 1), srvRecord("b.example.", 1)}, 1, false},
+		"more records than the limit":         {many, maxJoinTargets, false},
+		"a target that is itself an SRV name": {[]dnsmessage.ResourceBody{srvRecord(name, 1)}, 0, true},
+		"no such service":                     {[]dnsmessage.ResourceBody{srvRecord(".", 0)}, 0, false},
+		"no records":                          {nil, 0, true},
 	} {
 		t.Run(what, func(t *testing.T) {
 			dns := fakeDNS{

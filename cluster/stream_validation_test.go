@@ -52,7 +52,7 @@ func TestValidateHeader(t *testing.T) {
 		{"a list for a map", encodeMessage(t, msgPushPull, []int{1 << 20, 0, 1}), false, false},
 		{"one field twice", []byte("\x06\x82\xa5Nodes\x01\xa5Nodes\xce\x00\x10\x00\x00"), false, false},
 		{"ping", []byte{msgPing}, false, true},
-		{"ack to nobody", []byte{msgAck}, false, false},
+		{"unsolicited ack", []byte{msgAck}, false, false},
 		{"ack", []byte{msgAck}, true, true},
 		{"error", []byte{msgError}, true, true},
 		{"compressed", []byte{9, 1, 2}, false, false},
@@ -141,7 +141,7 @@ func FuzzValidateHeader(f *testing.F) {
 			return // memberlist refuses it, too
 		}
 		if h.Nodes > maxNodes || h.UserStateLen > maxUserState {
-			t.Fatalf("%x let through: %+v", b, h)
+			t.Fatalf("%x was accepted, but decodes as %+v", b, h)
 		}
 	})
 }

@@ -60,7 +60,7 @@ func TestTLS_RefusesClientsWithoutProtocolCertificateOrTLS13(t *testing.T) {
 		start := time.Now()
 		err := rawDial(t.Context(), fleet, "10.9.9.9", c, good())
 		if d := time.Since(start); err == nil || d < handshakeTimeout/2 {
-			t.Errorf("the good one: %v after %v", err, d)
+			t.Errorf("valid client: %v after %v", err, d)
 		}
 	})
 }

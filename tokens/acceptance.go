@@ -13,8 +13,8 @@ const (
 	ambiguousRejectionThreshold = 3
 	// replacementWaitTimeout is how long a request that cannot be replayed waits for the pending
 	// replacement of a rejected token. It equals the time that a caller waits for a flight (the
-	// backend's singleflight call). With ten nodes and a provider that needed 5 s, a timeout of 3 s
-	// lost 38 uploads, and this one lost 4 to 7.
+	// backend's singleflight call). In a test with ten nodes and a provider that needed 5 s, a
+	// timeout of 3 s lost 38 uploads, whereas this timeout lost 4 to 7.
 	replacementWaitTimeout = backend.FlightBudget
 	// fallbackWindow is how long a server may reject a new token before a replacement is requested.
 	// The server's clock may be a few seconds behind the provider's, or it may fetch the signing
@@ -39,9 +39,9 @@ type responseRecord struct {
 	rejections atomic.Int32 // number of rejections since the last acceptance
 }
 
-// blamesToken reports whether an ambiguous rejection, which may be caused by the request, is reason
+// shouldBlameToken reports whether an ambiguous rejection, which may be caused by the request, is reason
 // enough to replace the token.
-func (r *responseRecord) blamesToken() bool {
+func (r *responseRecord) shouldBlameToken() bool {
 	return r.rejections.Load() >= ambiguousRejectionThreshold || !r.accepted.Load()
 }
 
@@ -113,9 +113,11 @@ func (a *acceptanceState) usableFallback(now time.Duration) *grantedToken {
 	return previous
 }
 
-// inheritFrom initializes the acceptance state of g from the cached token that g replaces. The
-// fallback for g is the cached token or, if the server never accepted that token, its own fallback.
-// A token that the server rejects, or that belongs to another credential, never becomes a fallback.
+// inheritFrom initializes the acceptance state of g from held, the cached token that g replaces.
+//
+// If the server has accepted held, then held becomes the fallback of g. If the server has never
+// accepted it, g takes over the fallback of held. A token that the server now rejects, or that
+// belongs to another credential, never becomes a fallback.
 func (g *grantedToken) inheritFrom(held *grantedToken) {
 	before := held.acceptance
 	g.acceptance.cooldown.awaitsConfirmation.Store(before.mark.active.Load() && before.mark.saw401)
@@ -188,9 +190,9 @@ func (s *Source) Accepted(t Token) {
 	a.releaseWaiters(s.manager.now())
 }
 
-// fallbackToken returns the previous token, to be sent after the server has rejected a new one. It
+// startFallback returns the previous token, to be sent after the server has rejected a new one. It
 // returns nil if there is no usable previous token. The first rejection starts the fallbackWindow.
-func (s *Source) fallbackToken(rejected *grantedToken) *grantedToken {
+func (s *Source) startFallback(rejected *grantedToken) *grantedToken {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.manager.now()
@@ -202,11 +204,14 @@ func (s *Source) fallbackToken(rejected *grantedToken) *grantedToken {
 	return fallback
 }
 
-// tokenForNonReplayable decides how to send a request that cannot be replayed. If the server has
-// recently rejected g, fallback is the previous token. Otherwise the caller waits until done is
-// closed, for at most maxWait, and then uses the cached token. maxWait is 0 if no replacement of g
-// is pending.
-func (s *Source) tokenForNonReplayable(g *grantedToken) (fallback *grantedToken, done <-chan struct{}, maxWait time.Duration) {
+// planNonReplayable decides how to send a request that cannot be replayed, given the cached token
+// g. There are three outcomes:
+//   - If the server has recently rejected g, fallback is the previous token, and the caller sends
+//     it.
+//   - Otherwise, if a replacement of g is pending, the caller waits until done is closed, for at
+//     most maxWait, and then sends the cached token.
+//   - Otherwise maxWait is 0, and the caller sends g at once.
+func (s *Source) planNonReplayable(g *grantedToken) (fallback *grantedToken, done <-chan struct{}, maxWait time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	a, now := g.acceptance, s.manager.now()

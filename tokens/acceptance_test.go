@@ -18,12 +18,12 @@ import (
 // tok-2.
 func newRenewedServer(t *testing.T, p *fakeProvider) (*testProcess, *fakeServer) {
 	t.Helper()
-	w := newTestProcess(t, p)
-	x := w.addServer("x")
+	proc := newTestProcess(t, p)
+	x := proc.addServer("x")
 	x.warmUp("tok-1")
-	w.renewTo("tok-2")
-	w.backend.drainWants()
-	return w, x
+	proc.renewTo("tok-2")
+	proc.backend.drainWants()
+	return proc, x
 }
 
 // checkSent checks that a request succeeded and that exactly these tokens were sent.
@@ -37,7 +37,7 @@ func (s *fakeServer) checkSent(r exchangeResult, tokens string) {
 func TestFallback_IsSentUntilTheServerAcceptsTheNewToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w, x := newRenewedServer(t, p)
+		proc, x := newRenewedServer(t, p)
 		x.acceptOnly("tok-1")
 		start := time.Now()
 		for range 5 {
@@ -50,45 +50,45 @@ func TestFallback_IsSentUntilTheServerAcceptsTheNewToken(t *testing.T) {
 		x.acceptOnly("tok-2")
 		x.checkSent(x.get(), "tok-2")
 		x.checkSent(x.upload(), "tok-2")
-		if wants := w.backend.drainWants(); len(wants) != 0 || p.requestCount() != 2 || len(w.backend.confirms) != 0 || x.isMarkedRejected() {
-			t.Errorf("requested a replacement: %+v, %d acquisitions, %d confirmations", wants, p.requestCount(), len(w.backend.confirms))
+		if wants := proc.backend.drainWants(); len(wants) != 0 || p.requestCount() != 2 || len(proc.backend.confirms) != 0 || x.isMarkedRejected() {
+			t.Errorf("requested a replacement: %+v, %d acquisitions, %d confirmations", wants, p.requestCount(), len(proc.backend.confirms))
 		}
-		if n := strings.Count(w.log.String(), "does not accept the new token yet"); n != 1 {
+		if n := strings.Count(proc.log.String(), "does not accept the new token yet"); n != 1 {
 			t.Errorf("logged %d times", n)
 		}
 	})
 }
 
-// The server accepts tok-1 and rejects the token that superseded it. If tok-1 may have been issued
-// later, the provider may have revoked the other token, so its replacement must not wait for the
-// cooldown.
+// The server accepts tok-1 and rejects the token that superseded it. After a partition, tok-1 may
+// have been issued later than that token, and so may have revoked it. In that case the rejected
+// token must be replaced without waiting for the cooldown.
 func TestFallback_FromAcrossAPartitionResetsTheCooldown(t *testing.T) {
 	for name, c := range map[string]struct {
 		gen      uint64
 		age      time.Duration // tok-1 has the generation 1, and is a minute old
 		confirms int
 	}{
-		"the same generation":           {1, time.Second, 1},
-		"a higher one, asked before":    {2, 2 * time.Minute, 1},
-		"a higher one, asked afterward": {2, time.Second, 0},
+		"the same generation":                    {1, time.Second, 1},
+		"a higher generation, requested earlier": {2, 2 * time.Minute, 1},
+		"a higher generation, requested later":   {2, time.Second, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newTestProcess(t, newFakeProvider(time.Hour))
-				x := w.addServer("x")
+				proc := newTestProcess(t, newFakeProvider(time.Hour))
+				x := proc.addServer("x")
 				x.warmUp("tok-1")
 				x.acceptOnly("tok-1")
 				time.Sleep(time.Minute)
 				var winner backend.Entry
 				for token := "other"; !winner.Newer(x.Held().g.stamp); token += "s" { // ids are hashes
-					winner = w.entryFromPeer(token, c.gen)
+					winner = proc.entryFromPeer(token, c.gen)
 				}
 				winner.Age = c.age
-				w.manager.applyChange(x.Key(), backend.Change{Entry: winner})
+				proc.manager.applyChange(x.Key(), backend.Change{Entry: winner})
 				for range 3 {
 					x.checkSent(x.get(), x.cachedValue()+" tok-1")
 				}
-				if got := w.backend.confirms; len(got) != c.confirms || c.confirms > 0 && got[0].stamp != winner.Stamp {
+				if got := proc.backend.confirms; len(got) != c.confirms || c.confirms > 0 && got[0].stamp != winner.Stamp {
 					t.Errorf("confirmed %+v, want %v %d times", got, winner.Stamp, c.confirms)
 				}
 			})
@@ -117,12 +117,12 @@ func TestFallback_IsUsedByUploadsForAWhileAfterARejection(t *testing.T) {
 func TestFallback_NewTokenIsReplacedIfStillRejectedAfterTheWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w, x := newRenewedServer(t, p)
+		proc, x := newRenewedServer(t, p)
 		x.acceptOnly("tok-1", "tok-3")
 		x.checkSent(x.get(), "tok-2 tok-1")
 		time.Sleep(fallbackWindow)
 		x.checkSent(x.get(), "tok-2 tok-3")
-		if wants := w.backend.drainWants(); len(wants) != 1 || wants[0].Refused == nil || !wants[0].Refused.Accepted || wants[0].Refused.Doubtful {
+		if wants := proc.backend.drainWants(); len(wants) != 1 || wants[0].Refused == nil || !wants[0].Refused.Accepted || wants[0].Refused.Doubtful {
 			t.Errorf("asked %+v", wants)
 		}
 	})
@@ -147,56 +147,56 @@ func TestFallback_NeverUsesAnInvalidPreviousToken(t *testing.T) {
 		spoil func(w *testProcess, x *fakeServer)
 		never string
 	}{
-		"refused before the new one came": {func(_ *testProcess, x *fakeServer) {
+		"rejected before the new token arrived": {func(_ *testProcess, x *fakeServer) {
 			x.rejectWith(http.StatusUnauthorized)
 			x.get()
 			x.checkSent(exchangeResult{status: http.StatusOK}, "tok-1 tok-2")
 		}, "tok-1"},
-		"refused once by a login page before the new one came": {func(w *testProcess, x *fakeServer) {
+		"rejected once by a login page before the new token arrived": {func(proc *testProcess, x *fakeServer) {
 			x.rejectWith(http.StatusForbidden)
 			x.get()
-			w.renewTo("tok-2")
+			proc.renewTo("tok-2")
 		}, "tok-1"},
-		"refused before the new one came, as another node says": {func(w *testProcess, x *fakeServer) {
+		"rejected on another node before the new token arrived": {func(proc *testProcess, x *fakeServer) {
 			held, c := x.Held().g, x.cred.Load()
-			w.manager.applyChange(c.key, backend.Change{Replacing: backend.Want{Stale: held.stamp, Refused: &backend.Rejection{Server: c.serverID}}})
-			w.renewTo("tok-2")
+			proc.manager.applyChange(c.key, backend.Change{Replacing: backend.Want{Stale: held.stamp, Refused: &backend.Rejection{Server: c.serverID}}})
+			proc.renewTo("tok-2")
 		}, "tok-1"},
-		"refused since": {func(w *testProcess, x *fakeServer) {
-			w.renewTo("tok-2")
+		"rejected after the new token arrived": {func(proc *testProcess, x *fakeServer) {
+			proc.renewTo("tok-2")
 			x.rejectWith(http.StatusUnauthorized, "tok-1", "tok-2")
 			x.get()
 		}, "tok-1"},
-		"deleted": {func(w *testProcess, _ *fakeServer) {
-			if _, _, err := w.source.Invalidate(w.t.Context()); err != nil {
-				w.t.Fatal(err)
+		"deleted": {func(proc *testProcess, _ *fakeServer) {
+			if _, _, err := proc.source.Invalidate(proc.t.Context()); err != nil {
+				proc.t.Fatal(err)
 			}
 		}, "tok-1"},
-		"deleted, as is heard later": {func(w *testProcess, x *fakeServer) {
-			w.renewTo("tok-2")
-			w.manager.applyChange(x.Key(), backend.Change{Floor: 1})
+		"deleted, with a late notification": {func(proc *testProcess, x *fakeServer) {
+			proc.renewTo("tok-2")
+			proc.manager.applyChange(x.Key(), backend.Change{Floor: 1})
 		}, "tok-1"},
-		"expired": {func(w *testProcess, _ *fakeServer) {
-			w.renewTo("tok-2")
-			w.manager.Age(50 * time.Minute)
+		"expired": {func(proc *testProcess, _ *fakeServer) {
+			proc.renewTo("tok-2")
+			proc.manager.Age(50 * time.Minute)
 		}, "tok-1"},
-		"another client's": {func(w *testProcess, x *fakeServer) {
-			w.renewTo("tok-2")
-			w.mustSet(SourceConfig{Name: "x", Credential: testCredential("rotated"), Provider: w.idp, URL: x.url})
+		"belongs to another credential": {func(proc *testProcess, x *fakeServer) {
+			proc.renewTo("tok-2")
+			proc.mustSet(SourceConfig{Name: "x", Credential: testCredential("rotated"), Provider: proc.idp, URL: x.url})
 		}, "tok-1"},
-		"another client's, and held until the new one came": {func(w *testProcess, x *fakeServer) {
-			w.mustSet(SourceConfig{Name: "x", Credential: testCredential("rotated"), Provider: w.idp, URL: x.url})
+		"belongs to another credential, and was cached until the new token arrived": {func(proc *testProcess, x *fakeServer) {
+			proc.mustSet(SourceConfig{Name: "x", Credential: testCredential("rotated"), Provider: proc.idp, URL: x.url})
 			x.get() // starts a background refresh
 			waitUntilIdle()
 		}, "tok-1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newTestProcess(t, newFakeProvider(time.Hour))
-				x := w.addServer("x")
+				proc := newTestProcess(t, newFakeProvider(time.Hour))
+				x := proc.addServer("x")
 				x.warmUp("tok-1")
 				time.Sleep(10 * time.Minute)
-				c.spoil(w, x)
+				c.spoil(proc, x)
 				x.drainTokens()
 				x.rejectWith(http.StatusUnauthorized)
 				for range 30 {
@@ -215,28 +215,29 @@ func TestFallback_NeverUsesAnInvalidPreviousToken(t *testing.T) {
 // Another server's rejection replaces the new token before this server has accepted it.
 func TestFallback_OutlivesATokenThatWasNeverAccepted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, x := newRenewedServer(t, newFakeProvider(time.Hour))
+		proc, x := newRenewedServer(t, newFakeProvider(time.Hour))
 		x.acceptOnly("tok-1")
 		x.checkSent(x.get(), "tok-2 tok-1")
 		time.Sleep(fallbackWindow)
-		w.renewTo("tok-3")
+		proc.renewTo("tok-3")
 		x.checkSent(x.get(), "tok-3 tok-1")
 		x.checkSent(x.upload(), "tok-1")
 	})
 }
 
-// The provider keeps one live token per client, and the server lags behind. It accepts neither
-// token, so the new one is replaced as if there were no fallback.
+// The provider keeps one live token per client, so the previous token is revoked. The server does
+// not know the new token yet, so it rejects both. The new token must then be replaced as if there
+// were no fallback.
 func TestFallback_RejectionOfBothTokensRequestsAReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w, x := newRenewedServer(t, p)
+		proc, x := newRenewedServer(t, p)
 		time.Sleep(newTokenAge)
 		x.acceptOnly("tok-3")
 		x.checkSent(x.get(), "tok-2 tok-1 tok-3")
-		wants := w.backend.drainWants()
-		if len(wants) != 1 || wants[0].Refused == nil || wants[0].Stale.Gen != 2 || len(w.backend.confirms) != 1 {
-			t.Errorf("asked %+v, %d confirmations", wants, len(w.backend.confirms))
+		wants := proc.backend.drainWants()
+		if len(wants) != 1 || wants[0].Refused == nil || wants[0].Stale.Gen != 2 || len(proc.backend.confirms) != 1 {
+			t.Errorf("asked %+v, %d confirmations", wants, len(proc.backend.confirms))
 		}
 	})
 	synctest.Test(t, func(t *testing.T) { // uploads
@@ -282,24 +283,24 @@ func TestFallback_AmbiguousRejections(t *testing.T) {
 // The rejection of a slow request arrives after other requests have succeeded with the same token.
 func TestFallback_LateRejectionOfATokenAcceptedSince(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, x := newRenewedServer(t, newFakeProvider(time.Hour))
+		proc, x := newRenewedServer(t, newFakeProvider(time.Hour))
 		x.acceptOnly("tok-1")
 		query := x.startDelayed(x.newRequest(t.Context(), http.MethodGet, nil))
 		x.acceptOnly("tok-2")
 		x.checkSent(x.get(), "tok-2 tok-2")
 		x.checkSent(query(), "tok-2")
-		if wants := w.backend.drainWants(); len(wants) != 0 {
+		if wants := proc.backend.drainWants(); len(wants) != 0 {
 			t.Errorf("requested a replacement: %+v", wants)
 		}
 	})
 	synctest.Test(t, func(t *testing.T) { // an upload that is sent with the previous token
-		w, x := newRenewedServer(t, newFakeProvider(time.Hour))
+		proc, x := newRenewedServer(t, newFakeProvider(time.Hour))
 		x.acceptOnly("tok-1")
 		x.get()
 		x.acceptOnly("tok-2")
 		upload := x.startDelayed(x.newRequest(t.Context(), http.MethodPost, struct{ io.Reader }{strings.NewReader("study")}))
 		x.get()
-		if r := upload(); !errors.Is(r.Cause, ErrUnrepeatable) || len(w.backend.drainWants()) != 0 {
+		if r := upload(); !errors.Is(r.Cause, ErrUnrepeatable) || len(proc.backend.drainWants()) != 0 {
 			t.Errorf("status %d, cause %v, or a replacement was requested", r.status, r.Cause)
 		}
 	})
@@ -333,11 +334,11 @@ func (a *delayedAttempts) Send(t Token) (*http.Response, error) {
 func TestFallback_ConcurrentRequestsAndOtherServers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		x, y := w.addServer("x"), w.addServer("y")
+		proc := newTestProcess(t, p)
+		x, y := proc.addServer("x"), proc.addServer("y")
 		x.warmUp("tok-1")
 		y.expectSuccess("tok-1")
-		w.renewTo("tok-2")
+		proc.renewTo("tok-2")
 		x.acceptOnly("tok-1")
 		x.latency = time.Millisecond
 		start := time.Now()
@@ -367,13 +368,13 @@ func TestFallback_RepeatedTokenDoesNotCountAsNew(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				granted := strings.Fields(c.granted)
-				w := newTestProcess(t, &fakeProvider{respond: func(n int) (provider.Response, error) {
+				proc := newTestProcess(t, &fakeProvider{respond: func(n int) (provider.Response, error) {
 					return grantResponse(granted[min(n, len(granted))-1], time.Hour)
 				}})
-				x := w.addServer("x")
+				x := proc.addServer("x")
 				x.warmUp("a")
 				for _, token := range granted[1:] {
-					w.renewTo(token)
+					proc.renewTo(token)
 				}
 				time.Sleep(newTokenAge)
 				x.rejectWith(http.StatusUnauthorized)

@@ -12,8 +12,8 @@ import (
 	"orthanc-oauth/backend"
 )
 
-// benchSource is like newTestProcess, for benchmarks.
-func benchSource(b testing.TB) *Source {
+// newBenchSource is like newTestProcess, for benchmarks.
+func newBenchSource(b testing.TB) *Source {
 	b.Helper()
 	clock := backend.NewClock(nil)
 	store := backend.NewMemory(clock)
@@ -45,7 +45,7 @@ func newReuseTokenSource() oauth2.TokenSource {
 //
 //	go test -bench Fresh -cpu 2 ./tokens
 func BenchmarkFresh(b *testing.B) {
-	s, ts := benchSource(b), newReuseTokenSource()
+	s, ts := newBenchSource(b), newReuseTokenSource()
 	ctx := b.Context()
 	b.Run("serial/Source", func(b *testing.B) {
 		b.ReportAllocs()
@@ -87,7 +87,7 @@ func BenchmarkFresh(b *testing.B) {
 
 // BenchmarkUse measures a cached token including the cache hit metrics.
 func BenchmarkUse(b *testing.B) {
-	s := benchSource(b)
+	s := newBenchSource(b)
 	ctx := b.Context()
 	b.ReportAllocs()
 	for b.Loop() {
@@ -99,7 +99,7 @@ func BenchmarkUse(b *testing.B) {
 
 // BenchmarkAccepted measures the cost that each response of the server adds.
 func BenchmarkAccepted(b *testing.B) {
-	s := benchSource(b)
+	s := newBenchSource(b)
 	t, err := s.Use(b.Context())
 	if err != nil {
 		b.Fatal(err)
@@ -120,7 +120,7 @@ func (a *stubAttempts) Send(Token) (*http.Response, error) { return &a.resp, nil
 
 // BenchmarkExchange measures the overhead for a request that is accepted at once.
 func BenchmarkExchange(b *testing.B) {
-	s, n := benchSource(b), &stubAttempts{http.Response{StatusCode: http.StatusOK, Header: http.Header{}}}
+	s, n := newBenchSource(b), &stubAttempts{http.Response{StatusCode: http.StatusOK, Header: http.Header{}}}
 	req, err := http.NewRequestWithContext(b.Context(), http.MethodGet, "https://pacs.example", nil)
 	if err != nil {
 		b.Fatal(err)
@@ -152,7 +152,7 @@ func BenchmarkSeal(b *testing.B) {
 }
 
 func TestHotPath_AllocatesNothing(t *testing.T) {
-	s, n := benchSource(t), &stubAttempts{http.Response{StatusCode: http.StatusOK, Header: http.Header{}}}
+	s, n := newBenchSource(t), &stubAttempts{http.Response{StatusCode: http.StatusOK, Header: http.Header{}}}
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://pacs.example", nil)
 	if err != nil {
 		t.Fatal(err)

@@ -29,8 +29,8 @@ func countHourlyTokenRequests(t *testing.T, budget Budget, hours int) int {
 	t.Helper()
 	p := newFakeProvider(time.Hour)
 	p.latency = 2 * time.Second
-	w := newTestProcess(t, p)
-	s := w.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("s"), Provider: p, Budget: budget})
+	proc := newTestProcess(t, p)
+	s := proc.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("s"), Provider: p, Budget: budget})
 	if _, err := s.Token(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -60,15 +60,15 @@ func TestBudget_StretchRenewsLateWithoutBlockingCallers(t *testing.T) {
 
 func TestBudget_StretchBeginsAtTheWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestProcess(t, newFakeProvider(time.Hour))
-		w.source = w.mustSet(SourceConfig{
-			Name: "pacs", Credential: testCredential("s"), Provider: w.idp, RefreshBuffer: 10 * time.Minute,
+		proc := newTestProcess(t, newFakeProvider(time.Hour))
+		proc.source = proc.mustSet(SourceConfig{
+			Name: "pacs", Credential: testCredential("s"), Provider: proc.idp, RefreshBuffer: 10 * time.Minute,
 			Budget: Budget{PerDay: 4, WarnAt: 75, Stretch: true},
 		})
 		for n := 1; n <= 4; n++ {
-			w.mustToken()
-			late := w.source.Status().RefreshIn > 55*time.Minute
-			if nearLimit := w.source.Status().Asked.Near(); nearLimit != (n >= 3) || late != nearLimit {
+			proc.mustToken()
+			late := proc.source.Status().RefreshIn > 55*time.Minute
+			if nearLimit := proc.source.Status().Asked.Near(); nearLimit != (n >= 3) || late != nearLimit {
 				t.Errorf("%d of 4: near %v, renewed late %v", n, nearLimit, late)
 			}
 			time.Sleep(time.Hour)
@@ -111,13 +111,13 @@ func TestAsked_AfterARestart(t *testing.T) {
 		one.expectToken("tok-1")
 		one.checkCounts(0, 1, 1, 1)
 		if text := one.source.Status().Asked.String(); strings.Contains(text, "since") {
-			t.Errorf("one of several: %s", text)
+			t.Errorf("after one instance restarted: %s", text)
 		}
 		all := newTestProcess(t, p)
 		all.expectToken("tok-2")
 		all.checkCounts(1, 1, 1, 1)
 		if text := all.source.Status().Asked.String(); text != "1 tokens requested this month, counted since 2000-01-01 00:30:00 UTC" {
-			t.Errorf("all of them: %s", text)
+			t.Errorf("after all instances restarted: %s", text)
 		}
 	})
 }
@@ -132,26 +132,26 @@ func TestAsked_CountsWhatReachedTheProvider(t *testing.T) {
 		"another's":   {errors.New("of an embedder's"), 1},
 		"unreachable": {&provider.Error{Code: provider.CodeConnection, Reach: provider.Unreachable}, 0},
 	} {
-		w := newTestProcess(t, &fakeProvider{respond: func(int) (provider.Response, error) { return provider.Response{}, c.err }})
-		if _, err := w.source.Token(t.Context()); err == nil {
+		proc := newTestProcess(t, &fakeProvider{respond: func(int) (provider.Response, error) { return provider.Response{}, c.err }})
+		if _, err := proc.source.Token(t.Context()); err == nil {
 			t.Fatal(name)
 		}
-		if got := w.source.Status().Asked.Month; got != c.want {
+		if got := proc.source.Status().Asked.Month; got != c.want {
 			t.Errorf("%s: %d", name, got)
 		}
 	}
 }
 
 func TestAsked_SurvivesANewSecretAndIsPerClient(t *testing.T) {
-	w := newTestProcess(t, newFakeProvider(time.Hour))
-	w.mustToken()
-	w.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("x"), Provider: w.idp})
-	if got := w.source.Status().Asked.Month; got != 1 {
+	proc := newTestProcess(t, newFakeProvider(time.Hour))
+	proc.mustToken()
+	proc.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("x"), Provider: proc.idp})
+	if got := proc.source.Status().Asked.Month; got != 1 {
 		t.Errorf("with a new secret: %d", got)
 	}
 	other := testCredential("s")
 	other.ClientID = "other"
-	if got := w.mustSet(SourceConfig{Name: "pacs", Credential: other, Provider: w.idp}).Status().Asked.Month; got != 0 {
+	if got := proc.mustSet(SourceConfig{Name: "pacs", Credential: other, Provider: proc.idp}).Status().Asked.Month; got != 0 {
 		t.Errorf("of another client: %d", got)
 	}
 }
@@ -179,10 +179,10 @@ func TestAsked_StringNamesThePeriodNearestItsLimit(t *testing.T) {
 }
 
 func TestAsked_IsExportedAsMetrics(t *testing.T) {
-	w := newTestProcess(t, newFakeProvider(time.Hour))
-	w.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("s"), Provider: w.idp, Budget: Budget{PerMonth: 1000}})
-	w.mustToken()
-	err := testutil.GatherAndCompare(w.reg, strings.NewReader(`
+	proc := newTestProcess(t, newFakeProvider(time.Hour))
+	proc.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("s"), Provider: proc.idp, Budget: Budget{PerMonth: 1000}})
+	proc.mustToken()
+	err := testutil.GatherAndCompare(proc.reg, strings.NewReader(`
 # HELP orthanc_oauth_token_budget Number of token requests that TokenBudget allows, by period.
 # TYPE orthanc_oauth_token_budget gauge
 orthanc_oauth_token_budget{period="month",server="pacs"} 1000

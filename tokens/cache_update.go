@@ -13,12 +13,15 @@ import (
 // acquires a token without it.
 const maxUnusableEntries = 2
 
-// obtainToken gets a token that replaces old, which may be nil, from the backend and caches it. An
-// unusable entry is passed back as stale, so that the backend replaces it. After maxUnusableEntries
-// of them, another node is evidently sealing this key's entries in a way that this process cannot
-// open, so the process acquires a token locally, as with the memory backend.
+// obtainToken gets a token from the backend and caches it. The token replaces old, which may be
+// nil.
+//
+// If the backend returns an unusable entry, obtainToken reports that entry as stale, so that the
+// backend replaces it. After maxUnusableEntries such entries, another node is evidently writing
+// entries that this process cannot decrypt. The process then acquires a token locally, as with the
+// memory backend.
 func (s *Source) obtainToken(ctx context.Context, old *grantedToken, want backend.Want) (*grantedToken, error) {
-	m, c := s.manager, s.manager.readyCredential(s)
+	m, c := s.manager, s.manager.ensureCredentialReady(s)
 	want.Insists = s.configChanged.Swap(false) || want.Insists
 	if old.belongsTo(c) {
 		want.Stale = old.stamp
@@ -67,14 +70,15 @@ func isBackendFailure(ctx context.Context, err error) bool {
 // adoptEntry decrypts an entry and makes it the cached token. If the cached token is valid and at
 // least as new, it is kept and returned.
 func (s *Source) adoptEntry(c *activeCredential, e backend.Entry, allowOld bool) (*grantedToken, error) {
-	// Of all callers that waited for the same entry, only the first needs the lock.
-	if held := s.cached.Load(); held.makesRedundant(c, e, s.manager.now()) {
+	// Check without the lock first. If many callers waited for the same entry, only the first of
+	// them then needs the lock.
+	if held := s.cached.Load(); held.isValidAndNotOlderThan(c, e, s.manager.now()) {
 		return held, nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	held := s.cached.Load()
-	if held.makesRedundant(c, e, s.manager.now()) {
+	if held.isValidAndNotOlderThan(c, e, s.manager.now()) {
 		return held, nil
 	}
 	g, err := c.tokenFromEntry(e, allowOld)
@@ -107,8 +111,8 @@ func (s *Source) adoptEntry(c *activeCredential, e backend.Entry, allowOld bool)
 	return g, nil
 }
 
-// applyChange updates the source from a backend notification. An unusable entry is ignored here:
-// obtainToken counts it if the backend returns it to a caller.
+// applyChange updates the source from a backend notification. An unusable entry is ignored here
+// without being counted. It is counted by obtainToken, if the backend later returns it to a caller.
 func (s *Source) applyChange(c *activeCredential, change backend.Change) {
 	if !change.Entry.IsZero() {
 		_, _ = s.adoptEntry(c, change.Entry, false)

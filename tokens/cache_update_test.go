@@ -16,7 +16,7 @@ import (
 )
 
 // newProcessPair starts two processes that share one backend.
-func newProcessPair(t *testing.T, p, q Provider) (v, w *testProcess) {
+func newProcessPair(t *testing.T, p, q Provider) (peer, proc *testProcess) {
 	t.Helper()
 	clock := backend.NewClock(nil)
 	b := backend.NewMemory(clock)
@@ -47,19 +47,19 @@ func (s *Source) cachedValue() string {
 func TestApplyChange_EverySourceOfTheKeyAdoptsTheNewToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		twin := w.addServer("twin")
-		other := w.mustSet(SourceConfig{Name: "other", Credential: testCredential("x"), Provider: newFakeProvider(time.Hour)})
-		w.expectToken("tok-1")
+		proc := newTestProcess(t, p)
+		twin := proc.addServer("twin")
+		other := proc.mustSet(SourceConfig{Name: "other", Credential: testCredential("x"), Provider: newFakeProvider(time.Hour)})
+		proc.expectToken("tok-1")
 		if twin.cachedValue() != "tok-1" || other.cachedValue() != "" {
-			t.Errorf("the twin holds %q, another key's source %q", twin.cachedValue(), other.cachedValue())
+			t.Errorf("the source with the same key holds %q, another key's source %q", twin.cachedValue(), other.cachedValue())
 		}
-		if n := len(w.backend.drainWants()); n != 1 {
+		if n := len(proc.backend.drainWants()); n != 1 {
 			t.Errorf("asked %d times", n)
 		}
-		w.renewTo("tok-2")
+		proc.renewTo("tok-2")
 		if twin.cachedValue() != "tok-2" {
-			t.Errorf("the twin holds %q", twin.cachedValue())
+			t.Errorf("the source with the same key holds %q", twin.cachedValue())
 		}
 	})
 }
@@ -69,8 +69,8 @@ func TestApplyChange_EverySourceOfTheKeyAdoptsTheNewToken(t *testing.T) {
 func TestApplyChange_AnotherProcessUsesTheNewerTokenAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, q := newFakeProvider(time.Hour), newFakeProvider(time.Hour)
-		v, w := newProcessPair(t, p, q)
-		xv, xw := v.addServer("x"), w.addServer("x")
+		peer, proc := newProcessPair(t, p, q)
+		xv, xw := peer.addServer("x"), proc.addServer("x")
 		xv.warmUp("tok-1")
 		xw.expectSuccess("tok-1")
 		xv.acceptOnly("tok-2")
@@ -78,11 +78,11 @@ func TestApplyChange_AnotherProcessUsesTheNewerTokenAtOnce(t *testing.T) {
 		if r := xv.get(); r.status != http.StatusOK {
 			t.Fatalf("status %d, %v", r.status, r.Cause)
 		}
-		w.backend.drainWants()
+		proc.backend.drainWants()
 		if r := xw.upload(); r.status != http.StatusOK || xw.drainTokens() != "tok-2" {
 			t.Errorf("the other process: status %d, %v", r.status, r.Cause)
 		}
-		if n := len(w.backend.drainWants()); n != 0 || p.requestCount() != 2 || q.requestCount() != 0 {
+		if n := len(proc.backend.drainWants()); n != 0 || p.requestCount() != 2 || q.requestCount() != 0 {
 			t.Errorf("asked %d times, %d and %d acquisitions", n, p.requestCount(), q.requestCount())
 		}
 	})
@@ -91,20 +91,20 @@ func TestApplyChange_AnotherProcessUsesTheNewerTokenAtOnce(t *testing.T) {
 func TestApplyChange_DeletedTokenIsDroppedEverywhere(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		v, w := newProcessPair(t, p, p)
-		twin := w.addServer("twin")
-		v.expectToken("tok-1")
-		w.expectToken("tok-1")
-		if _, err := v.backend.Delete(t.Context(), v.source.Key()); err != nil {
+		peer, proc := newProcessPair(t, p, p)
+		twin := proc.addServer("twin")
+		peer.expectToken("tok-1")
+		proc.expectToken("tok-1")
+		if _, err := peer.backend.Delete(t.Context(), peer.source.Key()); err != nil {
 			t.Fatal(err)
 		}
-		for _, s := range []*Source{v.source, w.source, twin.Source} {
+		for _, s := range []*Source{peer.source, proc.source, twin.Source} {
 			if s.cachedValue() != "" || s.Status().HasToken {
 				t.Errorf("%s holds %q", s.Name(), s.cachedValue())
 			}
 		}
-		w.expectToken("tok-2")
-		v.expectToken("tok-2")
+		proc.expectToken("tok-2")
+		peer.expectToken("tok-2")
 		if p.requestCount() != 2 {
 			t.Errorf("%d acquisitions", p.requestCount())
 		}
@@ -114,15 +114,15 @@ func TestApplyChange_DeletedTokenIsDroppedEverywhere(t *testing.T) {
 // Two changes may be delivered in reverse order.
 func TestApplyChange_IgnoresOutdatedChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestProcess(t, newFakeProvider(time.Hour))
-		key := w.source.Key()
-		w.expectToken("tok-1")
-		first, err := w.backend.Get(t.Context(), key)
+		proc := newTestProcess(t, newFakeProvider(time.Hour))
+		key := proc.source.Key()
+		proc.expectToken("tok-1")
+		first, err := proc.backend.Get(t.Context(), key)
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.renewTo("tok-2")
-		second, err := w.backend.Get(t.Context(), key)
+		proc.renewTo("tok-2")
+		second, err := proc.backend.Get(t.Context(), key)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -134,15 +134,15 @@ func TestApplyChange_IgnoresOutdatedChanges(t *testing.T) {
 			{"an older one", backend.Change{Entry: first}, "tok-2"},
 			{"the same", backend.Change{Entry: second}, "tok-2"},
 			{"a floor below it", backend.Change{Entry: second, Floor: first.Gen}, "tok-2"},
-			{"its end", backend.Change{Floor: second.Gen}, ""},
+			{"a floor that deletes it", backend.Change{Floor: second.Gen}, ""},
 			{"an earlier change", backend.Change{Entry: second, Floor: first.Gen}, ""},
 			{"and before", backend.Change{Entry: first}, ""},
 		} {
-			if w.manager.applyChange(key, c.change); w.source.cachedValue() != c.holds {
-				t.Errorf("%s: holds %q, want %q", c.name, w.source.cachedValue(), c.holds)
+			if proc.manager.applyChange(key, c.change); proc.source.cachedValue() != c.holds {
+				t.Errorf("%s: holds %q, want %q", c.name, proc.source.cachedValue(), c.holds)
 			}
 		}
-		w.manager.applyChange("of nobody here", backend.Change{Floor: 99})
+		proc.manager.applyChange("of nobody here", backend.Change{Floor: 99})
 	})
 }
 
@@ -150,23 +150,23 @@ func TestApplyChange_IgnoresOutdatedChanges(t *testing.T) {
 func TestApplyChange_DeletedEntryIsNotAcceptedFromTheBackend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		w.expectToken("tok-1")
-		dead, err := w.backend.Get(t.Context(), w.source.Key())
+		proc := newTestProcess(t, p)
+		proc.expectToken("tok-1")
+		dead, err := proc.backend.Get(t.Context(), proc.source.Key())
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.manager.applyChange(w.source.Key(), backend.Change{Floor: dead.Gen})
-		late := w.addServer("late") // a source added later knows about the delete too
+		proc.manager.applyChange(proc.source.Key(), backend.Change{Floor: dead.Gen})
+		late := proc.addServer("late") // a source added later knows about the delete too
 		times := 0
-		w.backend.fill = func(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
+		proc.backend.fill = func(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
 			if times++; times == 1 {
 				return dead, nil
 			}
-			return w.backend.Backend.Fill(ctx, key, want, fill)
+			return proc.backend.Backend.Fill(ctx, key, want, fill)
 		}
 		late.expectSuccess("tok-2")
-		if n := w.sumCounter("orthanc_oauth_cache_errors_total", "deleted"); n != 1 || p.requestCount() != 2 {
+		if n := proc.sumCounter("orthanc_oauth_cache_errors_total", "deleted"); n != 1 || p.requestCount() != 2 {
 			t.Errorf("counted %v times, %d acquisitions", n, p.requestCount())
 		}
 	})
@@ -174,13 +174,13 @@ func TestApplyChange_DeletedEntryIsNotAcceptedFromTheBackend(t *testing.T) {
 
 // An unusable entry is counted and logged only if a caller requests it.
 func TestApplyChange_IgnoresAnUndecryptableEntry(t *testing.T) {
-	w := newTestProcess(t, newFakeProvider(time.Hour))
-	w.expectToken("tok-1")
-	w.manager.applyChange(w.source.Key(), backend.Change{Entry: backend.Entry{
+	proc := newTestProcess(t, newFakeProvider(time.Hour))
+	proc.expectToken("tok-1")
+	proc.manager.applyChange(proc.source.Key(), backend.Change{Entry: backend.Entry{
 		Stamp: backend.Stamp{Gen: 9, ID: backend.NewID()}, Value: make([]byte, 100), TTL: time.Hour,
 	}})
-	w.expectToken("tok-1")
-	if n := w.sumCounter("orthanc_oauth_cache_errors_total", "foreign"); n != 0 || strings.Contains(w.log.String(), "cached token unusable") {
+	proc.expectToken("tok-1")
+	if n := proc.sumCounter("orthanc_oauth_cache_errors_total", "foreign"); n != 0 || strings.Contains(proc.log.String(), "cached token unusable") {
 		t.Error("counted or logged")
 	}
 }
@@ -189,12 +189,12 @@ func TestApplyChange_IgnoresAnUndecryptableEntry(t *testing.T) {
 func TestApplyChange_ReleasesAWaitingUpload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		x := w.addServer("x")
+		proc := newTestProcess(t, p)
+		x := proc.addServer("x")
 		x.warmUp("tok-1")
 		x.acceptOnly("elsewhere")
 		hangs := make(chan struct{})
-		w.backend.fill = func(ctx context.Context, _ string, want backend.Want, _ backend.FillFunc) (backend.Entry, error) {
+		proc.backend.fill = func(ctx context.Context, _ string, want backend.Want, _ backend.FillFunc) (backend.Entry, error) {
 			<-hangs
 			return backend.Entry{}, context.DeadlineExceeded
 		}
@@ -205,7 +205,7 @@ func TestApplyChange_ReleasesAWaitingUpload(t *testing.T) {
 		sent := make(chan exchangeResult, 1)
 		go func() { sent <- x.upload() }()
 		time.Sleep(time.Second)
-		w.manager.applyChange(x.Key(), backend.Change{Entry: w.entryFromPeer("elsewhere", 2)})
+		proc.manager.applyChange(x.Key(), backend.Change{Entry: proc.entryFromPeer("elsewhere", 2)})
 		if r := <-sent; r.status != http.StatusOK || time.Since(start) != time.Second {
 			t.Errorf("status %d after %v, %v", r.status, time.Since(start), r.Cause)
 		}
@@ -219,15 +219,15 @@ func TestApplyChange_ReleasesAWaitingUpload(t *testing.T) {
 
 func TestInvalidate_HasNoCooldown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		v, w := newProcessPair(t, newFakeProvider(time.Hour), newFakeProvider(time.Hour))
-		v.expectToken("tok-1")
+		peer, proc := newProcessPair(t, newFakeProvider(time.Hour), newFakeProvider(time.Hour))
+		peer.expectToken("tok-1")
 		for _, want := range []string{"tok-2", "tok-3", "tok-4"} {
-			tok, repeated, err := v.source.Invalidate(t.Context())
+			tok, repeated, err := peer.source.Invalidate(t.Context())
 			if err != nil || repeated || tok.Reveal() != want {
 				t.Fatalf("got %q, repeated %v, %v, want %s", tok.Reveal(), repeated, err, want)
 			}
-			w.expectToken(want)
-			v.expectToken(want)
+			proc.expectToken(want)
+			peer.expectToken(want)
 		}
 	})
 }
@@ -237,21 +237,21 @@ func TestInvalidate_HasNoCooldown(t *testing.T) {
 func TestInvalidate_ReportsARepeatedToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakeProvider{respond: func(int) (provider.Response, error) { return grantResponse("same", time.Hour) }}
-		v, w := newProcessPair(t, p, p)
-		v.expectToken("same")
-		late := joinBackend(t, p, v.backend.Backend, v.manager.clock) // has not requested any token yet
-		for _, process := range []*testProcess{late, v, w} {
+		peer, proc := newProcessPair(t, p, p)
+		peer.expectToken("same")
+		late := joinBackend(t, p, peer.backend.Backend, peer.manager.clock) // has not requested any token yet
+		for _, process := range []*testProcess{late, peer, proc} {
 			tok, repeated, err := process.source.Invalidate(t.Context())
 			if err != nil || !repeated || tok.Reveal() != "same" {
 				t.Fatalf("got %q, repeated %v, %v", tok.Reveal(), repeated, err)
 			}
-			v.expectToken("same")
+			peer.expectToken("same")
 		}
 		if p.requestCount() != 4 {
 			t.Errorf("%d acquisitions", p.requestCount())
 		}
 		p.respond = func(int) (provider.Response, error) { return grantResponse("other", time.Hour) }
-		if tok, repeated, err := w.source.Invalidate(t.Context()); err != nil || repeated || tok.Reveal() != "other" {
+		if tok, repeated, err := proc.source.Invalidate(t.Context()); err != nil || repeated || tok.Reveal() != "other" {
 			t.Errorf("got %q, repeated %v, %v", tok.Reveal(), repeated, err)
 		}
 	})
@@ -259,8 +259,8 @@ func TestInvalidate_ReportsARepeatedToken(t *testing.T) {
 
 func TestInvalidate_WithoutATokenIsNoRepetition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestProcess(t, newFakeProvider(time.Hour))
-		if tok, repeated, err := w.source.Invalidate(t.Context()); err != nil || repeated || tok.Reveal() != "tok-1" {
+		proc := newTestProcess(t, newFakeProvider(time.Hour))
+		if tok, repeated, err := proc.source.Invalidate(t.Context()); err != nil || repeated || tok.Reveal() != "tok-1" {
 			t.Errorf("got %q, repeated %v, %v", tok.Reveal(), repeated, err)
 		}
 	})
@@ -268,17 +268,17 @@ func TestInvalidate_WithoutATokenIsNoRepetition(t *testing.T) {
 
 func TestInvalidate_AppliesLocallyIfTheBackendFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestProcess(t, newFakeProvider(time.Hour))
-		twin := w.addServer("twin")
-		w.expectToken("tok-1")
-		w.backend.deleteErr = errors.New("backend unreachable")
-		tok, repeated, err := w.source.Invalidate(t.Context())
+		proc := newTestProcess(t, newFakeProvider(time.Hour))
+		twin := proc.addServer("twin")
+		proc.expectToken("tok-1")
+		proc.backend.deleteErr = errors.New("backend unreachable")
+		tok, repeated, err := proc.source.Invalidate(t.Context())
 		if err != nil || repeated || tok.Reveal() != "tok-2" {
 			t.Errorf("got %q, repeated %v, %v", tok.Reveal(), repeated, err)
 		}
-		w.expectToken("tok-2")
+		proc.expectToken("tok-2")
 		twin.expectSuccess("tok-2")
-		if !strings.Contains(w.log.String(), "token deleted on this instance only, could not reach the others") {
+		if !strings.Contains(proc.log.String(), "token deleted on this instance only, could not reach the others") {
 			t.Error("not logged")
 		}
 	})
@@ -292,15 +292,15 @@ func fillForeignEntry(_ context.Context, _ string, want backend.Want, _ backend.
 func TestInvalidate_OfATokenThatTheBackendNeverHeld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		w.backend.fill = fillForeignEntry
-		w.expectToken("tok-1")
-		tok, repeated, err := w.source.Invalidate(t.Context())
+		proc := newTestProcess(t, p)
+		proc.backend.fill = fillForeignEntry
+		proc.expectToken("tok-1")
+		tok, repeated, err := proc.source.Invalidate(t.Context())
 		if err != nil || repeated || tok.Reveal() != "tok-2" {
 			t.Errorf("got %q, repeated %v, %v", tok.Reveal(), repeated, err)
 		}
 		p.respond = func(int) (provider.Response, error) { return grantResponse("tok-2", time.Hour) }
-		if tok, repeated, err := w.source.Invalidate(t.Context()); err != nil || !repeated || tok.Reveal() != "tok-2" || p.requestCount() != 3 {
+		if tok, repeated, err := proc.source.Invalidate(t.Context()); err != nil || !repeated || tok.Reveal() != "tok-2" || p.requestCount() != 3 {
 			t.Errorf("got %q, repeated %v, %v", tok.Reveal(), repeated, err)
 		}
 	})
@@ -309,18 +309,18 @@ func TestInvalidate_OfATokenThatTheBackendNeverHeld(t *testing.T) {
 func TestInvalidate_IsFinalEvenWithoutAReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		v, w := newProcessPair(t, p, p)
-		v.expectToken("tok-1")
-		w.expectToken("tok-1")
+		peer, proc := newProcessPair(t, p, p)
+		peer.expectToken("tok-1")
+		proc.expectToken("tok-1")
 		p.respond = func(int) (provider.Response, error) {
 			return refusalResponse(provider.Error{Code: provider.CodeUnavailable})
 		}
-		if _, _, err := v.source.Invalidate(t.Context()); err == nil {
+		if _, _, err := peer.source.Invalidate(t.Context()); err == nil {
 			t.Fatal("no error")
 		}
 		for range 100 {
 			time.Sleep(time.Second)
-			for _, process := range []*testProcess{v, w} {
+			for _, process := range []*testProcess{peer, proc} {
 				if tok, err := process.source.Token(t.Context()); err == nil {
 					t.Fatalf("served %s", tok.Reveal())
 				}
@@ -331,34 +331,34 @@ func TestInvalidate_IsFinalEvenWithoutAReplacement(t *testing.T) {
 
 func TestInvalidate_CancelledCallKeepsTheToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestProcess(t, newFakeProvider(time.Hour))
-		w.expectToken("tok-1")
+		proc := newTestProcess(t, newFakeProvider(time.Hour))
+		proc.expectToken("tok-1")
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		if _, _, err := w.source.Invalidate(ctx); !errors.Is(err, context.Canceled) {
+		if _, _, err := proc.source.Invalidate(ctx); !errors.Is(err, context.Canceled) {
 			t.Errorf("got %v", err)
 		}
-		w.expectToken("tok-1")
+		proc.expectToken("tok-1")
 	})
 }
 
 func TestClear_DropsAllTokens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		v, w := newProcessPair(t, p, p)
-		other := w.mustSet(SourceConfig{Name: "other", Credential: testCredential("x"), Provider: newFakeProvider(time.Hour)})
+		peer, proc := newProcessPair(t, p, p)
+		other := proc.mustSet(SourceConfig{Name: "other", Credential: testCredential("x"), Provider: newFakeProvider(time.Hour)})
 		if _, err := other.Token(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		v.expectToken("tok-1")
-		w.expectToken("tok-1")
-		if err := v.manager.Clear(t.Context()); err != nil {
+		peer.expectToken("tok-1")
+		proc.expectToken("tok-1")
+		if err := peer.manager.Clear(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if v.source.cachedValue()+w.source.cachedValue()+other.cachedValue() != "" {
-			t.Errorf("held: %q, %q and %q", v.source.cachedValue(), w.source.cachedValue(), other.cachedValue())
+		if peer.source.cachedValue()+proc.source.cachedValue()+other.cachedValue() != "" {
+			t.Errorf("held: %q, %q and %q", peer.source.cachedValue(), proc.source.cachedValue(), other.cachedValue())
 		}
-		w.expectToken("tok-2")
+		proc.expectToken("tok-2")
 	})
 }
 
@@ -374,10 +374,10 @@ func (p *testProcess) announcePeerReplacement(s *fakeServer, id backend.ID) {
 // replacementWaitTimeout, counted from its start.
 func TestPeerReplacement_LateUploadWaitsOnlyForTheRemainingTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestProcess(t, newFakeProvider(time.Hour))
-		x := w.addServer("x")
+		proc := newTestProcess(t, newFakeProvider(time.Hour))
+		x := proc.addServer("x")
 		x.warmUp("tok-1")
-		w.announcePeerReplacement(x, w.mustToken().ID())
+		proc.announcePeerReplacement(x, proc.mustToken().ID())
 		time.Sleep(replacementWaitTimeout - time.Second)
 		start := time.Now()
 		if r := x.upload(); r.Token.Reveal() != "tok-1" || time.Since(start) != time.Second {
@@ -394,23 +394,23 @@ func TestPeerReplacement_UploadsToTheSameServerWait(t *testing.T) {
 			waits time.Duration
 			token string
 		}{
-			"until the newer token is there": {func(w *testProcess) { w.renewTo("tok-2") }, time.Second, "tok-2"},
-			"until the provider refuses":     {func(w *testProcess) { w.manager.applyChange(w.source.Key(), backend.Change{Refused: true}) }, time.Second, "tok-1"},
+			"until the newer token is there": {func(proc *testProcess) { proc.renewTo("tok-2") }, time.Second, "tok-2"},
+			"until the provider refuses":     {func(proc *testProcess) { proc.manager.applyChange(proc.source.Key(), backend.Change{Refused: true}) }, time.Second, "tok-1"},
 			"for no longer than a flight":    {func(*testProcess) {}, replacementWaitTimeout, "tok-1"},
-			"however often it is announced": {func(w *testProcess) {
+			"however often it is announced": {func(proc *testProcess) {
 				time.Sleep(time.Second)
-				s, _ := w.manager.Source("x")
-				w.announcePeerReplacement(&fakeServer{Source: s}, w.source.cached.Load().stamp.ID)
+				s, _ := proc.manager.Source("x")
+				proc.announcePeerReplacement(&fakeServer{Source: s}, proc.source.cached.Load().stamp.ID)
 			}, replacementWaitTimeout, "tok-1"},
 		} {
-			w := newTestProcess(t, newFakeProvider(time.Hour))
-			x, y := w.addServer("x"), w.addServer("y")
+			proc := newTestProcess(t, newFakeProvider(time.Hour))
+			x, y := proc.addServer("x"), proc.addServer("y")
 			x.warmUp("tok-1")
 			y.expectSuccess("tok-1")
-			w.announcePeerReplacement(x, w.mustToken().ID())
+			proc.announcePeerReplacement(x, proc.mustToken().ID())
 			start := time.Now()
 			if r := x.get(); r.status != http.StatusOK || time.Since(start) != 0 {
-				t.Errorf("%s: what can be repeated waited %v", name, time.Since(start))
+				t.Errorf("%s: a replayable request waited %v", name, time.Since(start))
 			}
 			if r := y.upload(); r.status != http.StatusOK || time.Since(start) != 0 {
 				t.Errorf("%s: another server's upload waited %v", name, time.Since(start))
@@ -419,7 +419,7 @@ func TestPeerReplacement_UploadsToTheSameServerWait(t *testing.T) {
 			go func() { sent <- x.upload() }()
 			time.Sleep(time.Second)
 			var ends sync.WaitGroup
-			ends.Go(func() { c.ends(w) })
+			ends.Go(func() { c.ends(proc) })
 			if r := <-sent; r.Token.Reveal() != c.token || time.Since(start) != c.waits {
 				t.Errorf("%s: sent %s after %v, want %s after %v", name, r.Token.Reveal(), time.Since(start), c.token, c.waits)
 			}
@@ -435,14 +435,14 @@ func TestPeerReplacement_UploadsToTheSameServerWait(t *testing.T) {
 
 func TestPeerReplacement_OfAnotherTokenDelaysNoUpload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestProcess(t, newFakeProvider(time.Hour))
-		x := w.addServer("x")
-		w.announcePeerReplacement(x, backend.NewID()) // no token is cached yet
+		proc := newTestProcess(t, newFakeProvider(time.Hour))
+		x := proc.addServer("x")
+		proc.announcePeerReplacement(x, backend.NewID()) // no token is cached yet
 		x.warmUp("tok-1")
-		first := w.mustToken().ID()
-		w.renewTo("tok-2")
-		w.announcePeerReplacement(x, first) // a late notification
-		w.announcePeerReplacement(x, backend.NewID())
+		first := proc.mustToken().ID()
+		proc.renewTo("tok-2")
+		proc.announcePeerReplacement(x, first) // a late notification
+		proc.announcePeerReplacement(x, backend.NewID())
 		start := time.Now()
 		x.expectSuccess("tok-2")
 		if waited := time.Since(start); waited != 0 {
@@ -457,17 +457,17 @@ func TestPeerReplacement_OfAnotherTokenDelaysNoUpload(t *testing.T) {
 func TestApplyChange_GenerationsMayRestartAfterTheFloorExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
+		proc := newTestProcess(t, p)
 		for range 5 {
-			if _, _, err := w.source.Invalidate(t.Context()); err != nil {
+			if _, _, err := proc.source.Invalidate(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 		}
 		time.Sleep(backend.MaxTTL + time.Second)
-		restarted := backend.NewMemory(w.manager.clock)
+		restarted := backend.NewMemory(proc.manager.clock)
 		t.Cleanup(func() { _ = restarted.Close(context.Background()) })
-		w.backend.Backend = restarted
-		w.expectToken("tok-6")
+		proc.backend.Backend = restarted
+		proc.expectToken("tok-6")
 		if n := p.requestCount(); n != 6 {
 			t.Errorf("%d acquisitions, want one more than were deleted", n)
 		}

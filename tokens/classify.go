@@ -97,17 +97,17 @@ func isDICOMwebDataPath(path string) bool {
 }
 
 const (
-	// maxPeek is how much of a body is inspected. It is more than precedes the first element of any
-	// DICOM XML document.
+	// maxPeek is how much of a body is inspected. In any DICOM XML document, the first element
+	// begins within this many bytes.
 	maxPeek = 1 << 10
-	// peekTimeout limits the wait for those bytes. A login page arrives at once, while a working
-	// archive may need minutes.
+	// peekTimeout limits the wait for the first maxPeek bytes. A login page arrives at once, so a
+	// slower response is taken to come from a working archive, which may need minutes.
 	peekTimeout = 2 * time.Second
 )
 
 // bodyIsHTML reports whether the response body starts like an HTML page. The Content-Type is not
-// enough, because several web frameworks label any text as HTML, even an empty one. Afterwards
-// resp.Body still reads from the beginning.
+// enough, because several web frameworks label every text response as HTML, even an empty one.
+// Afterwards resp.Body still reads from the beginning.
 func bodyIsHTML(resp *http.Response, tasks *taskgroup.Group) (isHTML bool) {
 	if resp.Body == nil || resp.Body == http.NoBody {
 		return false

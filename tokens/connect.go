@@ -18,8 +18,9 @@ import (
 // meanwhile.
 const slowConnectThreshold = 3 * time.Second
 
-// connectionReuseWindow is how long after a successful attempt no new one is needed, because its
-// connection is kept for the token request.
+// connectionReuseWindow is how long a successful connection attempt stays usable. The provider
+// client keeps the opened connection for the next token request, so no new attempt is needed during
+// this time.
 const connectionReuseWindow = 4 * time.Second
 
 // connectAttempt is an attempt to connect to the provider, shared by all callers that wait for it.
@@ -57,10 +58,10 @@ func (c *activeCredential) preferConnected() *activeCredential {
 	return c
 }
 
-// awaitProviderConnect connects to the provider ahead of the token request. It returns an error
-// only if connecting is slow or ctx ends. A failed connection is reported by the token request that
-// follows.
-func (c *activeCredential) awaitProviderConnect(ctx context.Context) error {
+// preconnect connects to the provider ahead of the token request. It returns an error only if
+// connecting is slow or ctx ends. If connecting fails, it returns nil, and the token request that
+// follows reports the failure.
+func (c *activeCredential) preconnect(ctx context.Context) error {
 	attempt := c.joinOrStartConnect()
 	timer := time.NewTimer(slowConnectThreshold)
 	defer timer.Stop()
@@ -132,6 +133,9 @@ func (w waitingError) Error() string {
 // Unwrap makes the error match context.DeadlineExceeded.
 func (w waitingError) Unwrap() error { return context.DeadlineExceeded }
 
+// toRefusal completes r with the timeout code, and with a cause that carries the hint for w's
+// stage. The Reach of r decides which nodes back off. The Reach of the cause is always Unreachable,
+// and plays no part in that decision.
 func (w waitingError) toRefusal(r backend.Refusal) *backend.Refusal {
 	r.Code = string(provider.CodeTimeout)
 	r.Err = &provider.Error{Code: provider.CodeTimeout, Reach: provider.Unreachable, Hint: hintsByStage[w.stage], Err: w}

@@ -29,10 +29,10 @@ func TestSlowProvider_SlowConnectionOrResponseStillYieldsAToken(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := newFakeProvider(time.Hour)
 				p.connectTime, p.latency = c.connectTime, c.took
-				w, began := newTestProcess(t, p), time.Now()
+				proc, began := newTestProcess(t, p), time.Now()
 				for {
 					calledAt := time.Now()
-					_, err := w.source.Token(t.Context())
+					_, err := proc.source.Token(t.Context())
 					if time.Since(calledAt) > backend.FlightBudget {
 						t.Errorf("a caller waited %v", time.Since(calledAt))
 					}
@@ -60,13 +60,13 @@ func TestSlowProvider_TokenIsCachedAfterItsCallersTimedOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
 		p.latency = 20 * time.Second
-		w := newTestProcess(t, p)
-		if _, err := w.source.Token(t.Context()); err == nil {
-			t.Error("token before its time")
+		proc := newTestProcess(t, p)
+		if _, err := proc.source.Token(t.Context()); err == nil {
+			t.Error("a token was returned before the provider responded")
 		}
 		time.Sleep(time.Minute)
 		began := time.Now()
-		w.expectToken("tok-1")
+		proc.expectToken("tok-1")
 		if time.Since(began) != 0 || p.requestCount() != 1 {
 			t.Errorf("after %v and %d requests", time.Since(began), p.requestCount())
 		}
@@ -79,8 +79,8 @@ func TestSlowProvider_ServersOfOneClientShareTheOpenConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Minute)
 		p.connectTime = 5 * time.Second
-		w := newTestProcess(t, p)
-		both := []*Source{w.source, w.mustSet(SourceConfig{Name: "second", Credential: testCredential("s"), Provider: p})}
+		proc := newTestProcess(t, p)
+		both := []*Source{proc.source, proc.mustSet(SourceConfig{Name: "second", Credential: testCredential("s"), Provider: p})}
 		for _, opens := range both {
 			for _, s := range both {
 				began := time.Now()

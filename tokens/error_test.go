@@ -84,7 +84,7 @@ func TestNewError_IncludesTheHintFromAnotherNode(t *testing.T) {
 func TestToRefusal_KeepsCodeReachAndRetryAfter(t *testing.T) {
 	stop := &provider.Error{Code: provider.CodeConnection, Err: context.Canceled}
 	if err := toRefusal(stop, nil); !errors.Is(err, context.Canceled) || errors.As(err, new(*backend.Refusal)) {
-		t.Errorf("our own stop became %v", err)
+		t.Errorf("a cancellation was converted to %v", err)
 	}
 	for _, c := range []struct {
 		err  error
@@ -103,24 +103,24 @@ func TestToRefusal_KeepsCodeReachAndRetryAfter(t *testing.T) {
 }
 
 func TestMetrics_KeepBothFamiliesOfNames(t *testing.T) {
-	w := newTestProcess(t, newFakeProvider(time.Hour))
-	w.mustToken()
+	proc := newTestProcess(t, newFakeProvider(time.Hour))
+	proc.mustToken()
 	for name, label := range map[string]string{
 		"orthanc_oauth_token_acquisitions_total":  "success",
 		"dicomweb_oauth_token_acquisitions_total": "success",
 		"orthanc_oauth_cache_misses_total":        "memory",
 		"dicomweb_oauth_cache_misses_total":       "pacs",
 	} {
-		if got := w.sumCounter(name, label); got != 1 {
+		if got := proc.sumCounter(name, label); got != 1 {
 			t.Errorf("%s: %v", name, got)
 		}
 	}
-	_ = w.source.recordFailure(t.Context(), &backend.Refusal{Code: "AUTH-001"}, noToken)
-	w.manager.metrics.countAcquisition("pacs", time.Second, &backend.Refusal{Code: "AUTH-001"})
-	if w.sumCounter("dicomweb_oauth_errors_total", "AUTHORIZATION") != 1 || w.sumCounter("orthanc_oauth_token_acquisitions_total", "failure") != 1 {
+	_ = proc.source.recordFailure(t.Context(), &backend.Refusal{Code: "AUTH-001"}, noToken)
+	proc.manager.metrics.countAcquisition("pacs", time.Second, &backend.Refusal{Code: "AUTH-001"})
+	if proc.sumCounter("dicomweb_oauth_errors_total", "AUTHORIZATION") != 1 || proc.sumCounter("orthanc_oauth_token_acquisitions_total", "failure") != 1 {
 		t.Error("failure not counted")
 	}
-	if _, err := New(Config{Backend: w.backend, Registerer: w.reg}); err == nil {
+	if _, err := New(Config{Backend: proc.backend, Registerer: proc.reg}); err == nil {
 		t.Error("registered twice")
 	}
 }
@@ -140,25 +140,25 @@ func (p unreachableProvider) Probe(context.Context) error { return p.err }
 // After a CA file is renewed, the same key has a new provider. The background probe must switch to
 // it instead of using the old one forever.
 func TestToRefusal_ProbeUsesTheCurrentProvider(t *testing.T) {
-	w := newTestProcess(t, unreachableProvider{errors.New("unknown authority")})
-	key := w.source.Key()
-	fill, _ := w.manager.Resolve(key)
+	proc := newTestProcess(t, unreachableProvider{errors.New("unknown authority")})
+	key := proc.source.Key()
+	fill, _ := proc.manager.Resolve(key)
 	_, err := fill(t.Context())
 	r, ok := errors.AsType[*backend.Refusal](err)
 	if !ok || r.Reach != backend.Unreachable || r.Probe(t.Context()) == nil {
 		t.Fatalf("got %v", err)
 	}
-	w.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("s"), Provider: unreachableProvider{}})
-	if w.source.Key() != key {
+	proc.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("s"), Provider: unreachableProvider{}})
+	if proc.source.Key() != key {
 		t.Fatal("another key")
 	}
 	if err := r.Probe(t.Context()); err != nil {
-		t.Errorf("with the renewed one at work: %v", err)
+		t.Errorf("probe with the renewed provider: %v", err)
 	}
-	w.manager.mu.Lock()
-	delete(w.manager.keys, key) // as if the secret had been rotated
-	w.manager.mu.Unlock()
+	proc.manager.mu.Lock()
+	delete(proc.manager.keys, key) // as if the secret had been rotated
+	proc.manager.mu.Unlock()
 	if err := r.Probe(t.Context()); err != nil {
-		t.Errorf("of a key that nobody asks for: %v", err)
+		t.Errorf("probe of a key that is no longer configured: %v", err)
 	}
 }

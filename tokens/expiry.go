@@ -19,9 +19,11 @@ func expiryMargin(lifetime time.Duration) time.Duration {
 	return min(max(lifetime/50, time.Second), time.Minute, lifetime/4)
 }
 
-// effectiveRefreshBuffer returns how long before its expiry a token is renewed, without jitter. It
-// clamps the configured buffer: a buffer longer than the lifetime would cause a token request per
-// call, and one within the expiry margin would make callers wait for the provider.
+// effectiveRefreshBuffer returns how long before its expiry a token is renewed, without jitter.
+//
+// It clamps the configured buffer at both ends. A buffer longer than the lifetime would cause a
+// token request on every call. A buffer shorter than the expiry margin would start the renewal only
+// after the token has become unusable, so callers would have to wait for the provider.
 func effectiveRefreshBuffer(lifetime, configured time.Duration) time.Duration {
 	limit := lifetime / 5
 	if lifetime < time.Minute {
@@ -38,7 +40,7 @@ func newJitter(lifetime time.Duration) time.Duration { return rand.N(lifetime/20
 // the same clock as the expiry that they were computed from.
 type tokenSchedule struct{ refreshAt, usableUntil time.Duration }
 
-// scheduleFor returns the schedule of a token that expires at expiryOf.
+// scheduleFor returns the schedule of a token that expires at expiresAt.
 func scheduleFor(v tokenPayload, expiresAt, buffer time.Duration) tokenSchedule {
 	usableUntil := expiresAt - expiryMargin(v.lifetime)
 	refreshAt := expiresAt - effectiveRefreshBuffer(v.lifetime, buffer) - max(0, min(v.jitter, v.lifetime/20))
@@ -57,9 +59,11 @@ func (s tokenSchedule) withLateRefresh(jitter time.Duration) tokenSchedule {
 }
 
 // canDelayRefresh reports whether a due refresh can be postponed by another refreshRetryDelay and
-// still start in the first half of the refresh window. Waiting is worthwhile because a Redis
-// failover takes only seconds. Without Redis each node would request its own token, and some
-// providers revoke a client's token when they issue the next.
+// still start in the first half of the refresh window.
+//
+// A refresh is postponed while Redis is unreachable, because a failover takes only seconds. Without
+// Redis, each node would request its own token, and some providers revoke a client's token when
+// they issue the next.
 func (g *grantedToken) canDelayRefresh(now time.Duration) bool {
 	return g.refreshAt > 0 && now+refreshRetryDelay < g.refreshAt+(g.usableUntil-g.refreshAt)/2
 }

@@ -15,13 +15,13 @@ func TestSchedule_IsConsistentForEveryLifetime(t *testing.T) {
 		times := scheduleFor(v, end, buffer)
 		start := end - life
 		if times.refreshAt > times.usableUntil || times.usableUntil >= end || times.usableUntil < start+life*3/4 {
-			t.Fatalf("life %v buffer %v: soft %v hard %v of end %v", life, buffer, times.refreshAt, times.usableUntil, end)
+			t.Fatalf("lifetime %v, buffer %v: refresh at %v, usable until %v, expiry at %v", life, buffer, times.refreshAt, times.usableUntil, end)
 		}
 		if !v.repeated && times.refreshAt < start+life*6/10 {
 			t.Fatalf("life %v buffer %v: renewed after %v", life, buffer, times.refreshAt-start)
 		}
 		if !v.repeated && times.refreshAt == times.usableUntil {
-			t.Fatalf("life %v buffer %v: no time to renew behind", life, buffer)
+			t.Fatalf("lifetime %v, buffer %v: no time for a background refresh", life, buffer)
 		}
 	}
 }

@@ -48,7 +48,7 @@ type activeCredential struct {
 // provider. It returns a function that seals the token.
 func (c *activeCredential) fill(ctx context.Context) (backend.Seal, error) {
 	c = c.preferConnected()
-	if connectErr := c.awaitProviderConnect(ctx); connectErr != nil {
+	if connectErr := c.preconnect(ctx); connectErr != nil {
 		return nil, connectErr
 	}
 	requestedAt, began := c.manager.clock.Now(), time.Now()
@@ -57,7 +57,7 @@ func (c *activeCredential) fill(ctx context.Context) (backend.Seal, error) {
 	if e, failed := errors.AsType[*provider.Error](err); !failed || e.Sent() {
 		c.usage.AddRequest()
 	}
-	if wait, expiring := c.waitForRepeatedToken(resp); err == nil && expiring && taskgroup.Sleep(ctx, wait) {
+	if wait, expiring := c.delayAfterExpiringRepeat(resp); err == nil && expiring && taskgroup.Sleep(ctx, wait) {
 		return c.fill(ctx)
 	}
 	var g fetchedToken
@@ -73,18 +73,20 @@ func (c *activeCredential) fill(ctx context.Context) (backend.Seal, error) {
 		return nil, err
 	}
 	requestid.Logger(ctx, c.manager.log).Info("token acquired", "event", "token_acquired", "server", c.server, "key", shortKey(c.key),
-		"expires_in", c.usableFor(g).Round(time.Second), "assumed", resp.Assumed)
+		"expires_in", c.remainingUsableTime(g).Round(time.Second), "assumed", resp.Assumed)
 	return func(gen uint64) backend.Entry {
 		stamp := backend.Stamp{Gen: gen, ID: g.id}
-		return backend.Entry{Stamp: stamp, Value: c.seal(stamp, g.tokenPayload), TTL: c.usableFor(g), From: backend.FromIdP}
+		return backend.Entry{Stamp: stamp, Value: c.seal(stamp, g.tokenPayload), TTL: c.remainingUsableTime(g), From: backend.FromIdP}
 	}, nil
 }
 
-// waitForRepeatedToken reports whether the provider has repeated a token that is about to expire,
-// and how long to wait before requesting another. Lifetimes are given in whole seconds, so such a
-// short one may be off by more than the expiry margin, and a lifetime of 0 would be replaced by the
-// assumed lifetime.
-func (c *activeCredential) waitForRepeatedToken(resp provider.Response) (wait time.Duration, expiring bool) {
+// delayAfterExpiringRepeat reports whether the provider has repeated a token that is about to
+// expire, and how long to wait before requesting another.
+//
+// Such a token must not be used, because its lifetime is unreliable. Providers state lifetimes in
+// whole seconds, so the error can exceed the expiry margin of a very short lifetime. A stated
+// lifetime of 0 would even be replaced by the assumed lifetime.
+func (c *activeCredential) delayAfterExpiringRepeat(resp provider.Response) (wait time.Duration, expiring bool) {
 	expiresAt, known := c.history.expiryOf(c.tokenID(resp.AccessToken.Reveal()))
 	wait = expiresAt + time.Second - c.manager.clock.Now()
 	return wait, known && 0 < wait && wait < 5*time.Second && (resp.Assumed || resp.Lifetime <= wait)
@@ -110,7 +112,7 @@ func (c *activeCredential) prepareToken(resp provider.Response, requestedAt time
 		g.lifetime = min(g.expiresAt-requestedAt, provider.MaxLifetime) // as if it had been issued now
 	}
 	g.jitter = newJitter(g.lifetime)
-	if c.usableFor(g) <= 0 {
+	if c.remainingUsableTime(g) <= 0 {
 		// This machine may have been suspended, so another node should try.
 		return g, &backend.Refusal{Code: string(provider.CodeExpired), Reach: backend.Unanswered, Err: errExpiredOnArrival}
 	}
@@ -121,8 +123,8 @@ func (c *activeCredential) prepareToken(resp provider.Response, requestedAt time
 	return g, nil
 }
 
-// usableFor returns how much longer the token may be handed out.
-func (c *activeCredential) usableFor(g fetchedToken) time.Duration {
+// remainingUsableTime returns how much longer the token may be handed out.
+func (c *activeCredential) remainingUsableTime(g fetchedToken) time.Duration {
 	return g.expiresAt - expiryMargin(g.lifetime) - c.manager.clock.Now()
 }
 
@@ -136,9 +138,11 @@ func (c *activeCredential) openEntry(e backend.Entry) (tokenPayload, error) {
 	return v, err
 }
 
-// tokenFromEntry decrypts an entry that was just received and computes its refresh schedule. If
-// allowOld is set, it accepts a token that expired long ago according to the wall clock: two such
-// entries in a row mean that the clock of this node or of the sender is wrong.
+// tokenFromEntry decrypts an entry that was just received and computes its refresh schedule.
+//
+// A token that expired long ago according to the wall clock is refused as a replay, unless allowOld
+// is set. Callers set it after a first unusable entry, because two such tokens in a row point to a
+// wrong clock rather than to a replay.
 func (c *activeCredential) tokenFromEntry(e backend.Entry, allowOld bool) (*grantedToken, error) {
 	v, err := c.openEntry(e)
 	switch {

@@ -24,20 +24,20 @@ func TestRepeatedToken_KeepsItsIDAtARefresh(t *testing.T) {
 			}
 			return grantResponse("second", time.Hour)
 		}
-		w := newTestProcess(t, p)
-		id := w.expectToken("first").ID()
+		proc := newTestProcess(t, p)
+		id := proc.expectToken("first").ID()
 		for time.Since(start) < 70*time.Minute {
 			start := time.Now()
-			if tok := w.mustToken(); tok.Reveal() == "first" && tok.ID() != id {
+			if tok := proc.mustToken(); tok.Reveal() == "first" && tok.ID() != id {
 				t.Fatal("another acquisition of the same bytes")
 			}
 			if time.Since(start) != 0 {
-				t.Fatal("a caller waited at the roll-over")
+				t.Fatal("a caller had to wait when the provider switched tokens")
 			}
 			waitUntilIdle()
 			time.Sleep(time.Second)
 		}
-		w.expectToken("second")
+		proc.expectToken("second")
 		gaps := p.requestIntervals()
 		for _, g := range gaps {
 			if g < repeatedTokenInterval {
@@ -55,17 +55,17 @@ func TestRepeatedToken_KeepsTheLaterExpiry(t *testing.T) {
 		p := &fakeProvider{respond: func(n int) (provider.Response, error) {
 			return grantResponse("same", []time.Duration{time.Hour, time.Minute}[min(n, 2)-1])
 		}}
-		w := newTestProcess(t, p)
-		first := w.expectToken("same")
+		proc := newTestProcess(t, p)
+		first := proc.expectToken("same")
 		expiry := first.Expiry()
-		w.source.Accepted(first)
+		proc.source.Accepted(first)
 		time.Sleep(55 * time.Minute)
-		w.mustToken()
+		proc.mustToken()
 		waitUntilIdle()
-		if got := w.mustToken().Expiry(); got.Before(expiry) || p.requestCount() != 2 {
+		if got := proc.mustToken().Expiry(); got.Before(expiry) || p.requestCount() != 2 {
 			t.Errorf("ends %v earlier after %d requests", expiry.Sub(got), p.requestCount())
 		}
-		if !w.source.Status().Accepted {
+		if !proc.source.Status().Accepted {
 			t.Error("forgot that the server accepts it")
 		}
 	})
@@ -83,8 +83,8 @@ func TestRepeatedToken_IsServedAsLongAsTheProviderRepeatsIt(t *testing.T) {
 			}
 			return grantResponse("second", 24*time.Hour)
 		}
-		w := newTestProcess(t, p)
-		x, y := w.addServer("x"), w.addServer("y")
+		proc := newTestProcess(t, p)
+		x, y := proc.addServer("x"), proc.addServer("y")
 		x.acceptOnly("second")
 		for time.Since(start) < 25*time.Hour {
 			x.get()
@@ -103,8 +103,8 @@ func TestRepeatedToken_IsServedAsLongAsTheProviderRepeatsIt(t *testing.T) {
 	})
 }
 
-// A token repeated in a slow response gets the expiry margin of the lifetime that the response
-// states, not of the time that is left when it arrives.
+// A provider repeats a token in a slow response. The expiry margin must be computed from the
+// lifetime that the response states, not from the time that is left when the response arrives.
 func TestRepeatedToken_FromASlowProviderExpiresInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
@@ -120,12 +120,12 @@ func TestRepeatedToken_FromASlowProviderExpiresInTime(t *testing.T) {
 			}
 			return grantResponse("next", time.Minute)
 		}
-		w := newTestProcess(t, p)
-		w.expectToken("same")
+		proc := newTestProcess(t, p)
+		proc.expectToken("same")
 		time.Sleep(20500 * time.Millisecond)
-		w.expectToken("same") // starts a background refresh
+		proc.expectToken("same") // starts a background refresh
 		time.Sleep(8700 * time.Millisecond)
-		w.expectToken("next") // 0.8 s before the first token expires
+		proc.expectToken("next") // 0.8 s before the first token expires
 	})
 }
 
@@ -158,18 +158,18 @@ func checkRepeatedUntilExpiry(t *testing.T, life time.Duration, round func(float
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := newTestProcess(t, cfg.Provider)
+	proc := newTestProcess(t, cfg.Provider)
 	for start := time.Now(); time.Since(start) < 5*life; time.Sleep(70 * time.Millisecond) {
 		calledAt := time.Now()
-		ends, err := time.Parse(time.RFC3339Nano, w.mustToken().Reveal())
+		ends, err := time.Parse(time.RFC3339Nano, proc.mustToken().Reveal())
 		if err != nil || !time.Now().Before(ends) || time.Since(calledAt) > 6*time.Second {
 			t.Fatalf("after %v: a token that ends in %v, after a wait of %v (%v)", time.Since(start), time.Until(ends), time.Since(calledAt), err)
 		}
 	}
 }
 
-// When the server accepts a replacement, that resets the cooldown of this replacement. It does not
-// reset later cooldowns, which start when the provider repeats the token.
+// The server accepts a replacement, which resets that replacement's cooldown. Later the provider
+// repeats the same token, which starts new cooldowns. The old confirmation must not reset those.
 func TestRepeatedToken_CooldownAppliesToAConfirmedReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakeProvider{respond: func(n int) (provider.Response, error) {

@@ -47,9 +47,9 @@ func (h *tokenHistory) expiryOf(id backend.ID) (expiresAt time.Duration, ok bool
 	return expiresAt, ok
 }
 
-// recordAccepted records that a server accepted a token, and reports whether it is the first server
-// of this process to do so. Only the first counts as a use, because even without sharing a process
-// requests one token for all servers of a key.
+// recordAccepted records that a server accepted a token, and reports whether no other server of
+// this process has accepted it yet. Only that first acceptance counts as a use of the token. Even
+// without sharing, the process would have requested just one token for all servers of a key.
 func (h *tokenHistory) recordAccepted(id backend.ID) (first bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -61,15 +61,18 @@ func (h *tokenHistory) recordAccepted(id backend.ID) (first bool) {
 const HintEndsEarly = "the identity provider seems to allow only one valid token per client, and another program requests tokens with this ClientId: " +
 	"let all instances share tokens (CacheBackend gossip or redis), or give each program its own ClientId"
 
-// earlyExpiryThreshold is how many tokens must expire early, each within half a lifetime of the
-// previous one, before the process warns. An operator or a restarting provider revokes only one or
-// two, and regular renewals by another program are further apart.
+// earlyExpiryThreshold is how many tokens in a row must expire early before the process warns. Each
+// must follow the previous one within half a lifetime. This rules out harmless causes: an operator
+// or a restarting provider revokes only one or two tokens, and another program's regular renewals
+// are further apart.
 const earlyExpiryThreshold = 5
 
-// earlyExpiryStreak counts consecutive tokens of one key that expired early: a server rejected each
-// and then accepted its replacement. This is the only symptom of a provider that keeps one live
-// token per client while other processes also request tokens, because with the memory backend this
-// process does not know about them. Times are on backend.Clock.
+// earlyExpiryStreak counts consecutive tokens of one key that expired early, which means that a
+// server rejected the token and then accepted its replacement. Times are on backend.Clock.
+//
+// Such a streak suggests that the provider keeps only one live token per client, and that other
+// processes request tokens for the same client. With the memory backend, this process has no other
+// way to notice those processes.
 type earlyExpiryStreak struct {
 	count       int
 	replacement backend.Stamp // the token that replaced the last one that expired early
@@ -98,9 +101,10 @@ func (h *tokenHistory) recordEarlyExpiry(replacement backend.Stamp, now, lifetim
 	return warn
 }
 
-// deservesRetry reports whether a token replaced one that expired early, or was accepted on a
-// retry. If such a token is rejected, it is retried once before it is replaced: a server that
-// rejects requests now and then, whatever the token, will accept it.
+// deservesRetry reports whether a rejected token should be sent once more before it is replaced.
+// That is the case if the token replaced one that expired early, or if it was accepted on an
+// earlier retry. The retry identifies a server that rejects a request now and then, whatever the
+// token.
 func (h *tokenHistory) deservesRetry(s backend.Stamp) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()

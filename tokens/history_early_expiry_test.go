@@ -38,8 +38,8 @@ func (s *fakeServer) acceptOnlyNewest(p *fakeProvider) {
 func TestEndsEarly_WarnsIfProcessesDoNotShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		v, w := newTestProcess(t, p), newTestProcess(t, p)
-		x, y := v.addServer("x"), w.addServer("x")
+		peer, proc := newTestProcess(t, p), newTestProcess(t, p)
+		x, y := peer.addServer("x"), proc.addServer("x")
 		x.acceptOnlyNewest(p)
 		y.acceptOnlyNewest(p)
 		x.latency, y.latency = time.Millisecond, time.Millisecond
@@ -61,8 +61,8 @@ func TestEndsEarly_WarnsIfProcessesDoNotShare(t *testing.T) {
 		if !x.EndsEarly() || !y.EndsEarly() {
 			t.Errorf("%v, %v", x.EndsEarly(), y.EndsEarly())
 		}
-		v.checkEarlyExpiryWarning(true)
-		w.checkEarlyExpiryWarning(true)
+		peer.checkEarlyExpiryWarning(true)
+		proc.checkEarlyExpiryWarning(true)
 		// One of the two is stopped.
 		for range 65 {
 			x.get()
@@ -81,12 +81,12 @@ func TestEndsEarly_NoFalseAlarm(t *testing.T) {
 		every       time.Duration // interval between requests
 		maxRequests int           // token requests per day; one-hour tokens are renewed after 52 to 55 min
 	}{
-		"one of three replicas refuses every token":         {rejectPeriodically(3, 0), 10 * time.Second, 3 * 24},
-		"replicas refuse at random, twice in a row as well": {rejectPeriodically(13, 3, 7, 8), 10 * time.Second, 24 * 60},
+		"one of three replicas rejects every token":           {rejectPeriodically(3, 0), 10 * time.Second, 3 * 24},
+		"replicas reject at random, sometimes twice in a row": {rejectPeriodically(13, 3, 7, 8), 10 * time.Second, 24 * 60},
 		"some requests are not allowed": {func(*fakeProvider, *fakeServer) func(string) int {
 			return func(string) int { return []int{200, 401, 403}[time.Now().Minute()%3] }
 		}, 10 * time.Second, 24 * 10},
-		"an operator ends one token of each hour": {func(p *fakeProvider, _ *fakeServer) func(string) int {
+		"an operator revokes one token per hour": {func(p *fakeProvider, _ *fakeServer) func(string) int {
 			dead := ""
 			return func(token string) int {
 				if time.Now().Minute() == 30 && dead == "" {
@@ -101,7 +101,7 @@ func TestEndsEarly_NoFalseAlarm(t *testing.T) {
 				return http.StatusOK
 			}
 		}, 10 * time.Second, 2 * 27},
-		"the provider names no lifetime, and it is short": {func(p *fakeProvider, _ *fakeServer) func(string) int {
+		"short tokens without a stated lifetime": {func(p *fakeProvider, _ *fakeServer) func(string) int {
 			p.respond = func(n int) (provider.Response, error) {
 				r, err := grantResponse(fmt.Sprintf("tok-%d", n), time.Hour)
 				r.Assumed = true
@@ -109,10 +109,10 @@ func TestEndsEarly_NoFalseAlarm(t *testing.T) {
 			}
 			return p.acceptForDuration(5 * time.Minute)
 		}, 10 * time.Second, 24 * 12},
-		"the server's clock is ahead, and it is seldom asked": {func(p *fakeProvider, _ *fakeServer) func(string) int {
+		"the server's clock is ahead, and requests are rare": {func(p *fakeProvider, _ *fakeServer) func(string) int {
 			return p.acceptForDuration(56 * time.Minute)
 		}, 57 * time.Minute, 27},
-		"the provider keeps one live token, and nobody else asks": {func(p *fakeProvider, x *fakeServer) func(string) int {
+		"the provider keeps one live token, and no other process requests any": {func(p *fakeProvider, x *fakeServer) func(string) int {
 			x.acceptOnlyNewest(p)
 			return x.status
 		}, 10 * time.Second, 28},
@@ -120,8 +120,8 @@ func TestEndsEarly_NoFalseAlarm(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := newFakeProvider(time.Hour)
-				w := newTestProcess(t, p)
-				x := w.addServer("x")
+				proc := newTestProcess(t, p)
+				x := proc.addServer("x")
 				x.status = c.status(p, x)
 				for range int(24 * time.Hour / c.every) {
 					x.get()
@@ -133,7 +133,7 @@ func TestEndsEarly_NoFalseAlarm(t *testing.T) {
 				if x.EndsEarly() {
 					t.Error("EndsEarly is still true")
 				}
-				w.checkEarlyExpiryWarning(false)
+				proc.checkEarlyExpiryWarning(false)
 			})
 		})
 	}
@@ -166,15 +166,15 @@ func (p *fakeProvider) acceptForDuration(d time.Duration) func(string) int {
 	}
 }
 
-// Processes that already share must not be advised to. Here one of them renews early, which revokes
-// the token of the other's requests in flight.
+// The warning advises sharing tokens, so it must not appear if the processes already share them.
+// Here one process renews early, which revokes the token that the other's running requests use.
 func TestEndsEarly_DoesNotWarnIfProcessesShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Minute)
 		p.latency = 100 * time.Millisecond
-		v, w := newProcessPair(t, p, p)
-		x, y := v.addServer("x"), w.addServer("x")
-		w.mustSet(SourceConfig{Name: "x", Credential: testCredential("s"), Provider: p, URL: y.url, RefreshBuffer: time.Second})
+		peer, proc := newProcessPair(t, p, p)
+		x, y := peer.addServer("x"), proc.addServer("x")
+		proc.mustSet(SourceConfig{Name: "x", Credential: testCredential("s"), Provider: p, URL: y.url, RefreshBuffer: time.Second})
 		for _, s := range []*fakeServer{x, y} {
 			s.acceptOnlyNewest(p)
 			s.latency = 50 * time.Millisecond
@@ -194,7 +194,7 @@ func TestEndsEarly_DoesNotWarnIfProcessesShare(t *testing.T) {
 		if n := p.requestCount(); n < 10 || n > 15 {
 			t.Errorf("%d acquisitions in 10 minutes", n)
 		}
-		v.checkEarlyExpiryWarning(false)
-		w.checkEarlyExpiryWarning(false)
+		peer.checkEarlyExpiryWarning(false)
+		proc.checkEarlyExpiryWarning(false)
 	})
 }

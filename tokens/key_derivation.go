@@ -29,9 +29,9 @@ func originOf(u *url.URL) string {
 	return netutil.Origin(u)
 }
 
-// readyCredential returns the credential of a source. If necessary, it first derives the
+// ensureCredentialReady returns the credential of a source. If necessary, it first derives the
 // credential's keys and registers its cache key with the backend.
-func (m *Manager) readyCredential(s *Source) *activeCredential {
+func (m *Manager) ensureCredentialReady(s *Source) *activeCredential {
 	c := s.cred.Load()
 	if c == nil {
 		s.deriveKeysOnce()

@@ -84,17 +84,17 @@ func New(cfg Config) (*Manager, error) {
 	}
 	var err error
 	if m.metrics, err = newMetrics(cfg.Registerer, cmp.Or(cfg.BackendName, "memory"), usageCollector{m}); err != nil {
-		closeAfterFailure(cfg.Backend.Close)
+		closeAfterFailedStart(cfg.Backend.Close)
 		return nil, fmt.Errorf("tokens: %w", err)
 	}
 	cfg.Backend.Watch(m.applyChange)
 	return m, nil
 }
 
-// cleanupTimeout limits how long closeAfterFailure waits.
+// cleanupTimeout limits how long closeAfterFailedStart waits.
 const cleanupTimeout = time.Second
 
-func closeAfterFailure(closeFunc func(context.Context) error) {
+func closeAfterFailedStart(closeFunc func(context.Context) error) {
 	ctx, cancel := context.WithTimeout(context.Background(), cleanupTimeout)
 	defer cancel()
 	closeFunc(ctx) //nolint:errcheck // the caller reports the original error

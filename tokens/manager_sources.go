@@ -38,7 +38,7 @@ func Open(cfg Config, servers ...Server) (*Manager, error) {
 		err = m.Start()
 	}
 	if err != nil {
-		closeAfterFailure(m.Close)
+		closeAfterFailedStart(m.Close)
 		return nil, err
 	}
 	return m, nil

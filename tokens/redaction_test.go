@@ -64,24 +64,24 @@ func TestCanary_NoSinkShowsTokensOrSecrets(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := newTestProcess(t, resilient)
+	proc := newTestProcess(t, resilient)
 	c := testCredential("s")
 	c.Params = url.Values{"assertion": {canary}}
 	c.Root, c.EncryptionKey = []byte(canary+canary), []byte(canary)
 	cfg := SourceConfig{Name: "pacs", Credential: c, Provider: resilient}
-	w.mustSet(cfg)
-	tok := w.mustToken()
-	entry, err := w.backend.Get(t.Context(), w.source.Key())
+	proc.mustSet(cfg)
+	tok := proc.mustToken()
+	entry, err := proc.backend.Get(t.Context(), proc.source.Key())
 	if err != nil {
 		t.Fatal(err)
 	}
 	refuse = true
-	_, refusal := w.source.requestReplacement(t.Context(), tok.g, false, 0)
+	_, refusal := proc.source.requestReplacement(t.Context(), tok.g, false, 0)
 	if refusal == nil {
 		t.Fatal("no refusal")
 	}
 	// Close the manager, so that nothing changes while the values are formatted.
-	if err := w.manager.Close(t.Context()); err != nil || !w.manager.tasks.Closed() {
+	if err := proc.manager.Close(t.Context()); err != nil || !proc.manager.tasks.Closed() {
 		t.Fatal(err)
 	}
 	type holder struct {
@@ -91,23 +91,23 @@ func TestCanary_NoSinkShowsTokensOrSecrets(t *testing.T) {
 	}
 	for _, v := range []any{
 		tok, &tok,
-		holder{tok, tok, w.source},
-		&holder{tok, tok, w.source},
+		holder{tok, tok, proc.source},
+		&holder{tok, tok, proc.source},
 		[]Token{tok},
 		map[string]Token{"k": tok},
 		c, &c, cfg, &cfg,
 		[]Credential{c},
 		Outcome{Token: tok, Cause: refusal},
 		&Outcome{Token: tok, Refused: true},
-		w.source, w.manager, w.source.Status(), entry, refusal, errors.Unwrap(refusal),
-		http.Client{Transport: w.source.Transport(nil)},
-		w.source.OAuth2(),
+		proc.source, proc.manager, proc.source.Status(), entry, refusal, errors.Unwrap(refusal),
+		http.Client{Transport: proc.source.Transport(nil)},
+		proc.source.OAuth2(),
 	} {
 		checkNoSecret(t, fmt.Sprintf("%T", v), renderAllFormats(t, v))
 	}
-	checkNoSecret(t, "the log", w.log.String())
+	checkNoSecret(t, "the log", proc.log.String())
 	checkNoSecret(t, "an error", refusal.Error())
-	families, err := w.reg.Gather()
+	families, err := proc.reg.Gather()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -115,7 +115,7 @@ func TestCanary_NoSinkShowsTokensOrSecrets(t *testing.T) {
 	if tok.Header() != "Bearer "+canary {
 		t.Error("the token is lost")
 	}
-	if !strings.Contains(w.log.String(), "cannot be replaced") {
-		t.Error("the log has not seen the refusal")
+	if !strings.Contains(proc.log.String(), "cannot be replaced") {
+		t.Error("the refusal was not logged")
 	}
 }

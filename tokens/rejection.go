@@ -20,11 +20,13 @@ var errPanicked = errors.New("panic while reporting a rejected token")
 
 // requestReplacement reports a rejected token to the backend and returns its replacement. The
 // rejected token stays in the cache in the meantime, and also if no replacement comes. If the token
-// has already been replaced, the existing replacement is returned.
+// has already been replaced, the existing replacement is returned. The replacement request
+// continues if the caller's context ends, because other requests may be waiting for it.
 //
-// The request continues if the caller's context ends, because other requests may be waiting for it.
-// A positive delay postpones it, and it is dropped if the server accepts the token during the
-// delay. That serves the requests after one that could not be replayed.
+// A positive delay postpones the report, and the report is dropped if the server accepts the token
+// during the delay. This is used if a very new token was rejected on a request that cannot be
+// retried. The server may be about to accept that token, and if it does not, later requests still
+// get a replacement.
 func (s *Source) requestReplacement(ctx context.Context, rejected *grantedToken, ambiguous bool, delay time.Duration) (*grantedToken, error) {
 	report, err := s.beginReplacement(rejected, ambiguous)
 	switch {
@@ -78,8 +80,8 @@ func (s *Source) beginReplacement(rejected *grantedToken, ambiguous bool) (*back
 	}, nil
 }
 
-// obtainReplacement waits for delay, which holds up no other replacement request, and then sends
-// the rejection report to the backend.
+// obtainReplacement waits for delay and then sends the rejection report to the backend. Other
+// replacement requests for the same token are not held up by the delay.
 func (s *Source) obtainReplacement(ctx context.Context, rejected *grantedToken, report *backend.Rejection, delay time.Duration) (*grantedToken, error) {
 	if delay > 0 && taskgroup.Sleep(ctx, delay) && !rejected.acceptance.mark.active.Load() {
 		return rejected, nil // the token was accepted or replaced during the delay
@@ -92,8 +94,8 @@ func (s *Source) obtainReplacement(ctx context.Context, rejected *grantedToken, 
 }
 
 // endReplacement records the result of a replacement request and converts a failure to an *Error.
-// Only cooldown errors are cached: after a refusal by the provider, the backend itself responds at
-// once.
+// It caches a cooldown error for a short time. A refusal by the provider need not be cached,
+// because the backend repeats it without delay during the backoff.
 func (s *Source) endReplacement(ctx context.Context, rejected *grantedToken, err error) error {
 	var e *Error
 	switch {

@@ -29,8 +29,8 @@ func (r exchangeResult) requireCooldown(t *testing.T) time.Duration {
 func TestRejection_FiftyRejectedRequestsCostOneAcquisition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		x := w.addServer("x")
+		proc := newTestProcess(t, p)
+		x := proc.addServer("x")
 		x.warmUp("tok-1")
 		x.acceptOnly("tok-2")
 		p.latency = time.Second
@@ -46,7 +46,7 @@ func TestRejection_FiftyRejectedRequestsCostOneAcquisition(t *testing.T) {
 		if p.requestCount() != 2 {
 			t.Errorf("%d acquisitions", p.requestCount())
 		}
-		if n := strings.Count(w.log.String(), "rejected token replaced"); n != 1 {
+		if n := strings.Count(proc.log.String(), "rejected token replaced"); n != 1 {
 			t.Errorf("logged %d times", n)
 		}
 	})
@@ -56,8 +56,8 @@ func TestRejection_FiftyRejectedRequestsCostOneAcquisition(t *testing.T) {
 func TestRejection_LateRejectionUsesTheExistingReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		x, y := w.addServer("x"), w.addServer("y")
+		proc := newTestProcess(t, p)
+		x, y := proc.addServer("x"), proc.addServer("y")
 		x.warmUp("tok-1")
 		x.acceptOnly("tok-2")
 		x.latency = 10 * time.Minute
@@ -66,12 +66,12 @@ func TestRejection_LateRejectionUsesTheExistingReplacement(t *testing.T) {
 		time.Sleep(time.Minute)
 		y.acceptOnly("tok-2")
 		y.expectSuccess("tok-2")
-		w.backend.drainWants()
+		proc.backend.drainWants()
 		if r := <-late; r.status != http.StatusOK || r.Token.Reveal() != "tok-2" || r.Replays != 1 {
 			t.Errorf("status %d with %s, %v", r.status, r.Token.Reveal(), r.Cause)
 		}
-		if wants := w.backend.drainWants(); len(wants) != 0 || p.requestCount() != 2 {
-			t.Errorf("asked for what is at hand: %+v, %d acquisitions", wants, p.requestCount())
+		if wants := proc.backend.drainWants(); len(wants) != 0 || p.requestCount() != 2 {
+			t.Errorf("requested a replacement although one existed: %+v, %d acquisitions", wants, p.requestCount())
 		}
 	})
 }
@@ -80,8 +80,8 @@ func TestRejection_LateRejectionUsesTheExistingReplacement(t *testing.T) {
 func TestRejection_OtherServersKeepWorkingWhileProviderIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		a, b := w.addServer("a"), w.addServer("b")
+		proc := newTestProcess(t, p)
+		a, b := proc.addServer("a"), proc.addServer("b")
 		a.warmUp("tok-1")
 		b.expectSuccess("tok-1")
 		up := p.respond
@@ -121,8 +121,8 @@ func TestRejection_OtherServersKeepWorkingWhileProviderIsDown(t *testing.T) {
 func TestRejection_OtherServersKeepWorkingWhileProviderRepeatsToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakeProvider{respond: func(int) (provider.Response, error) { return grantResponse("same", time.Hour) }}
-		w := newTestProcess(t, p)
-		a, b := w.addServer("a"), w.addServer("b")
+		proc := newTestProcess(t, p)
+		a, b := proc.addServer("a"), proc.addServer("b")
 		a.warmUp("same")
 		b.expectSuccess("same")
 		a.rejectWith(http.StatusUnauthorized)
@@ -160,8 +160,8 @@ func TestRejection_OtherServersKeepWorkingWhileProviderRepeatsToken(t *testing.T
 func TestRejection_OtherServersKeepWorkingWhileProviderAlternatesTokens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakeProvider{respond: func(n int) (provider.Response, error) { return grantResponse([]string{"b", "a"}[n%2], time.Hour) }}
-		w := newTestProcess(t, p)
-		x, y := w.addServer("x"), w.addServer("y")
+		proc := newTestProcess(t, p)
+		x, y := proc.addServer("x"), proc.addServer("y")
 		x.warmUp("a")
 		y.expectSuccess("a")
 		x.acceptOnly("c")
@@ -195,8 +195,8 @@ func TestRejection_OtherServersKeepWorkingWhileProviderAlternatesTokens(t *testi
 func TestRejection_ServerThatRejectsEverythingDelaysNoOtherServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(2 * time.Hour)
-		w := newTestProcess(t, p)
-		x, y := w.addServer("x"), w.addServer("y")
+		proc := newTestProcess(t, p)
+		x, y := proc.addServer("x"), proc.addServer("y")
 		y.warmUp("tok-1")
 		x.rejectWith(http.StatusUnauthorized)
 		for range 20 * 60 {
@@ -277,19 +277,19 @@ func TestRejection_TokenFromConcurrentRefreshIsReplacedAtOnce(t *testing.T) {
 // The backend decides from the rejection report which cooldowns apply.
 func TestRejection_ReportDescribesTheServersHistory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestProcess(t, newFakeProvider(time.Hour))
-		x, y := w.addServer("x"), w.addServer("y")
+		proc := newTestProcess(t, newFakeProvider(time.Hour))
+		x, y := proc.addServer("x"), proc.addServer("y")
 		x.warmUp("tok-1")
-		stamp := w.mustToken().g.stamp
-		w.backend.drainWants()
+		stamp := proc.mustToken().g.stamp
+		proc.backend.drainWants()
 		serverID := x.cred.Load().serverID
 		checkReport := func(what string, want backend.Rejection) {
 			t.Helper()
-			wants := slices.DeleteFunc(w.backend.drainWants(), func(w backend.Want) bool { return w.Refused == nil })
+			wants := slices.DeleteFunc(proc.backend.drainWants(), func(w backend.Want) bool { return w.Refused == nil })
 			if len(wants) != 1 || wants[0].Refused == nil || *wants[0].Refused != want || wants[0].Stale != stamp {
 				t.Fatalf("%s: asked %+v, want %+v about %v", what, wants, want, stamp)
 			}
-			stamp = w.mustToken().g.stamp
+			stamp = proc.mustToken().g.stamp
 		}
 		x.acceptOnly("tok-2")
 		x.get()
@@ -308,16 +308,16 @@ func TestRejection_ReportDescribesTheServersHistory(t *testing.T) {
 		checkReport("a 403", backend.Rejection{Server: serverID, Accepted: true, Doubtful: true})
 		x.rejectWith(http.StatusUnauthorized, "tok-5")
 		time.Sleep(57 * time.Minute)
-		w.backend.fill = func(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
+		proc.backend.fill = func(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
 			if want.Refused == nil { // a background refresh
 				return backend.Entry{}, &backend.Refusal{Code: "AUTH-003", RetryAfter: time.Minute}
 			}
-			return w.backend.Backend.Fill(ctx, key, want, fill)
+			return proc.backend.Backend.Fill(ctx, key, want, fill)
 		}
 		x.get()
 		checkReport("one that is due", backend.Rejection{Server: serverID, Accepted: true, Confirmed: true, Due: true})
 		if serverID == y.cred.Load().serverID {
-			t.Error("two servers have one name")
+			t.Error("two servers have the same ID")
 		}
 	})
 }
@@ -327,15 +327,15 @@ func TestRejection_ReportDescribesTheServersHistory(t *testing.T) {
 func TestRejection_ReportSaysAcceptedUntilTheNextTokenIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		x := w.addServer("x")
+		proc := newTestProcess(t, p)
+		x := proc.addServer("x")
 		x.warmUp("tok-1")
 		good := p.respond
 		p.respond = func(int) (provider.Response, error) {
 			return refusalResponse(provider.Error{Code: provider.CodeUnavailable, RetryAfter: time.Second})
 		}
 		x.rejectWith(http.StatusUnauthorized)
-		w.backend.drainWants()
+		proc.backend.drainWants()
 		for range 5 {
 			x.get()
 			time.Sleep(time.Second)
@@ -344,7 +344,7 @@ func TestRejection_ReportSaysAcceptedUntilTheNextTokenIsRejected(t *testing.T) {
 		x.get() // the token is replaced, and the replacement is rejected too
 		time.Sleep(backend.MinPace)
 		x.get()
-		wants := w.backend.drainWants()
+		wants := proc.backend.drainWants()
 		if len(wants) != 7 {
 			t.Fatalf("asked %d times", len(wants))
 		}
@@ -359,8 +359,8 @@ func TestRejection_ReportSaysAcceptedUntilTheNextTokenIsRejected(t *testing.T) {
 func TestRejectedMark_IsPerServerAndToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakeProvider{respond: func(int) (provider.Response, error) { return grantResponse("same", time.Hour) }}
-		w := newTestProcess(t, p)
-		x, y := w.addServer("x"), w.addServer("y")
+		proc := newTestProcess(t, p)
+		x, y := proc.addServer("x"), proc.addServer("y")
 		x.warmUp("same")
 		y.expectSuccess("same")
 		x.rejectWith(http.StatusUnauthorized)
@@ -382,8 +382,8 @@ func TestRejectedMark_IsPerServerAndToken(t *testing.T) {
 func TestRejectedMark_IsClearedByAcceptance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakeProvider{respond: func(int) (provider.Response, error) { return grantResponse("same", time.Hour) }}
-		w := newTestProcess(t, p)
-		x := w.addServer("x")
+		proc := newTestProcess(t, p)
+		x := proc.addServer("x")
 		x.warmUp("same")
 		x.rejectWith(http.StatusUnauthorized)
 		x.get().requireCooldown(t)
@@ -392,10 +392,10 @@ func TestRejectedMark_IsClearedByAcceptance(t *testing.T) {
 		if x.isMarkedRejected() || !x.Status().Accepted {
 			t.Error("the mark outlives an acceptance")
 		}
-		w.backend.drainWants()
+		proc.backend.drainWants()
 		x.rejectWith(http.StatusUnauthorized)
 		x.get().requireCooldown(t)
-		wants := w.backend.drainWants()
+		wants := proc.backend.drainWants()
 		if len(wants) != 1 || !wants[0].Refused.Accepted {
 			t.Errorf("the next rejection report: %+v", wants)
 		}
@@ -406,10 +406,10 @@ func TestRejectedMark_IsClearedByAcceptance(t *testing.T) {
 // with later acceptances and with the replacement's own mark.
 func TestRejectedMark_IsNotSetForAReplacedToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestProcess(t, newFakeProvider(time.Hour))
-		x := w.addServer("x")
+		proc := newTestProcess(t, newFakeProvider(time.Hour))
+		x := proc.addServer("x")
 		x.warmUp("tok-1")
-		old := w.mustToken().g
+		old := proc.mustToken().g
 		x.acceptOnly("tok-2")
 		x.expectSuccess("tok-2")
 		x.markRejected(old, false)
@@ -424,8 +424,8 @@ func TestRejectedMark_IsNotSetForAReplacedToken(t *testing.T) {
 
 func TestIsReplacementFor_RequiresADifferentValidNewerToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestProcess(t, newFakeProvider(time.Hour))
-		rejected := w.mustToken().g
+		proc := newTestProcess(t, newFakeProvider(time.Hour))
+		rejected := proc.mustToken().g
 		grantOf := func(gen uint64, id byte) *grantedToken {
 			g := *rejected
 			g.stamp = backend.Stamp{Gen: gen, ID: backend.ID{id}}
@@ -442,14 +442,14 @@ func TestIsReplacementFor_RequiresADifferentValidNewerToken(t *testing.T) {
 		}{
 			{"none", nil, false},
 			{"itself", grantOf(5, 5), false},
-			{"its bytes again", grantOf(6, 5), false},
+			{"the same token again", grantOf(6, 5), false},
 			{"an older one", older, false},
 			{"a newer one", grantOf(6, 6), true},
 			{"the same generation, a greater id", grantOf(5, 6), true},
 			{"an expired one", expired, false},
 			{"one of another credential", foreign, true},
 		} {
-			if got := c.held.isReplacementFor(rejected, w.source.manager.now()); got != c.want {
+			if got := c.held.isReplacementFor(rejected, proc.source.manager.now()); got != c.want {
 				t.Errorf("%s: %v", c.name, got)
 			}
 		}
@@ -460,15 +460,15 @@ func TestIsReplacementFor_RequiresADifferentValidNewerToken(t *testing.T) {
 func TestRejection_LateRejectionSkipsAnExpiredReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		x := w.addServer("x")
+		proc := newTestProcess(t, p)
+		x := proc.addServer("x")
 		x.warmUp("tok-1")
 		x.acceptOnly("tok-3")
 		x.latency = 3 * time.Hour
 		late := make(chan exchangeResult, 1)
 		go func() { late <- x.get() }()
 		time.Sleep(time.Minute)
-		w.renewTo("tok-2")
+		proc.renewTo("tok-2")
 		if r := <-late; r.status != http.StatusOK || r.Token.Reveal() != "tok-3" || p.requestCount() != 3 {
 			t.Errorf("status %d with %s, %d acquisitions", r.status, r.Token.Reveal(), p.requestCount())
 		}
@@ -480,9 +480,9 @@ func TestRejection_LateRejectionSkipsAnExpiredReplacement(t *testing.T) {
 func TestRejection_RepeatedTokenStartsCooldownWithoutTheBackend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakeProvider{respond: func(int) (provider.Response, error) { return grantResponse("same", time.Hour) }}
-		w := newTestProcess(t, p)
-		w.backend.fill = fillForeignEntry
-		x := w.addServer("x")
+		proc := newTestProcess(t, p)
+		proc.backend.fill = fillForeignEntry
+		x := proc.addServer("x")
 		x.warmUp("same")
 		x.rejectWith(http.StatusUnauthorized)
 		x.get().requireCooldown(t)
@@ -495,18 +495,18 @@ func TestRejection_RepeatedTokenStartsCooldownWithoutTheBackend(t *testing.T) {
 // Two replacement requests are pending. The first fails, and the second yields a token.
 func TestRejection_UploadWaitsForTheLastReplacementRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestProcess(t, newFakeProvider(time.Hour))
-		x := w.addServer("x")
+		proc := newTestProcess(t, newFakeProvider(time.Hour))
+		x := proc.addServer("x")
 		x.warmUp("tok-1")
 		x.acceptOnly("tok-2")
 		calls := 0
-		w.backend.fill = func(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
+		proc.backend.fill = func(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
 			if calls++; calls == 1 {
 				time.Sleep(time.Second)
 				return backend.Entry{}, backend.ErrMiss
 			}
 			time.Sleep(2 * time.Second)
-			return w.backend.Backend.Fill(ctx, key, want, fill)
+			return proc.backend.Backend.Fill(ctx, key, want, fill)
 		}
 		var wg sync.WaitGroup
 		for range 2 {
@@ -524,18 +524,18 @@ func TestRejection_UploadWaitsForTheLastReplacementRequest(t *testing.T) {
 // During a cooldown, the backend is not contacted for every request.
 func TestRejection_CooldownErrorIsCached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestProcess(t, newFakeProvider(time.Hour))
-		x := w.addServer("x")
+		proc := newTestProcess(t, newFakeProvider(time.Hour))
+		x := proc.addServer("x")
 		x.warmUp("tok-1")
 		x.rejectWith(http.StatusUnauthorized)
 		x.get() // the token is replaced, and the replacement is rejected too
-		w.backend.drainWants()
+		proc.backend.drainWants()
 		time.Sleep(newTokenAge)
 		for range 100 {
 			x.get().requireCooldown(t)
 			time.Sleep(100 * time.Millisecond)
 		}
-		if n := len(w.backend.drainWants()); n != 10 {
+		if n := len(proc.backend.drainWants()); n != 10 {
 			t.Errorf("asked %d times in 10 s", n)
 		}
 	})
@@ -544,16 +544,16 @@ func TestRejection_CooldownErrorIsCached(t *testing.T) {
 func TestConfirm_CarriesStampAndServerAndResetsTheCooldown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		x, y := w.addServer("x"), w.addServer("y")
+		proc := newTestProcess(t, p)
+		x, y := proc.addServer("x"), proc.addServer("y")
 		x.warmUp("tok-1")
 		x.acceptOnly("tok-2")
 		if r := x.get(); r.status != http.StatusOK {
 			t.Fatal(r.status)
 		}
-		want := confirmCall{w.mustToken().g.stamp, x.cred.Load().serverID}
+		want := confirmCall{proc.mustToken().g.stamp, x.cred.Load().serverID}
 		y.get() // y accepts without an earlier rejection
-		if got := w.backend.confirms; len(got) != 1 || got[0] != want {
+		if got := proc.backend.confirms; len(got) != 1 || got[0] != want {
 			t.Errorf("confirmed %+v, want %+v", got, want)
 		}
 		time.Sleep(newTokenAge)
@@ -568,9 +568,9 @@ func TestConfirm_CarriesStampAndServerAndResetsTheCooldown(t *testing.T) {
 func TestConfirm_IsRepeatedInTheNextRejectionReport(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		w.backend.dropConfirms = true
-		x := w.addServer("x")
+		proc := newTestProcess(t, p)
+		proc.backend.dropConfirms = true
+		x := proc.addServer("x")
 		x.warmUp("tok-1")
 		for _, next := range []string{"tok-2", "tok-3", "tok-4"} {
 			x.acceptOnly(next)
@@ -579,8 +579,8 @@ func TestConfirm_IsRepeatedInTheNextRejectionReport(t *testing.T) {
 			}
 			time.Sleep(newTokenAge)
 		}
-		if p.requestCount() != 4 || len(w.backend.confirms) != 3 {
-			t.Errorf("%d acquisitions, %d confirmations", p.requestCount(), len(w.backend.confirms))
+		if p.requestCount() != 4 || len(proc.backend.confirms) != 3 {
+			t.Errorf("%d acquisitions, %d confirmations", p.requestCount(), len(proc.backend.confirms))
 		}
 	})
 }
@@ -597,8 +597,8 @@ func TestRejection_CancelledCallerDoesNotAffectOthers(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := newFakeProvider(time.Hour)
-				w := newTestProcess(t, p)
-				x, y := w.addServer("x"), w.addServer("y")
+				proc := newTestProcess(t, p)
+				x, y := proc.addServer("x"), proc.addServer("y")
 				x.warmUp("tok-1")
 				y.expectSuccess("tok-1")
 				p.latency = 2 * time.Second
@@ -632,7 +632,7 @@ func TestRejection_CancelledCallerDoesNotAffectOthers(t *testing.T) {
 				if got := x.drainTokens(); p.requestCount() != 2 || got != "tok-1 tok-2 tok-2" && got != "tok-1 tok-2 tok-2 tok-2" {
 					t.Errorf("sent %s, %d acquisitions", got, p.requestCount())
 				}
-				if log := w.log.String(); strings.Contains(log, "WARN") || strings.Contains(log, "ERROR") {
+				if log := proc.log.String(); strings.Contains(log, "WARN") || strings.Contains(log, "ERROR") {
 					t.Error("logged as a failure: " + log)
 				}
 			})
@@ -652,24 +652,24 @@ func TestRejection_PanicIsReportedAsTheCause(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := newFakeProvider(time.Hour)
-				w := newTestProcess(t, p)
-				x := w.addServer("x")
+				proc := newTestProcess(t, p)
+				x := proc.addServer("x")
 				x.warmUp("tok-1")
 				good := p.respond
-				breaks(p, w.backend)
+				breaks(p, proc.backend)
 				x.rejectWith(http.StatusUnauthorized, "tok-1")
 				r := x.get()
-				if e := w.requireError(r.Cause); r.status != http.StatusUnauthorized || !r.Refused || e.Code != provider.CodeInternal {
+				if e := proc.requireError(r.Cause); r.status != http.StatusUnauthorized || !r.Refused || e.Code != provider.CodeInternal {
 					t.Fatalf("status %d, cause %v", r.status, r.Cause)
 				}
 				start := time.Now()
 				if r := x.upload(); r.status != http.StatusUnauthorized || time.Since(start) != 0 {
 					t.Errorf("an upload waited %v for a replacement request that has ended", time.Since(start))
 				}
-				if strings.Contains(w.log.String(), "canary") {
-					t.Error("what a panic carries is in the log")
+				if strings.Contains(proc.log.String(), "canary") {
+					t.Error("the panic value is in the log")
 				}
-				p.respond, w.backend.fill = good, nil
+				p.respond, proc.backend.fill = good, nil
 				time.Sleep(time.Minute)
 				if r := x.get(); r.status != http.StatusOK {
 					t.Errorf("the next: status %d, %v", r.status, r.Cause)
@@ -681,11 +681,11 @@ func TestRejection_PanicIsReportedAsTheCause(t *testing.T) {
 
 func TestRejection_AfterCloseReportsErrClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestProcess(t, newFakeProvider(time.Hour))
-		x := w.addServer("x")
+		proc := newTestProcess(t, newFakeProvider(time.Hour))
+		x := proc.addServer("x")
 		x.warmUp("tok-1")
 		x.rejectWith(http.StatusUnauthorized)
-		if err := w.manager.Close(t.Context()); err != nil {
+		if err := proc.manager.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if r := x.get(); r.status != http.StatusUnauthorized || !errors.Is(r.Cause, backend.ErrClosed) {
@@ -702,8 +702,8 @@ func TestRejection_AfterCloseReportsErrClosed(t *testing.T) {
 func TestRejection_CloseCancelsTheReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		x := w.addServer("x")
+		proc := newTestProcess(t, p)
+		x := proc.addServer("x")
 		x.warmUp("tok-1")
 		p.latency = time.Hour
 		x.rejectWith(http.StatusUnauthorized)
@@ -711,7 +711,7 @@ func TestRejection_CloseCancelsTheReplacement(t *testing.T) {
 		go func() { done <- x.get() }()
 		waitUntilIdle()
 		start := time.Now()
-		if err := w.manager.Close(t.Context()); err != nil {
+		if err := proc.manager.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if r := <-done; r.Cause == nil || time.Since(start) != 0 {
@@ -724,19 +724,19 @@ func TestRejection_CloseCancelsTheReplacement(t *testing.T) {
 func TestRejection_OfAnOldCredentialsTokenRequestsAnyToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, q := newFakeProvider(time.Hour), &fakeProvider{respond: func(int) (provider.Response, error) { return grantResponse("new", time.Hour) }}
-		w := newTestProcess(t, p)
-		x := w.addServer("x")
+		proc := newTestProcess(t, p)
+		x := proc.addServer("x")
 		x.warmUp("tok-1")
 		q.latency = time.Minute // the background refresh does not finish
-		w.mustSet(SourceConfig{Name: "x", Credential: testCredential("rotated"), Provider: q, URL: x.url})
+		proc.mustSet(SourceConfig{Name: "x", Credential: testCredential("rotated"), Provider: q, URL: x.url})
 		x.acceptOnly("new")
-		w.backend.drainWants()
+		proc.backend.drainWants()
 		q.latency = time.Second
 		r := x.get()
 		if r.status != http.StatusOK || q.requestCount() != 1 {
 			t.Errorf("status %d, cause %v, after %d requests", r.status, r.Cause, q.requestCount())
 		}
-		for _, want := range w.backend.drainWants() {
+		for _, want := range proc.backend.drainWants() {
 			if want.Refused != nil || !want.Stale.IsZero() {
 				t.Errorf("asked %+v", want)
 			}
@@ -744,8 +744,9 @@ func TestRejection_OfAnOldCredentialsTokenRequestsAnyToken(t *testing.T) {
 	})
 }
 
-// No server has rejected an entry that this process cannot use, so the cooldown of the replacement
-// that produced it does not apply.
+// Another process has replaced a rejected token, which started the cooldown. This process cannot
+// use the resulting entry. It must get another token at once, because no server has rejected that
+// entry.
 func TestRejection_UnusableReplacementIsReplacedDespiteCooldown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		clock := backend.NewClock(nil)
@@ -753,16 +754,16 @@ func TestRejection_UnusableReplacementIsReplacedDespiteCooldown(t *testing.T) {
 		t.Cleanup(func() { _ = b.Close(context.Background()) })
 		p := newFakeProvider(time.Hour)
 		v := joinBackend(t, p, b, backend.NewClock(func() time.Time { return time.Now().Add(-100 * 24 * time.Hour) }))
-		w := joinBackend(t, p, b, clock)
+		proc := joinBackend(t, p, b, clock)
 		v.backend.dropConfirms = true // otherwise the confirmation would reset the cooldown
-		xv, xw := v.addServer("x"), w.addServer("x")
+		xv, xw := v.addServer("x"), proc.addServer("x")
 		xw.warmUp("tok-1")
 		xv.acceptOnly("tok-2", "tok-3")
 		xw.acceptOnly("tok-2", "tok-3")
 		if r := xv.get(); r.status != http.StatusOK {
 			t.Fatalf("status %d, %v", r.status, r.Cause)
 		}
-		if w.mustToken().Reveal() != "tok-1" {
+		if proc.mustToken().Reveal() != "tok-1" {
 			t.Fatal("adopted a token that looks replayed")
 		}
 		if r := xw.get(); r.status != http.StatusOK {

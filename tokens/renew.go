@@ -13,8 +13,9 @@ import (
 // token again. Errors are *Error values.
 func (s *Source) Renew(ctx context.Context) (t Token, repeated bool, err error) {
 	ctx = requestid.Ensure(ctx)
-	c := s.manager.readyCredential(s)
-	// This process may not have cached the fleet's token yet, and would take it for a new one.
+	c := s.manager.ensureCredentialReady(s)
+	// Fetch the fleet's current token first. If this process had not cached it, obtainToken would
+	// return it as if it were the renewed token.
 	if e, err := s.manager.backend.Get(ctx, c.key); err == nil {
 		_, _ = s.adoptEntry(c, e, false) // obtainToken replaces an unusable entry.
 	}
@@ -28,14 +29,14 @@ func (s *Source) Renew(ctx context.Context) (t Token, repeated bool, err error) 
 	case !s.Held().Valid():
 		return Token{}, false, s.recordFailure(ctx, err, noToken)
 	}
-	s.markDue(old.g)
+	s.markDueForRenewal(old.g)
 	return Token{}, false, s.recordFailure(ctx, err, refreshFailing)
 }
 
-// markDue makes g due for renewal if it is still the cached token. Its next use then retries a
+// markDueForRenewal makes g due for renewal if it is still the cached token. Its next use then retries a
 // failed renewal in the background. Otherwise Status would report a brief failure of the provider
 // for the rest of the token's lifetime.
-func (s *Source) markDue(g *grantedToken) {
+func (s *Source) markDueForRenewal(g *grantedToken) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if g != nil && s.cached.Load() == g {

@@ -11,10 +11,12 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// MaxReplays is how often a rejected request is sent again with another token. The first replay may
-// use the previous token, or a token that was acquired before the rejection and is rejected as
-// well: after a network partition, a credential can have two live tokens. The second replay then
-// uses a token acquired after the rejection.
+// MaxReplays is how often a rejected request is sent again with another token.
+//
+// One replay is not always enough. The first may use the previous token. It may also use a token
+// that was acquired before the rejection and is rejected as well, because a credential can have two
+// live tokens after a network partition. The second replay then uses a token that was acquired
+// after the rejection.
 const MaxReplays = 2
 
 const (
@@ -117,19 +119,20 @@ func (e *exchangeState) run() (*http.Response, error) {
 	}
 }
 
-// handleAcceptance records that the server accepted the token, and confirms the replacement if a
-// replay succeeded.
+// handleAcceptance records that the server accepted the token. If the request succeeded on a
+// replay, it also confirms the replacement, which resets the cooldown.
 //
-// If the previous token was rejected on an upload that could not be replayed, a later upload
-// confirms the replacement instead, provided that nothing has been rejected for the minimum
-// cooldown. Other requests and earlier uploads confirm nothing, because a server may reject only
-// uploads, or only some of them, whatever the token.
+// A rejected upload cannot be replayed, so its replacement is confirmed by a later upload instead.
+// That requires the new token to have gone without a rejection for the minimum cooldown. A query or
+// an earlier upload would prove nothing, because a server may reject all or some uploads whatever
+// the token.
 func (e *exchangeState) handleAcceptance() {
 	g := e.Token.g
 	if newer := e.rejectedNewer; newer != nil {
 		e.source.Accepted(e.Token)
-		// If g comes from the other side of a network partition, issuing it may have revoked the
-		// newer token.
+		// The server accepted the fallback g and rejected the newer token. If g comes from the
+		// other side of a network partition, issuing g may have revoked the newer token. The
+		// replacement of that token must then not wait for the cooldown.
 		if (g.stamp.Gen == newer.stamp.Gen || g.requestedAt > newer.requestedAt) && newer.acceptance.cooldown.confirmedGen.Load() == 0 {
 			e.source.resetCooldown(e.req.Context(), newer)
 		}
@@ -159,8 +162,9 @@ func (e *exchangeState) recordEarlyExpiry() {
 	}
 }
 
-// handleRejection returns the token for the next attempt, or sets x.Cause to the reason why there
-// is none. It ends the current attempt at once, so that no more of an upload is sent in vain.
+// handleRejection returns the token for the next attempt. If there is none, retry is false, and
+// e.Cause may say why. It ends the current attempt at once, so that no more of an upload is sent in
+// vain.
 func (e *exchangeState) handleRejection(class responseClass, resp *http.Response) (next Token, retry bool) {
 	if e.firstRejectedAt == 0 {
 		e.firstRejectedAt = e.source.manager.now()
@@ -187,7 +191,7 @@ func (e *exchangeState) handleRejection(class responseClass, resp *http.Response
 func (e *exchangeState) attributeRejection(class responseClass) (*grantedToken, responseClass) {
 	rejected := e.Token.g
 	rejected.acceptance.responses.rejections.Add(1)
-	if class == classAmbiguous && !rejected.acceptance.responses.blamesToken() {
+	if class == classAmbiguous && !rejected.acceptance.responses.shouldBlameToken() {
 		return rejected, classAccepted
 	}
 	if newer := e.rejectedNewer; newer != nil { // the server rejects both the new token and the fallback
@@ -198,14 +202,14 @@ func (e *exchangeState) attributeRejection(class responseClass) (*grantedToken, 
 }
 
 // chooseRetryToken returns the token to send after a rejection, which may be the same token again.
-// If there is none, it returns nil or sets x.Cause. x.Cause stays nil if a replacement has already
-// been tried.
+// If there is no token to try, it sets e.Cause. The exception is that a replacement has already
+// been tried and rejected: then it returns nil and leaves e.Cause unset.
 func (e *exchangeState) chooseRetryToken(rejected *grantedToken, class responseClass, canReplay bool) (g *grantedToken) {
 	s, now, ambiguous := e.source, e.source.manager.now(), class != classUnauthorized
 	isNew := !e.retriedSameToken && (now-rejected.requestedAt < newTokenAge || rejected.cred.history.deservesRetry(rejected.stamp))
 	g = s.cached.Load()
 	if !ambiguous {
-		if fallback := s.fallbackToken(rejected); fallback != nil {
+		if fallback := s.startFallback(rejected); fallback != nil {
 			e.rejectedNewer = rejected
 			return fallback
 		}
@@ -261,7 +265,7 @@ func discardResponse(resp *http.Response) {
 // server has just rejected a new token, it selects the previous one. If a replacement is pending,
 // it waits and then selects the cached token.
 func (e *exchangeState) chooseNonReplayableToken() (err error) {
-	fallback, done, wait := e.source.tokenForNonReplayable(e.Token.g)
+	fallback, done, wait := e.source.planNonReplayable(e.Token.g)
 	switch {
 	case fallback != nil:
 		e.rejectedNewer, e.Token = e.Token.g, Token{fallback}

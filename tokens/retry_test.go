@@ -22,8 +22,8 @@ import (
 func TestNewToken_IsRetriedOnceBeforeItIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		x := w.addServer("x")
+		proc := newTestProcess(t, p)
+		x := proc.addServer("x")
 		start := time.Now()
 		x.status = func(string) int {
 			if time.Since(start) < 500*time.Millisecond {
@@ -35,11 +35,11 @@ func TestNewToken_IsRetriedOnceBeforeItIsReplaced(t *testing.T) {
 		if r.status != http.StatusOK || r.Replays != 0 || r.Token.Reveal() != "tok-1" || time.Since(start) != newTokenRetryDelay {
 			t.Errorf("status %d after %v and %d replays, %v", r.status, time.Since(start), r.Replays, r.Cause)
 		}
-		if got := x.drainTokens(); got != "tok-1 tok-1" || p.requestCount() != 1 || len(w.backend.confirms) != 0 {
-			t.Errorf("sent %s, %d acquisitions, %d confirmations", got, p.requestCount(), len(w.backend.confirms))
+		if got := x.drainTokens(); got != "tok-1 tok-1" || p.requestCount() != 1 || len(proc.backend.confirms) != 0 {
+			t.Errorf("sent %s, %d acquisitions, %d confirmations", got, p.requestCount(), len(proc.backend.confirms))
 		}
 		if x.isMarkedRejected() {
-			t.Error("a mark is left")
+			t.Error("the token is still marked as rejected")
 		}
 	})
 }
@@ -56,8 +56,8 @@ func TestNewToken_IsReplacedIfRejectedAgain(t *testing.T) {
 			{newTokenAge, "tok-1 tok-2", 0},
 		} {
 			p := newFakeProvider(time.Hour)
-			w := newTestProcess(t, p)
-			x := w.addServer("x")
+			proc := newTestProcess(t, p)
+			x := proc.addServer("x")
 			x.acceptOnly("tok-1")
 			x.expectSuccess("tok-1")
 			time.Sleep(c.age)
@@ -75,19 +75,19 @@ func TestNewToken_IsReplacedIfRejectedAgain(t *testing.T) {
 // the token that is cached by then.
 func TestNewToken_RetryUsesTheTokenCachedAfterTheDelay(t *testing.T) {
 	for name, meanwhile := range map[string]func(w *testProcess){
-		"replaced": func(w *testProcess) { w.renewTo("tok-2") },
-		"deleted":  func(w *testProcess) { _, _ = w.backend.Delete(w.t.Context(), w.source.Key()) },
+		"replaced": func(proc *testProcess) { proc.renewTo("tok-2") },
+		"deleted":  func(proc *testProcess) { _, _ = proc.backend.Delete(proc.t.Context(), proc.source.Key()) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p := newFakeProvider(time.Hour)
-			w := newTestProcess(t, p)
-			x := w.addServer("x")
+			proc := newTestProcess(t, p)
+			x := proc.addServer("x")
 			x.expectSuccess("tok-1")
 			x.acceptOnly("tok-2")
 			done := make(chan exchangeResult, 1)
 			go func() { done <- x.get() }()
 			time.Sleep(newTokenRetryDelay / 2)
-			meanwhile(w)
+			meanwhile(proc)
 			if r, sent := <-done, x.drainTokens(); r.status != http.StatusOK || sent != "tok-1 tok-2" || p.requestCount() != 2 {
 				t.Errorf("%s: status %d, sent %s, %d acquisitions", name, r.status, sent, p.requestCount())
 			}
@@ -147,11 +147,11 @@ func TestNewToken_IsReplacedAfterARejectedUpload(t *testing.T) {
 func TestNewToken_RejectedUploadReportsAmbiguity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, status := range []int{http.StatusUnauthorized, http.StatusForbidden} {
-			w := newTestProcess(t, newFakeProvider(time.Hour))
-			x := w.addServer("x")
+			proc := newTestProcess(t, newFakeProvider(time.Hour))
+			x := proc.addServer("x")
 			x.rejectWith(status)
 			x.upload()
-			wants := w.backend.drainWants()
+			wants := proc.backend.drainWants()
 			if last := wants[len(wants)-1]; last.Refused == nil || last.Refused.Doubtful != (status == http.StatusForbidden) {
 				t.Errorf("%d: %+v", status, last)
 			}
@@ -163,10 +163,10 @@ func TestNewToken_RejectedUploadReportsAmbiguity(t *testing.T) {
 func TestNewToken_RepeatedTokenDoesNotCountAsNew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakeProvider{respond: func(int) (provider.Response, error) { return grantResponse("same", time.Hour) }}
-		w := newTestProcess(t, p)
-		x := w.addServer("x")
+		proc := newTestProcess(t, p)
+		x := proc.addServer("x")
 		x.warmUp("same")
-		w.renewTo("same")
+		proc.renewTo("same")
 		x.rejectWith(http.StatusUnauthorized)
 		start := time.Now()
 		x.get().requireCooldown(t)
@@ -199,8 +199,8 @@ func TestUpload_RejectedUploadFailsAndTheNextSucceeds(t *testing.T) {
 func TestUpload_EachRevokedTokenCostsOneUpload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(24 * time.Hour)
-		w := newTestProcess(t, p)
-		x := w.addServer("x")
+		proc := newTestProcess(t, p)
+		x := proc.addServer("x")
 		x.warmUp("tok-1")
 		lost, ended := 0, 0
 		for i := range 2*3600 + 60 {
@@ -213,8 +213,8 @@ func TestUpload_EachRevokedTokenCostsOneUpload(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
-		if lost != ended || p.requestCount() != 1+ended || len(w.backend.confirms) != ended {
-			t.Errorf("%d uploads were lost to %d tokens that ended, %d acquisitions, %d confirmations", lost, ended, p.requestCount(), len(w.backend.confirms))
+		if lost != ended || p.requestCount() != 1+ended || len(proc.backend.confirms) != ended {
+			t.Errorf("%d uploads were lost to %d revoked tokens, %d acquisitions, %d confirmations", lost, ended, p.requestCount(), len(proc.backend.confirms))
 		}
 	})
 }
@@ -240,8 +240,8 @@ func TestConfirm_IsNotSentIfTheReplacementWasRejectedToo(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := newFakeProvider(24 * time.Hour)
-				w := newTestProcess(t, p)
-				x := w.addServer("x")
+				proc := newTestProcess(t, p)
+				x := proc.addServer("x")
 				x.warmUp("tok-1")
 				for range 3600 / 5 {
 					x.rejectWith(c.status)
@@ -256,8 +256,8 @@ func TestConfirm_IsNotSentIfTheReplacementWasRejectedToo(t *testing.T) {
 					}
 					time.Sleep(5 * time.Second)
 				}
-				if n := p.requestCount(); n > 1+6+4 || len(w.backend.confirms) != 0 {
-					t.Errorf("%d acquisitions and %d confirmations in an hour", n, len(w.backend.confirms))
+				if n := p.requestCount(); n > 1+6+4 || len(proc.backend.confirms) != 0 {
+					t.Errorf("%d acquisitions and %d confirmations in an hour", n, len(proc.backend.confirms))
 				}
 			})
 		})
@@ -269,8 +269,8 @@ func TestConfirm_IsNotSentIfTheReplacementWasRejectedToo(t *testing.T) {
 func TestConfirm_IsNotSentForQueriesAfterARejectedUpload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(24 * time.Hour)
-		w := newTestProcess(t, p)
-		x := w.addServer("x")
+		proc := newTestProcess(t, p)
+		x := proc.addServer("x")
 		x.warmUp("tok-1")
 		for i := range 3600 / 5 {
 			if i%12 == 0 {
@@ -283,8 +283,8 @@ func TestConfirm_IsNotSentForQueriesAfterARejectedUpload(t *testing.T) {
 			}
 			time.Sleep(5 * time.Second)
 		}
-		if n := p.requestCount(); n > 1+6+4 || len(w.backend.confirms) != 0 {
-			t.Errorf("%d acquisitions and %d confirmations in an hour", n, len(w.backend.confirms))
+		if n := p.requestCount(); n > 1+6+4 || len(proc.backend.confirms) != 0 {
+			t.Errorf("%d acquisitions and %d confirmations in an hour", n, len(proc.backend.confirms))
 		}
 	})
 }
@@ -302,13 +302,13 @@ func TestUpload_WaitsForAPendingReplacement(t *testing.T) {
 			{2 * replacementWaitTimeout, replacementWaitTimeout, http.StatusUnauthorized},
 		} {
 			p := newFakeProvider(time.Hour)
-			w := newTestProcess(t, p)
-			x, y := w.addServer("x"), w.addServer("y")
+			proc := newTestProcess(t, p)
+			x, y := proc.addServer("x"), proc.addServer("y")
 			x.warmUp("tok-1")
 			y.expectSuccess("tok-1")
-			w.backend.fill = func(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
+			proc.backend.fill = func(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
 				time.Sleep(c.took)
-				return w.backend.Backend.Fill(ctx, key, want, fill)
+				return proc.backend.Backend.Fill(ctx, key, want, fill)
 			}
 			x.acceptOnly("tok-2")
 			x.latency = time.Millisecond
@@ -330,7 +330,7 @@ func TestUpload_WaitsForAPendingReplacement(t *testing.T) {
 			})
 			wg.Go(func() {
 				if r := x.get(); r.status != http.StatusOK || r.Replays != 1 {
-					t.Errorf("what can be repeated: status %d after %d replays", r.status, r.Replays)
+					t.Errorf("replayable request: status %d after %d replays", r.status, r.Replays)
 				}
 			})
 			wg.Go(func() { // an empty body counts as no body
@@ -405,8 +405,8 @@ func TestUpload_WaitsOnlyUnderItsContext(t *testing.T) {
 func TestExchange_ReplaysTwiceAtTheMost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		x := w.addServer("x")
+		proc := newTestProcess(t, p)
+		x := proc.addServer("x")
 		x.warmUp("tok-1")
 		x.rejectWith(http.StatusUnauthorized)
 		x.latency = time.Second
@@ -414,7 +414,7 @@ func TestExchange_ReplaysTwiceAtTheMost(t *testing.T) {
 		others.Go(func() { // renewals that are unrelated to the request
 			for _, next := range []string{"tok-2", "tok-3", "tok-4"} {
 				time.Sleep(900 * time.Millisecond)
-				w.renewTo(next)
+				proc.renewTo(next)
 			}
 		})
 		r := x.get()
@@ -432,27 +432,27 @@ func TestExchange_ReplaysTwiceAtTheMost(t *testing.T) {
 func TestExchange_RejectionOfTheReplacementIsFinal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		x := w.addServer("x")
+		proc := newTestProcess(t, p)
+		x := proc.addServer("x")
 		x.warmUp("tok-1")
 		x.rejectWith(http.StatusUnauthorized)
-		w.backend.drainWants()
+		proc.backend.drainWants()
 		start := time.Now()
 		r := x.get()
 		if r.status != http.StatusUnauthorized || !r.Refused || r.Cause != nil || r.Replays != 1 || time.Since(start) != 0 {
 			t.Errorf("status %d after %d replays and %v, cause %v", r.status, r.Replays, time.Since(start), r.Cause)
 		}
-		if n := len(w.backend.drainWants()); n != 1 || len(w.backend.confirms) != 0 {
-			t.Errorf("%d replacement requests, %d confirmations", n, len(w.backend.confirms))
+		if n := len(proc.backend.drainWants()); n != 1 || len(proc.backend.confirms) != 0 {
+			t.Errorf("%d replacement requests, %d confirmations", n, len(proc.backend.confirms))
 		}
 	})
 }
 
 func TestExchange_ResponseUnrelatedToTheTokenIsPassedOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestProcess(t, newFakeProvider(time.Hour))
-		x := w.addServer("x")
-		w.expectToken("tok-1")
+		proc := newTestProcess(t, newFakeProvider(time.Hour))
+		x := proc.addServer("x")
+		proc.expectToken("tok-1")
 		for _, status := range []int{429, 500, 503, 407} {
 			x.rejectWith(status)
 			if r := x.get(); r.status != status || r.Refused || r.Replays != 0 {
@@ -512,8 +512,8 @@ func TestLoginPage_ReplacesAnAcceptedTokenAtOnce(t *testing.T) {
 		}
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newTestProcess(t, newFakeProvider(time.Hour))
-				x := w.addServer("x")
+				proc := newTestProcess(t, newFakeProvider(time.Hour))
+				x := proc.addServer("x")
 				x.warmUp("tok-1")
 				begins(x)
 				refused := x.header
@@ -528,7 +528,7 @@ func TestLoginPage_ReplacesAnAcceptedTokenAtOnce(t *testing.T) {
 				if r := x.queryJSON(http.MethodGet); r.status != http.StatusOK || r.Refused || r.Replays != 1 {
 					t.Errorf("status %d, %+v", r.status, r.Outcome)
 				}
-				if wants := w.backend.drainWants(); !wants[len(wants)-1].Refused.Doubtful {
+				if wants := proc.backend.drainWants(); !wants[len(wants)-1].Refused.Doubtful {
 					t.Error("the rejection was not reported as ambiguous")
 				}
 			})
@@ -539,8 +539,8 @@ func TestLoginPage_ReplacesAnAcceptedTokenAtOnce(t *testing.T) {
 func TestAmbiguousRejection_ThirdInARowReplacesAnAcceptedToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		x := w.addServer("x")
+		proc := newTestProcess(t, p)
+		x := proc.addServer("x")
 		x.warmUp("tok-1")
 		for range 4 { // never three in a row
 			x.rejectWith(http.StatusForbidden)
@@ -555,15 +555,15 @@ func TestAmbiguousRejection_ThirdInARowReplacesAnAcceptedToken(t *testing.T) {
 		if p.requestCount() != 1 {
 			t.Fatalf("%d acquisitions", p.requestCount())
 		}
-		w.backend.drainWants()
+		proc.backend.drainWants()
 		x.rejectWith(http.StatusForbidden)
 		for n := range ambiguousRejectionThreshold {
 			r := x.queryJSON(http.MethodGet)
 			if last := n == ambiguousRejectionThreshold-1; !r.Refused || (r.Replays == 1) != last || errors.Is(r.Cause, ErrAccepted) == last {
-				t.Errorf("the %d. in a row: %+v", n+1, r.Outcome)
+				t.Errorf("rejection %d in a row: %+v", n+1, r.Outcome)
 			}
 		}
-		if wants := w.backend.drainWants(); len(wants) != 1 || wants[0].Refused == nil || !wants[0].Refused.Doubtful || p.requestCount() != 2 {
+		if wants := proc.backend.drainWants(); len(wants) != 1 || wants[0].Refused == nil || !wants[0].Refused.Doubtful || p.requestCount() != 2 {
 			t.Errorf("asked %+v, %d acquisitions", wants, p.requestCount())
 		}
 		x.status = nil
@@ -605,23 +605,23 @@ func TestAmbiguousRejection_RejectedReplayCounts(t *testing.T) {
 func TestAmbiguousRejection_ReplacesANeverAcceptedTokenAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		x := w.addServer("x")
-		w.expectToken("tok-1")
+		proc := newTestProcess(t, p)
+		x := proc.addServer("x")
+		proc.expectToken("tok-1")
 		time.Sleep(newTokenAge)
 		x.rejectWith(http.StatusForbidden, "tok-1")
-		if r := x.get(); r.status != http.StatusOK || r.Replays != 1 || len(w.backend.confirms) != 1 {
+		if r := x.get(); r.status != http.StatusOK || r.Replays != 1 || len(proc.backend.confirms) != 1 {
 			t.Errorf("status %d, %+v", r.status, r.Outcome)
 		}
 	})
 }
 
-// Rejections are counted per token. The count survives the copy that a suspend makes, and starts
-// again with the next token.
+// Rejections are counted per token. The count is kept when the token is aged after a suspend, and
+// starts again with the next token.
 func TestAmbiguousRejection_CountIsPerTokenAndSurvivesASuspend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestProcess(t, newFakeProvider(time.Hour))
-		x := w.addServer("x")
+		proc := newTestProcess(t, newFakeProvider(time.Hour))
+		x := proc.addServer("x")
 		x.warmUp("tok-1")
 		x.rejectWith(http.StatusForbidden)
 		for range ambiguousRejectionThreshold - 1 {
@@ -629,7 +629,7 @@ func TestAmbiguousRejection_CountIsPerTokenAndSurvivesASuspend(t *testing.T) {
 				t.Fatalf("%+v", r.Outcome)
 			}
 		}
-		w.manager.Age(time.Minute)
+		proc.manager.Age(time.Minute)
 		x.rejectWith(http.StatusForbidden, "tok-1")
 		if r := x.get(); r.status != http.StatusOK || r.Replays != 1 {
 			t.Errorf("the third, after a suspend: status %d, %+v", r.status, r.Outcome)
@@ -710,9 +710,9 @@ func TestReplay_AfterA2xxOr303OnlyOfGetAndHead(t *testing.T) {
 		t.Run(fmt.Sprintf("%s %d", c.method, c.status), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := newFakeProvider(time.Hour)
-				w := newTestProcess(t, p)
-				x := w.addServer("x")
-				w.expectToken("tok-1")
+				proc := newTestProcess(t, p)
+				x := proc.addServer("x")
+				proc.expectToken("tok-1")
 				time.Sleep(newTokenAge)
 				x.status = func(token string) int {
 					if token == "tok-1" {
@@ -758,7 +758,7 @@ func (f *failingTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 	return f.fakeServer.RoundTrip(req)
 }
 
-func TestExchange_BrokenAttemptIsTheError(t *testing.T) {
+func TestExchange_ReturnsTheErrorOfAFailedAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := newTestProcess(t, newFakeProvider(time.Hour)).addServer("x")
 		x.warmUp("tok-1")
@@ -780,8 +780,8 @@ func TestExchange_Storm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(20 * time.Second)
 		p.latency = 30 * time.Millisecond
-		w := newTestProcess(t, p)
-		sites := []*fakeServer{w.addServer("x"), w.addServer("y"), w.addServer("z")}
+		proc := newTestProcess(t, p)
+		sites := []*fakeServer{proc.addServer("x"), proc.addServer("y"), proc.addServer("z")}
 		for i, s := range sites {
 			s.latency = time.Duration(i+1) * 7 * time.Millisecond
 			s.status = func(token string) int {
@@ -812,12 +812,12 @@ func TestExchange_Storm(t *testing.T) {
 			}
 			repeat(time.Second, func(int) { s.Status() })
 		}
-		repeat(7*time.Second, func(int) { _, _, _ = w.source.Invalidate(t.Context()) })
-		repeat(5*time.Second, func(int) { _ = w.manager.Clear(t.Context()) })
+		repeat(7*time.Second, func(int) { _, _, _ = proc.source.Invalidate(t.Context()) })
+		repeat(5*time.Second, func(int) { _ = proc.manager.Clear(t.Context()) })
 		repeat(4*time.Second, func(n int) {
-			w.mustSet(SourceConfig{Name: "z", Credential: testCredential(string(rune('a' + n))), Provider: p, URL: sites[2].url})
+			proc.mustSet(SourceConfig{Name: "z", Credential: testCredential(string(rune('a' + n))), Provider: p, URL: sites[2].url})
 		})
-		repeat(3*time.Second, func(int) { w.manager.Age(time.Millisecond) })
+		repeat(3*time.Second, func(int) { proc.manager.Age(time.Millisecond) })
 		wg.Wait()
 		for _, s := range sites {
 			s.status, s.latency = nil, 0

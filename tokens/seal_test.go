@@ -53,7 +53,7 @@ func TestSeal_HidesTheToken(t *testing.T) {
 	}
 }
 
-func TestSeal_EveryByteAndNameIsBound(t *testing.T) {
+func TestSeal_AuthenticatesEveryByteTheKeyAndTheStamp(t *testing.T) {
 	s := sealerOf(t, testCredential("s"))
 	someStamp := stampOf(s, someValue)
 	value := s.seal(someStamp, someValue)
@@ -98,9 +98,9 @@ func TestTokenID_DependsOnTokenAndCredential(t *testing.T) {
 	s := sealerOf(t, testCredential("s"))
 	switch name := s.tokenID("a"); {
 	case name != sealerOf(t, testCredential("s")).tokenID("a"):
-		t.Error("another process names it differently")
+		t.Error("another process computes a different ID")
 	case name == s.tokenID("b"):
-		t.Error("two tokens have one name")
+		t.Error("two tokens have the same ID")
 	case name == sealerOf(t, testCredential("x")).tokenID("a"):
 		t.Error("the ID does not depend on the credential")
 	}
@@ -109,41 +109,41 @@ func TestTokenID_DependsOnTokenAndCredential(t *testing.T) {
 // Only nodes with a key's credential can authenticate messages about it. A key that is not
 // configured has no MAC.
 func TestMAC_DependsOnCredentialAndFields(t *testing.T) {
-	w := newTestProcess(t, newFakeProvider(time.Hour))
-	one := w.mustSet(SourceConfig{Name: "x", Credential: testCredential("s"), Provider: newFakeProvider(time.Hour)}).Key()
-	two := w.mustSet(SourceConfig{Name: "y", Credential: testCredential("x"), Provider: newFakeProvider(time.Hour)}).Key()
+	proc := newTestProcess(t, newFakeProvider(time.Hour))
+	one := proc.mustSet(SourceConfig{Name: "x", Credential: testCredential("s"), Provider: newFakeProvider(time.Hour)}).Key()
+	two := proc.mustSet(SourceConfig{Name: "y", Credential: testCredential("x"), Provider: newFakeProvider(time.Hour)}).Key()
 	seen := make(map[string]string)
 	for name, mac := range map[string][]byte{
-		"one": w.manager.MAC(one, "a", "b"), "of another key": w.manager.MAC(two, "a", "b"),
-		"of joined fields": w.manager.MAC(one, "ab"), "of moved bytes": w.manager.MAC(one, "", "ab"), "of none": w.manager.MAC(one),
+		"one": proc.manager.MAC(one, "a", "b"), "of another key": proc.manager.MAC(two, "a", "b"),
+		"of joined fields": proc.manager.MAC(one, "ab"), "of moved bytes": proc.manager.MAC(one, "", "ab"), "of none": proc.manager.MAC(one),
 	} {
 		if other, dup := seen[string(mac)]; dup || len(mac) != 32 {
 			t.Errorf("%s: %x, that of %s", name, mac, other)
 		}
 		seen[string(mac)] = name
 	}
-	if mac := w.manager.MAC(strings.Repeat("0", 64), "a", "b"); mac != nil {
+	if mac := proc.manager.MAC(strings.Repeat("0", 64), "a", "b"); mac != nil {
 		t.Errorf("of an unknown key: %x", mac)
 	}
 }
 
 func TestServerID_DependsOnOriginAndCredential(t *testing.T) {
-	w := newTestProcess(t, newFakeProvider(time.Hour))
+	proc := newTestProcess(t, newFakeProvider(time.Hour))
 	serverID := func(url, secret string) backend.Server {
 		cfg := SourceConfig{Name: "x", Credential: testCredential(secret), Provider: newFakeProvider(time.Hour), URL: url}
-		return w.mustSet(cfg).cred.Load().serverID
+		return proc.mustSet(cfg).cred.Load().serverID
 	}
 	one := serverID("https://pacs.example/dicom-web", "s")
 	for _, url := range []string{"https://pacs.example", "HTTPS://PACS.example:443/other?x#y", "https://user@pacs.example/"} {
 		if serverID(url, "s") != one {
-			t.Errorf("%s has another name", url)
+			t.Errorf("%s has a different ID", url)
 		}
 	}
 	seen := map[backend.Server]string{one: "the first"}
 	for _, url := range []string{"http://pacs.example", "https://pacs.example:8443", "https://www.pacs.example", "https://[::1]", ""} {
 		other := serverID(url, "s")
 		if same, dup := seen[other]; dup || other == (backend.Server{}) {
-			t.Errorf("%q has the name of %s", url, same)
+			t.Errorf("%q has the same ID as %s", url, same)
 		}
 		seen[other] = url
 	}

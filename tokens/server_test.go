@@ -165,16 +165,16 @@ func TestOpen_RegistryServesOneManagerAfterAnother(t *testing.T) {
 		}
 		first, err := open(testServerConfig("x"))
 		if err != nil {
-			t.Fatalf("after one that failed: %v", err)
+			t.Fatalf("Open after a failed Open: %v", err)
 		}
 		if second, err := open(testServerConfig("y")); err == nil {
 			second.Close(t.Context())
-			t.Error("two at once show the same metrics")
+			t.Error("two live managers registered the same metrics")
 		}
 		first.Close(t.Context())
 		second, err := open(testServerConfig("y"))
 		if err != nil {
-			t.Fatalf("after one that was closed: %v", err)
+			t.Fatalf("Open after Close: %v", err)
 		}
 		defer second.Close(t.Context())
 		first.Close(t.Context()) // a second Close must not unregister the other manager's metrics
@@ -208,7 +208,7 @@ func TestServer_RootWithoutASecretCannotBeDerivedByOthers(t *testing.T) {
 	s.Root, s.Client.ClientSecret = nil, provider.Secret{}
 	guess := Root(nil, s.Client.TokenEndpoint, s.Client.ClientID)
 	if own := s.deriveRoot(); bytes.Equal(own, guess) || !bytes.Equal(own, s.deriveRoot()) {
-		t.Error("whoever knows the client can open its token, or the next request cannot")
+		t.Error("the root can be derived without a secret, or is not stable within the process")
 	}
 	if s.EncryptionKey = []byte("key"); !bytes.Equal(s.deriveRoot(), guess) {
 		t.Error("processes with one EncryptionKey do not share the token")

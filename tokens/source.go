@@ -35,12 +35,12 @@ const (
 // Source provides the token of one server. It is safe for concurrent use and stays valid if the
 // credential is replaced.
 type Source struct {
-	cached atomic.Pointer[grantedToken] // first, next to base, because the hot path reads both
+	cached atomic.Pointer[grantedToken] // the first field, next to base, so that the hot path finds both in one cache line
 	base   time.Time
 
 	manager        *Manager
 	name           string
-	cred           atomic.Pointer[activeCredential] // nil until its keys are derived; see Manager.readyCredential
+	cred           atomic.Pointer[activeCredential] // nil until its keys are derived; see Manager.ensureCredentialReady
 	deriveKeysOnce func()                           // sets cred on the first call; nil if cred was set from the start
 	metrics        serverMetrics
 
@@ -71,7 +71,7 @@ func (s *Source) Use(ctx context.Context) (Token, error) {
 		s.metrics.countHit()
 		return Token{g}, nil
 	}
-	if g := s.currentToken(); g != nil {
+	if g := s.validTokenRefreshingIfDue(); g != nil {
 		s.metrics.countHit()
 		return Token{g}, nil
 	}
@@ -80,7 +80,7 @@ func (s *Source) Use(ctx context.Context) (Token, error) {
 
 // Token returns a valid token, and waits for one if none is cached. Errors are *Error values.
 func (s *Source) Token(ctx context.Context) (Token, error) {
-	if g := s.currentToken(); g != nil {
+	if g := s.validTokenRefreshingIfDue(); g != nil {
 		return Token{g}, nil
 	}
 	return s.awaitToken(ctx, backend.Want{})
@@ -90,9 +90,9 @@ func (s *Source) Token(ctx context.Context) (Token, error) {
 // never requests a token. It exists for the application's own packages; programs use Token.
 func (s *Source) Held() Token { return Token{s.cached.Load()} }
 
-// currentToken returns the cached token if it is valid, and nil otherwise. If the token is due for
+// validTokenRefreshingIfDue returns the cached token if it is valid, and nil otherwise. If the token is due for
 // renewal, it starts a background refresh.
-func (s *Source) currentToken() *grantedToken {
+func (s *Source) validTokenRefreshingIfDue() *grantedToken {
 	g, now := s.cached.Load(), s.manager.now()
 	if g == nil || now >= g.usableUntil {
 		return nil

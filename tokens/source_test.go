@@ -22,37 +22,37 @@ func TestToken_ColdCallersShareOneRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
 		p.latency = 100 * time.Millisecond
-		w := newTestProcess(t, p)
+		proc := newTestProcess(t, p)
 		start := time.Now()
 		var wg sync.WaitGroup
 		for range 200 {
-			wg.Go(func() { w.expectToken("tok-1") })
+			wg.Go(func() { proc.expectToken("tok-1") })
 		}
 		wg.Wait()
 		if took := time.Since(start); p.requestCount() != 1 || took != p.latency {
 			t.Errorf("%d requests in %v", p.requestCount(), took)
 		}
-		w.expectToken("tok-1")
+		proc.expectToken("tok-1")
 	})
 }
 
 func TestToken_IsRenewedInTheBackground(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		w.expectToken("tok-1")
+		proc := newTestProcess(t, p)
+		proc.expectToken("tok-1")
 		p.latency = 5 * time.Second
 		time.Sleep(55 * time.Minute)
 		start := time.Now()
 		for range 100 {
-			w.expectToken("tok-1")
+			proc.expectToken("tok-1")
 		}
 		if took := time.Since(start); took != 0 {
 			t.Errorf("callers waited %v", took)
 		}
 		time.Sleep(p.latency)
 		waitUntilIdle()
-		w.expectToken("tok-2")
+		proc.expectToken("tok-2")
 		if p.requestCount() != 2 {
 			t.Errorf("%d requests", p.requestCount())
 		}
@@ -62,13 +62,13 @@ func TestToken_IsRenewedInTheBackground(t *testing.T) {
 func TestToken_IsNotRenewedWhileUnused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		w.expectToken("tok-1")
+		proc := newTestProcess(t, p)
+		proc.expectToken("tok-1")
 		time.Sleep(24 * time.Hour)
 		if p.requestCount() != 1 {
 			t.Errorf("%d requests without a caller", p.requestCount())
 		}
-		w.expectToken("tok-2")
+		proc.expectToken("tok-2")
 	})
 }
 
@@ -77,15 +77,15 @@ func TestToken_IsNotRenewedWhileUnused(t *testing.T) {
 func TestToken_FailingRefreshDoesNotAffectCallersUntilExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		w.expectToken("tok-1")
+		proc := newTestProcess(t, p)
+		proc.expectToken("tok-1")
 		p.respond = func(int) (provider.Response, error) {
 			return refusalResponse(provider.Error{Code: provider.CodeUnavailable, Status: 429, RetryAfter: time.Minute})
 		}
 		usableFor := time.Hour - time.Minute
 		for range int(usableFor/time.Second) - 1 {
 			time.Sleep(time.Second)
-			w.expectToken("tok-1")
+			proc.expectToken("tok-1")
 		}
 		gaps := p.requestIntervals()
 		if len(gaps) < 4 || len(gaps) > 9 {
@@ -97,12 +97,12 @@ func TestToken_FailingRefreshDoesNotAffectCallersUntilExpiry(t *testing.T) {
 			}
 		}
 		time.Sleep(2 * time.Second)
-		_, err := w.source.Token(t.Context())
-		if e := w.requireError(err); e.Code != provider.CodeUnavailable || e.RetryAfter <= 0 || e.Server != "pacs" {
+		_, err := proc.source.Token(t.Context())
+		if e := proc.requireError(err); e.Code != provider.CodeUnavailable || e.RetryAfter <= 0 || e.Server != "pacs" {
 			t.Errorf("got %+v", e)
 		}
 		for _, level := range []string{"WARN", "ERROR"} { // one while the token was valid, and one after it expired
-			if n := strings.Count(w.log.String(), `"level":"`+level+`"`); n != 1 {
+			if n := strings.Count(proc.log.String(), `"level":"`+level+`"`); n != 1 {
 				t.Errorf("%d times %s, want one per change", n, level)
 			}
 		}
@@ -114,14 +114,14 @@ func TestToken_LogLinesOfARefreshShareARequestID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
 		grant := p.respond
-		w := newTestProcess(t, p)
-		w.expectToken("tok-1")
+		proc := newTestProcess(t, p)
+		proc.expectToken("tok-1")
 		refresh := func(answer func(int) (provider.Response, error)) (name string, messages []string) {
 			p.respond = answer
-			before := len(w.log.String())
-			w.expectToken("tok-1")
+			before := len(proc.log.String())
+			proc.expectToken("tok-1")
 			waitUntilIdle()
-			for line := range strings.Lines(w.log.String()[before:]) {
+			for line := range strings.Lines(proc.log.String()[before:]) {
 				var record struct{ Msg, Request string }
 				if err := json.Unmarshal([]byte(line), &record); err != nil {
 					t.Fatal(err)
@@ -151,19 +151,20 @@ func TestToken_LogLinesOfARefreshShareARequestID(t *testing.T) {
 	})
 }
 
-// The backend may be across a network, so it is not contacted on every call either.
+// While refreshes are failing, the backend must not be contacted on every call, because it may be
+// across a network.
 func TestToken_FailingRefreshBacksOffFromTheBackend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestProcess(t, newFakeProvider(time.Hour))
-		w.expectToken("tok-1")
+		proc := newTestProcess(t, newFakeProvider(time.Hour))
+		proc.expectToken("tok-1")
 		fills := 0
-		w.backend.fill = func(context.Context, string, backend.Want, backend.FillFunc) (backend.Entry, error) {
+		proc.backend.fill = func(context.Context, string, backend.Want, backend.FillFunc) (backend.Entry, error) {
 			fills++
 			return backend.Entry{}, &backend.Refusal{Code: "AUTH-003", RetryAfter: 10 * time.Second}
 		}
 		time.Sleep(55 * time.Minute)
 		for range 1000 {
-			w.expectToken("tok-1")
+			proc.expectToken("tok-1")
 			waitUntilIdle()
 			time.Sleep(100 * time.Millisecond)
 		}
@@ -177,29 +178,29 @@ func TestToken_FailingRefreshBacksOffFromTheBackend(t *testing.T) {
 func TestToken_RefreshWaitsForTheBackendForHalfOfItsWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		w.expectToken("tok-1")
+		proc := newTestProcess(t, p)
+		proc.expectToken("tok-1")
 		var waited atomic.Bool
-		w.backend.fill = func(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
+		proc.backend.fill = func(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
 			if want.Patient {
 				waited.Store(true)
 				return backend.Entry{}, backend.ErrAlone
 			}
-			return w.backend.Backend.Fill(ctx, key, want, fill)
+			return proc.backend.Backend.Fill(ctx, key, want, fill)
 		}
 		time.Sleep(50 * time.Minute)
 		due, began := time.Duration(0), time.Now()
 		for p.requestCount() == 1 {
-			w.expectToken("tok-1")
+			proc.expectToken("tok-1")
 			time.Sleep(time.Second)
 			if waitUntilIdle(); due == 0 && waited.Load() { // the renewal wakes at the same instant
 				due = time.Since(began)
 			}
 		}
-		w.expectToken("tok-2")
+		proc.expectToken("tok-2")
 		left := 10*time.Minute - due
-		if wait := time.Since(began) - due; wait < left/3 || wait > left/2+2*time.Second || strings.Contains(w.log.String(), "WARN") {
-			t.Errorf("due %v before its end, waited for %v: %s", left, wait, w.log.String())
+		if wait := time.Since(began) - due; wait < left/3 || wait > left/2+2*time.Second || strings.Contains(proc.log.String(), "WARN") {
+			t.Errorf("due %v before its end, waited for %v: %s", left, wait, proc.log.String())
 		}
 	})
 }
@@ -210,21 +211,21 @@ func TestToken_DelayedRefreshFinishesBeforeExpiry(t *testing.T) {
 	for _, life := range []time.Duration{5 * time.Second, 10 * time.Second, 30 * time.Second, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
 			p := newFakeProvider(life)
-			w := newTestProcess(t, p)
-			w.expectToken("tok-1")
-			w.backend.fill = func(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
+			proc := newTestProcess(t, p)
+			proc.expectToken("tok-1")
+			proc.backend.fill = func(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
 				if want.Patient {
 					return backend.Entry{}, backend.ErrAlone
 				}
-				return w.backend.Backend.Fill(ctx, key, want, fill)
+				return proc.backend.Backend.Fill(ctx, key, want, fill)
 			}
-			cached := w.source.cached.Load()
+			cached := proc.source.cached.Load()
 			time.Sleep(cached.refreshAt - time.Since(cached.base))
-			w.expectToken("tok-1")
+			proc.expectToken("tok-1")
 			time.Sleep(cached.usableUntil - time.Since(cached.base))
 			waitUntilIdle()
 			if p.requestCount() != 2 {
-				t.Errorf("a token of %v has ended, and %d were asked for", life, p.requestCount())
+				t.Errorf("a token of %v expired, after %d token requests", life, p.requestCount())
 			}
 		})
 	}
@@ -238,15 +239,15 @@ func TestToken_RecoversAfterAnOutage(t *testing.T) {
 			}
 			return grantResponse("tok", time.Hour)
 		}}
-		w := newTestProcess(t, p)
+		proc := newTestProcess(t, p)
 		for range 300 {
-			if _, err := w.source.Token(t.Context()); err == nil {
+			if _, err := proc.source.Token(t.Context()); err == nil {
 				break
 			}
 			time.Sleep(time.Second)
 		}
-		w.expectToken("tok")
-		if st := w.source.Status(); st.LastError != "" || p.requestCount() != 4 {
+		proc.expectToken("tok")
+		if st := proc.source.Status(); st.LastError != "" || p.requestCount() != 4 {
 			t.Errorf("status %+v after %d requests", st, p.requestCount())
 		}
 	})
@@ -266,14 +267,14 @@ func TestToken_ShortLifetimeDoesNotCauseARequestPerCall(t *testing.T) {
 
 func checkRenewsInTime(t *testing.T, life, buffer time.Duration) {
 	p := newFakeProvider(life)
-	w := newTestProcess(t, p)
-	w.source = w.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("s"), Provider: p, RefreshBuffer: buffer})
-	w.mustToken()
+	proc := newTestProcess(t, p)
+	proc.source = proc.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("s"), Provider: p, RefreshBuffer: buffer})
+	proc.mustToken()
 	const calls, rounds = 200, 10
 	for range calls * rounds {
 		time.Sleep(life / calls)
 		start := time.Now()
-		w.mustToken()
+		proc.mustToken()
 		if waited := time.Since(start); waited != 0 {
 			t.Fatalf("waited %v", waited)
 		}
@@ -289,9 +290,9 @@ func TestToken_ExpiredOnArrivalIsAnError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(2 * time.Second)
 		p.latency = 3 * time.Second
-		w := newTestProcess(t, p)
-		_, err := w.source.Token(t.Context())
-		if e := w.requireError(err); e.Code != provider.CodeExpired {
+		proc := newTestProcess(t, p)
+		_, err := proc.source.Token(t.Context())
+		if e := proc.requireError(err); e.Code != provider.CodeExpired {
 			t.Errorf("got %+v", e)
 		}
 	})
@@ -301,15 +302,15 @@ func TestToken_CallerWaitsOnlyUnderItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
 		p.latency = 5 * time.Second
-		w := newTestProcess(t, p)
+		proc := newTestProcess(t, p)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		start := time.Now()
-		_, err := w.source.Token(ctx)
-		if e := w.requireError(err); e.Code != provider.CodeTimeout || !errors.Is(err, context.DeadlineExceeded) || time.Since(start) != time.Second {
+		_, err := proc.source.Token(ctx)
+		if e := proc.requireError(err); e.Code != provider.CodeTimeout || !errors.Is(err, context.DeadlineExceeded) || time.Since(start) != time.Second {
 			t.Errorf("got %v after %v", err, time.Since(start))
 		}
-		w.expectToken("tok-1") // the acquisition continued without the caller
+		proc.expectToken("tok-1") // the acquisition continued without the caller
 		if p.requestCount() != 1 {
 			t.Errorf("%d requests", p.requestCount())
 		}
@@ -319,31 +320,31 @@ func TestToken_CallerWaitsOnlyUnderItsContext(t *testing.T) {
 func TestToken_PanicInAProviderIsAnError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
+		proc := newTestProcess(t, p)
 		good := p.respond
 		p.respond = func(int) (provider.Response, error) { panic("canary") }
-		if _, err := w.source.Token(t.Context()); err == nil {
+		if _, err := proc.source.Token(t.Context()); err == nil {
 			t.Fatal("no error")
 		}
 		p.respond = good
 		time.Sleep(time.Minute)
-		w.mustToken()
+		proc.mustToken()
 	})
 }
 
 func TestRefresh_PanicInABackendIsCaught(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestProcess(t, newFakeProvider(time.Hour))
-		w.expectToken("tok-1")
-		w.backend.fill = func(context.Context, string, backend.Want, backend.FillFunc) (backend.Entry, error) { panic("canary") }
+		proc := newTestProcess(t, newFakeProvider(time.Hour))
+		proc.expectToken("tok-1")
+		proc.backend.fill = func(context.Context, string, backend.Want, backend.FillFunc) (backend.Entry, error) { panic("canary") }
 		time.Sleep(55 * time.Minute)
-		w.expectToken("tok-1")
+		proc.expectToken("tok-1")
 		waitUntilIdle()
-		w.backend.fill = nil
-		w.expectToken("tok-1")
+		proc.backend.fill = nil
+		proc.expectToken("tok-1")
 		waitUntilIdle()
-		w.expectToken("tok-2")
-		if !strings.Contains(w.log.String(), "task panicked") {
+		proc.expectToken("tok-2")
+		if !strings.Contains(proc.log.String(), "task panicked") {
 			t.Error("not logged")
 		}
 	})
@@ -357,23 +358,23 @@ func TestAge_SuspendedTokenIsNotServed(t *testing.T) {
 		b := backend.NewMemory(clock)
 		t.Cleanup(func() { _ = b.Close(context.Background()) })
 		p := newFakeProvider(time.Hour)
-		w := joinBackend(t, p, b, clock)
-		if err := w.manager.Start(); err != nil {
+		proc := joinBackend(t, p, b, clock)
+		if err := proc.manager.Start(); err != nil {
 			t.Fatal(err)
 		}
-		w.expectToken("tok-1")
+		proc.expectToken("tok-1")
 		time.Sleep(1500 * time.Millisecond)
 		skew.Store(int64(58 * time.Minute)) // within the refresh window now
 		time.Sleep(time.Second)
-		w.expectToken("tok-1")
+		proc.expectToken("tok-1")
 		waitUntilIdle()
-		w.expectToken("tok-2")
+		proc.expectToken("tok-2")
 		skew.Add(int64(2 * time.Hour))
 		time.Sleep(time.Second)
-		w.expectToken("tok-3")
+		proc.expectToken("tok-3")
 		skew.Add(-int64(5 * time.Hour)) // a step back changes nothing
 		time.Sleep(time.Second)
-		w.expectToken("tok-3")
+		proc.expectToken("tok-3")
 	})
 }
 
@@ -383,10 +384,10 @@ func TestSource_TwoProcessesShareOneToken(t *testing.T) {
 		b := backend.NewMemory(clock)
 		t.Cleanup(func() { _ = b.Close(context.Background()) })
 		p, q := newFakeProvider(time.Hour), newFakeProvider(time.Hour)
-		v, w := joinBackend(t, p, b, clock), joinBackend(t, q, b, clock)
-		v.expectToken("tok-1")
+		peer, proc := joinBackend(t, p, b, clock), joinBackend(t, q, b, clock)
+		peer.expectToken("tok-1")
 		time.Sleep(10 * time.Minute)
-		tok := w.expectToken("tok-1")
+		tok := proc.expectToken("tok-1")
 		if q.requestCount() != 0 {
 			t.Errorf("the second process asked")
 		}
@@ -394,8 +395,8 @@ func TestSource_TwoProcessesShareOneToken(t *testing.T) {
 			t.Errorf("the copy has %v left", left)
 		}
 		// Another secret shares nothing.
-		w.source = w.mustSet(SourceConfig{Name: "other", Credential: testCredential("x"), Provider: q})
-		w.expectToken("tok-1")
+		proc.source = proc.mustSet(SourceConfig{Name: "other", Credential: testCredential("x"), Provider: q})
+		proc.expectToken("tok-1")
 		if q.requestCount() != 1 {
 			t.Errorf("%d requests", q.requestCount())
 		}
@@ -410,10 +411,10 @@ func TestSource_SharesDespiteWrongWallClocks(t *testing.T) {
 			t.Cleanup(func() { _ = b.Close(context.Background()) })
 			p, q := newFakeProvider(time.Hour), newFakeProvider(time.Hour)
 			v := joinBackend(t, p, b, backend.NewClock(func() time.Time { return time.Now().Add(skew) }))
-			w := joinBackend(t, q, b, clock)
+			proc := joinBackend(t, q, b, clock)
 			for range 10 {
 				v.mustToken()
-				w.mustToken()
+				proc.mustToken()
 				waitUntilIdle()
 				time.Sleep(50 * time.Minute)
 			}
@@ -429,13 +430,13 @@ func TestSource_SharesDespiteWrongWallClocks(t *testing.T) {
 func TestFill_ForeignEntryIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		if err := w.backend.Set(t.Context(), w.source.Key(), []byte("something else"), time.Hour); err != nil {
+		proc := newTestProcess(t, p)
+		if err := proc.backend.Set(t.Context(), proc.source.Key(), []byte("something else"), time.Hour); err != nil {
 			t.Fatal(err)
 		}
-		w.expectToken("tok-1")
-		if p.requestCount() != 1 || w.sumCounter("orthanc_oauth_cache_errors_total", "foreign") != 1 {
-			t.Errorf("%d requests, %v errors", p.requestCount(), w.sumCounter("orthanc_oauth_cache_errors_total", "foreign"))
+		proc.expectToken("tok-1")
+		if p.requestCount() != 1 || proc.sumCounter("orthanc_oauth_cache_errors_total", "foreign") != 1 {
+			t.Errorf("%d requests, %v errors", p.requestCount(), proc.sumCounter("orthanc_oauth_cache_errors_total", "foreign"))
 		}
 	})
 }
@@ -444,10 +445,10 @@ func TestFill_ForeignEntryIsReplaced(t *testing.T) {
 func TestFill_AcquiresLocallyIfNoEntryDecrypts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		w.backend.fill = fillForeignEntry
-		w.expectToken("tok-1")
-		w.expectToken("tok-1")
+		proc := newTestProcess(t, p)
+		proc.backend.fill = fillForeignEntry
+		proc.expectToken("tok-1")
+		proc.expectToken("tok-1")
 		if p.requestCount() != 1 {
 			t.Errorf("%d requests", p.requestCount())
 		}
@@ -473,14 +474,14 @@ func TestToken_LifetimeCountsFromTheSuccessfulRequest(t *testing.T) {
 
 func TestTokenFromEntry_BackendCannotExtendTheLifetime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestProcess(t, newFakeProvider(time.Minute))
-		fill := w.backend.Backend.Fill
-		w.backend.fill = func(ctx context.Context, key string, want backend.Want, f backend.FillFunc) (backend.Entry, error) {
+		proc := newTestProcess(t, newFakeProvider(time.Minute))
+		fill := proc.backend.Backend.Fill
+		proc.backend.fill = func(ctx context.Context, key string, want backend.Want, f backend.FillFunc) (backend.Entry, error) {
 			e, err := fill(ctx, key, want, f)
 			e.TTL = 24 * time.Hour
 			return e, err
 		}
-		if left := time.Until(w.mustToken().Expiry()); left > time.Minute {
+		if left := time.Until(proc.mustToken().Expiry()); left > time.Minute {
 			t.Errorf("%v left of a minute", left)
 		}
 	})
@@ -489,19 +490,19 @@ func TestTokenFromEntry_BackendCannotExtendTheLifetime(t *testing.T) {
 func TestSet_RotatedSecretServesTheHeldTokenMeanwhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, q := newFakeProvider(time.Hour), &fakeProvider{respond: func(int) (provider.Response, error) { return grantResponse("new", time.Hour) }}
-		w := newTestProcess(t, p)
-		w.expectToken("tok-1")
-		oldKey := w.source.Key()
-		same := w.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("rotated"), Provider: q})
-		if same != w.source || w.source.Key() == oldKey {
+		proc := newTestProcess(t, p)
+		proc.expectToken("tok-1")
+		oldKey := proc.source.Key()
+		same := proc.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("rotated"), Provider: q})
+		if same != proc.source || proc.source.Key() == oldKey {
 			t.Fatal("another handle or the same key")
 		}
-		if _, ok := w.manager.Resolve(oldKey); ok {
-			t.Error("leads for a secret it no longer has")
+		if _, ok := proc.manager.Resolve(oldKey); ok {
+			t.Error("still resolves the key of the old secret")
 		}
-		w.expectToken("tok-1")
+		proc.expectToken("tok-1")
 		waitUntilIdle()
-		w.expectToken("new")
+		proc.expectToken("new")
 		if p.requestCount() != 1 || q.requestCount() != 1 {
 			t.Errorf("%d and %d requests", p.requestCount(), q.requestCount())
 		}
@@ -510,25 +511,25 @@ func TestSet_RotatedSecretServesTheHeldTokenMeanwhile(t *testing.T) {
 
 func TestSet_WrongNewSecretLeavesTheHeldTokenInService(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestProcess(t, newFakeProvider(time.Hour))
-		w.expectToken("tok-1")
+		proc := newTestProcess(t, newFakeProvider(time.Hour))
+		proc.expectToken("tok-1")
 		q := &fakeProvider{respond: func(int) (provider.Response, error) {
 			return refusalResponse(provider.Error{Code: provider.CodeCredentials, RetryAfter: 30 * time.Second})
 		}}
-		w.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("rotated"), Provider: q})
+		proc.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("rotated"), Provider: q})
 		for range 30 * 60 {
 			time.Sleep(time.Second)
-			w.expectToken("tok-1")
+			proc.expectToken("tok-1")
 		}
-		if st := w.source.Status(); st.LastError != provider.CodeCredentials || q.requestCount() > 61 {
+		if st := proc.source.Status(); st.LastError != provider.CodeCredentials || q.requestCount() > 61 {
 			t.Errorf("status %+v after %d requests", st, q.requestCount())
 		}
-		if _, err := w.source.Proven(t.Context()); err == nil {
-			t.Error("the wrong secret passes for one that works")
+		if _, err := proc.source.Proven(t.Context()); err == nil {
+			t.Error("Proven succeeded with the wrong secret")
 		}
-		w.expectToken("tok-1")
-		w.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("fresh"), Provider: &fakeProvider{respond: func(int) (provider.Response, error) { return grantResponse("new", time.Hour) }}})
-		if got, err := w.source.Proven(t.Context()); err != nil || got.Reveal() != "new" {
+		proc.expectToken("tok-1")
+		proc.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("fresh"), Provider: &fakeProvider{respond: func(int) (provider.Response, error) { return grantResponse("new", time.Hour) }}})
+		if got, err := proc.source.Proven(t.Context()); err != nil || got.Reveal() != "new" {
 			t.Errorf("the right one: %v", err)
 		}
 	})
@@ -536,22 +537,22 @@ func TestSet_WrongNewSecretLeavesTheHeldTokenInService(t *testing.T) {
 
 func TestSet_AnotherClientNeverGetsTheHeldToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestProcess(t, newFakeProvider(time.Hour))
-		w.expectToken("tok-1")
+		proc := newTestProcess(t, newFakeProvider(time.Hour))
+		proc.expectToken("tok-1")
 		c := testCredential("s")
 		c.Scope = "other"
-		w.mustSet(SourceConfig{Name: "pacs", Credential: c, Provider: &fakeProvider{respond: func(int) (provider.Response, error) { return grantResponse("other", time.Hour) }}})
-		w.expectToken("other")
+		proc.mustSet(SourceConfig{Name: "pacs", Credential: c, Provider: &fakeProvider{respond: func(int) (provider.Response, error) { return grantResponse("other", time.Hour) }}})
+		proc.expectToken("other")
 	})
 }
 
 func TestSet_SameCredentialKeepsTheToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestProcess(t, newFakeProvider(time.Hour))
-		w.expectToken("tok-1")
+		proc := newTestProcess(t, newFakeProvider(time.Hour))
+		proc.expectToken("tok-1")
 		q := newFakeProvider(time.Hour)
-		w.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("s"), Provider: q, RefreshBuffer: time.Minute})
-		w.expectToken("tok-1")
+		proc.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("s"), Provider: q, RefreshBuffer: time.Minute})
+		proc.expectToken("tok-1")
 		if q.requestCount() != 0 {
 			t.Error("asked again")
 		}
@@ -559,7 +560,7 @@ func TestSet_SameCredentialKeepsTheToken(t *testing.T) {
 }
 
 func TestSet_RefusesWhatCannotWork(t *testing.T) {
-	w := newTestProcess(t, newFakeProvider(time.Hour))
+	proc := newTestProcess(t, newFakeProvider(time.Hour))
 	good := SourceConfig{Name: "x", Credential: testCredential("s"), Provider: newFakeProvider(time.Hour)}
 	for name, change := range map[string]func(*SourceConfig){
 		"no name":     func(c *SourceConfig) { c.Name = "" },
@@ -569,7 +570,7 @@ func TestSet_RefusesWhatCannotWork(t *testing.T) {
 	} {
 		cfg := good
 		change(&cfg)
-		if _, err := w.manager.Set(cfg); err == nil {
+		if _, err := proc.manager.Set(cfg); err == nil {
 			t.Errorf("%s: accepted", name)
 		}
 	}
@@ -579,20 +580,20 @@ func TestSet_RefusesWhatCannotWork(t *testing.T) {
 }
 
 func TestManager_NamesItsSourcesAndKeys(t *testing.T) {
-	w := newTestProcess(t, newFakeProvider(time.Hour))
-	w.mustSet(SourceConfig{Name: "archive", Credential: testCredential("a"), Provider: newFakeProvider(time.Hour)})
-	w.mustSet(SourceConfig{Name: "twin", Credential: testCredential("a"), Provider: newFakeProvider(time.Hour)})
+	proc := newTestProcess(t, newFakeProvider(time.Hour))
+	proc.mustSet(SourceConfig{Name: "archive", Credential: testCredential("a"), Provider: newFakeProvider(time.Hour)})
+	proc.mustSet(SourceConfig{Name: "twin", Credential: testCredential("a"), Provider: newFakeProvider(time.Hour)})
 	var names []string
-	for _, s := range w.manager.Sources() {
+	for _, s := range proc.manager.Sources() {
 		names = append(names, s.Name())
 	}
-	if got := strings.Join(names, " "); got != "archive pacs twin" || len(w.manager.Keys()) != 2 {
-		t.Errorf("%s, %d keys", got, len(w.manager.Keys()))
+	if got := strings.Join(names, " "); got != "archive pacs twin" || len(proc.manager.Keys()) != 2 {
+		t.Errorf("%s, %d keys", got, len(proc.manager.Keys()))
 	}
-	if _, ok := w.manager.Source("nobody"); ok {
-		t.Error("found nobody")
+	if _, ok := proc.manager.Source("nobody"); ok {
+		t.Error("found a source for an unknown name")
 	}
-	fill, ok := w.manager.Resolve(w.source.Key())
+	fill, ok := proc.manager.Resolve(proc.source.Key())
 	if !ok {
 		t.Fatal("own key unknown")
 	}
@@ -601,43 +602,43 @@ func TestManager_NamesItsSourcesAndKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, gen := range []uint64{7, 8} { // a token is sealed again if a delete covers its first generation
-		if e := seal(gen); e.Gen != gen || w.manager.Vet(w.source.Key(), e) != nil {
+		if e := seal(gen); e.Gen != gen || proc.manager.Vet(proc.source.Key(), e) != nil {
 			t.Errorf("sealed as %v, want generation %d", e.Stamp, gen)
 		}
 	}
 }
 
-func TestVet_RefusesOnlyWhatThisProcessCouldOpen(t *testing.T) {
-	w := newTestProcess(t, newFakeProvider(time.Hour))
-	w.mustToken()
-	key := w.source.Key()
-	e, err := w.backend.Get(t.Context(), key)
+func TestVet_ChecksOnlyEntriesOfConfiguredKeys(t *testing.T) {
+	proc := newTestProcess(t, newFakeProvider(time.Hour))
+	proc.mustToken()
+	key := proc.source.Key()
+	e, err := proc.backend.Get(t.Context(), key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := w.manager.Vet(key, e); err != nil {
+	if err := proc.manager.Vet(key, e); err != nil {
 		t.Errorf("own entry: %v", err)
 	}
 	e.Gen++
-	if w.manager.Vet(key, e) == nil {
+	if proc.manager.Vet(key, e) == nil {
 		t.Error("forged entry: accepted")
 	}
 }
 
 func TestStatus_DescribesTheCachedToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestProcess(t, newFakeProvider(time.Hour))
-		if st := w.source.Status(); st.HasToken || st.Valid || len(st.Key) != 8 || st.Name != "pacs" {
+		proc := newTestProcess(t, newFakeProvider(time.Hour))
+		if st := proc.source.Status(); st.HasToken || st.Valid || len(st.Key) != 8 || st.Name != "pacs" {
 			t.Errorf("cold: %+v", st)
 		}
-		w.mustToken()
+		proc.mustToken()
 		time.Sleep(9 * time.Minute)
-		st := w.source.Status()
+		st := proc.source.Status()
 		if !st.Valid || st.ExpiresIn != 50*time.Minute || st.Origin != backend.FromIdP || st.Fills != 1 || st.RefreshIn <= 0 {
 			t.Errorf("fresh: %+v", st)
 		}
 		time.Sleep(51 * time.Minute)
-		if st := w.source.Status(); !st.HasToken || st.Valid || st.ExpiresIn != 0 || st.RefreshIn != 0 {
+		if st := proc.source.Status(); !st.HasToken || st.Valid || st.ExpiresIn != 0 || st.RefreshIn != 0 {
 			t.Errorf("expired: %+v", st)
 		}
 	})
@@ -646,30 +647,30 @@ func TestStatus_DescribesTheCachedToken(t *testing.T) {
 func TestClose_CancelsRefreshesAndStaysClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFakeProvider(time.Hour)
-		w := newTestProcess(t, p)
-		w.expectToken("tok-1")
+		proc := newTestProcess(t, p)
+		proc.expectToken("tok-1")
 		p.latency = time.Hour
 		time.Sleep(55 * time.Minute)
-		w.expectToken("tok-1") // a refresh hangs now
+		proc.expectToken("tok-1") // a refresh hangs now
 		waitUntilIdle()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		start := time.Now()
-		_ = w.backend.Close(ctx)
+		_ = proc.backend.Close(ctx)
 		for range 2 {
-			if err := w.manager.Close(ctx); err != nil {
+			if err := proc.manager.Close(ctx); err != nil {
 				t.Fatal(err)
 			}
 		}
 		if took := time.Since(start); took != 0 {
 			t.Errorf("took %v", took)
 		}
-		w.expectToken("tok-1") // cached tokens stay readable
+		proc.expectToken("tok-1") // cached tokens stay readable
 		time.Sleep(time.Hour)
-		if _, err := w.source.Token(t.Context()); !errors.Is(err, backend.ErrClosed) {
+		if _, err := proc.source.Token(t.Context()); !errors.Is(err, backend.ErrClosed) {
 			t.Errorf("after Close and the token's expiry: got %v, want ErrClosed", err)
 		}
-		if _, err := w.manager.Set(SourceConfig{Name: "y", Credential: testCredential("s"), Provider: p}); err == nil {
+		if _, err := proc.manager.Set(SourceConfig{Name: "y", Credential: testCredential("s"), Provider: p}); err == nil {
 			t.Error("set after Close")
 		}
 	})
@@ -684,13 +685,13 @@ func TestSource_ChangedServerIgnoresTheOutageBackoff(t *testing.T) {
 			}
 			return grantResponse("tok", time.Hour)
 		}}
-		w := newTestProcess(t, p)
+		proc := newTestProcess(t, p)
 		for range 2 {
-			if _, err := w.source.Token(t.Context()); err == nil {
-				t.Fatal("a pause does not hold")
+			if _, err := proc.source.Token(t.Context()); err == nil {
+				t.Fatal("the backoff was ignored")
 			}
 		}
-		w.source.replaceCredential(w.source.cred.Load())
-		w.expectToken("tok")
+		proc.source.replaceCredential(proc.source.cred.Load())
+		proc.expectToken("tok")
 	})
 }

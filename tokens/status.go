@@ -71,8 +71,8 @@ var operatorWant = backend.Want{Insists: true}
 // credential works. Token may still return a token of an earlier credential. Proven exists for the
 // application's own packages, which use it for an operator's test.
 func (s *Source) Proven(ctx context.Context) (Token, error) {
-	c := s.manager.readyCredential(s)
-	if g := s.currentToken(); g.belongsTo(c) {
+	c := s.manager.ensureCredentialReady(s)
+	if g := s.validTokenRefreshingIfDue(); g.belongsTo(c) {
 		return Token{g}, nil
 	}
 	return s.awaitToken(ctx, operatorWant)
@@ -83,7 +83,7 @@ func (s *Source) Proven(ctx context.Context) (Token, error) {
 // the provider can revoke.
 func (s *Source) Invalidate(ctx context.Context) (t Token, repeated bool, err error) {
 	ctx = requestid.Ensure(ctx)
-	m, c := s.manager, s.manager.readyCredential(s)
+	m, c := s.manager, s.manager.ensureCredentialReady(s)
 	before, _ := m.backend.Get(ctx, c.key) // this process may not have cached the token yet
 	if g := s.cached.Load(); g.belongsTo(c) && g.stamp.Newer(before.Stamp) {
 		before.Stamp = g.stamp

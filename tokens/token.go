@@ -39,8 +39,8 @@ func (g *grantedToken) withSchedule(refreshAt, usableUntil time.Duration) *grant
 	return &c
 }
 
-// makesRedundant reports whether g is a valid token of c that is at least as new as the entry.
-func (g *grantedToken) makesRedundant(c *activeCredential, e backend.Entry, now time.Duration) bool {
+// isValidAndNotOlderThan reports whether g is a valid token of c that is at least as new as the entry.
+func (g *grantedToken) isValidAndNotOlderThan(c *activeCredential, e backend.Entry, now time.Duration) bool {
 	return g.belongsTo(c) && now < g.usableUntil && !e.Newer(g.stamp)
 }
 

@@ -76,7 +76,7 @@ func (a *clientAttempts) Send(token Token) (*http.Response, error) {
 
 // maySendToken reports whether the token may be sent to the request's URL.
 func (t *bearerTransport) maySendToken(req *http.Request) bool {
-	if o := t.source.manager.readyCredential(t.source).origin; o != nil {
+	if o := t.source.manager.ensureCredentialReady(t.source).origin; o != nil {
 		return netutil.SameOrigin(o, req.URL)
 	}
 	// http.Client sets Response on requests that a redirect caused.

@@ -22,7 +22,7 @@ type httpArchive struct {
 	requests atomic.Int32
 }
 
-func newPACS(t *testing.T, accepts string) *httpArchive {
+func newHTTPArchive(t *testing.T, accepts string) *httpArchive {
 	p := &httpArchive{status: http.StatusUnauthorized}
 	p.accepts.Store(accepts)
 	p.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -38,13 +38,13 @@ func newPACS(t *testing.T, accepts string) *httpArchive {
 	return p
 }
 
-func (a *httpArchive) send(t *testing.T, w *testProcess, body io.Reader) int {
+func (a *httpArchive) send(t *testing.T, proc *testProcess, body io.Reader) int {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, a.URL, body)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := http.Client{Transport: w.source.Transport(nil)}
+	c := http.Client{Transport: proc.source.Transport(nil)}
 	resp, err := c.Do(req)
 	if err != nil {
 		t.Fatal(err)
@@ -57,20 +57,20 @@ func (a *httpArchive) send(t *testing.T, w *testProcess, body io.Reader) int {
 }
 
 func TestTransport_SendsTheTokenAndCountsTheHit(t *testing.T) {
-	w := newTestProcess(t, newFakeProvider(time.Hour))
-	p := newPACS(t, "tok-1")
+	proc := newTestProcess(t, newFakeProvider(time.Hour))
+	p := newHTTPArchive(t, "tok-1")
 	for range 3 {
-		if status := p.send(t, w, nil); status != http.StatusOK {
+		if status := p.send(t, proc, nil); status != http.StatusOK {
 			t.Fatalf("status %d", status)
 		}
 	}
-	if hits := w.sumCounter("orthanc_oauth_cache_hits_total", "local"); hits != 2 {
+	if hits := proc.sumCounter("orthanc_oauth_cache_hits_total", "local"); hits != 2 {
 		t.Errorf("%v hits", hits)
 	}
-	if misses := w.sumCounter("dicomweb_oauth_cache_misses_total", "pacs"); misses != 1 {
+	if misses := proc.sumCounter("dicomweb_oauth_cache_misses_total", "pacs"); misses != 1 {
 		t.Errorf("%v misses", misses)
 	}
-	if !w.source.Status().Accepted {
+	if !proc.source.Status().Accepted {
 		t.Error("not marked as accepted")
 	}
 }
@@ -84,11 +84,11 @@ func (p *testProcess) warmUpToken() {
 
 func TestTransport_ReplaysOnceWithANewToken(t *testing.T) {
 	for _, status := range []int{http.StatusUnauthorized, http.StatusForbidden} {
-		w := newTestProcess(t, newFakeProvider(time.Hour))
-		p := newPACS(t, "tok-2")
+		proc := newTestProcess(t, newFakeProvider(time.Hour))
+		p := newHTTPArchive(t, "tok-2")
 		p.status = status
-		w.warmUpToken()
-		if got := p.send(t, w, strings.NewReader("study")); got != http.StatusOK || p.requests.Load() != 2 {
+		proc.warmUpToken()
+		if got := p.send(t, proc, strings.NewReader("study")); got != http.StatusOK || p.requests.Load() != 2 {
 			t.Fatalf("%d: status %d after %d requests", status, got, p.requests.Load())
 		}
 		if len(p.bodies) != 1 || p.bodies[0] != "study" {
@@ -96,10 +96,10 @@ func TestTransport_ReplaysOnceWithANewToken(t *testing.T) {
 		}
 		// The replay was accepted, so the next replacement need not wait for a cooldown. A 403,
 		// however, is not blamed on a token that has just been accepted.
-		w.manager.Age(newTokenAge)
+		proc.manager.Age(newTokenAge)
 		p.accepts.Store("tok-3")
 		want := map[int]int{401: http.StatusOK, 403: http.StatusForbidden}[status]
-		if got := p.send(t, w, nil); got != want {
+		if got := p.send(t, proc, nil); got != want {
 			t.Errorf("%d: status %d of the next", status, got)
 		}
 	}
@@ -107,14 +107,14 @@ func TestTransport_ReplaysOnceWithANewToken(t *testing.T) {
 
 func TestTransport_PassesOnAPersistentRejection(t *testing.T) {
 	idp := newFakeProvider(time.Hour)
-	w := newTestProcess(t, idp)
-	p := newPACS(t, "never")
-	w.warmUpToken()
+	proc := newTestProcess(t, idp)
+	p := newHTTPArchive(t, "never")
+	proc.warmUpToken()
 	for range 10 {
-		if got := p.send(t, w, strings.NewReader("study")); got != http.StatusUnauthorized {
+		if got := p.send(t, proc, strings.NewReader("study")); got != http.StatusUnauthorized {
 			t.Fatalf("status %d", got)
 		}
-		w.manager.Age(newTokenAge)
+		proc.manager.Age(newTokenAge)
 	}
 	if idp.requestCount() != 2 || p.requests.Load() != 11 {
 		t.Errorf("%d tokens, %d requests", idp.requestCount(), p.requests.Load())
@@ -122,39 +122,39 @@ func TestTransport_PassesOnAPersistentRejection(t *testing.T) {
 }
 
 func TestTransport_NonReplayableBodyStillGetsTheTokenReplaced(t *testing.T) {
-	w := newTestProcess(t, newFakeProvider(time.Hour))
-	p := newPACS(t, "tok-2")
-	w.warmUpToken()
+	proc := newTestProcess(t, newFakeProvider(time.Hour))
+	p := newHTTPArchive(t, "tok-2")
+	proc.warmUpToken()
 	once := func() io.Reader { return struct{ io.Reader }{strings.NewReader("stream")} }
-	if got := p.send(t, w, once()); got != http.StatusUnauthorized || p.requests.Load() != 1 {
+	if got := p.send(t, proc, once()); got != http.StatusUnauthorized || p.requests.Load() != 1 {
 		t.Fatalf("status %d after %d requests", got, p.requests.Load())
 	}
-	if got := p.send(t, w, once()); got != http.StatusOK || p.bodies[0] != "stream" {
+	if got := p.send(t, proc, once()); got != http.StatusOK || p.bodies[0] != "stream" {
 		t.Errorf("the next: status %d, bodies %q", got, p.bodies)
 	}
 }
 
 // GetBody fails after the rejection has already been discarded, so its error is returned.
 func TestTransport_ReturnsTheErrorOfGetBody(t *testing.T) {
-	w := newTestProcess(t, newFakeProvider(time.Hour))
-	p := newPACS(t, "tok-2")
-	w.warmUpToken()
+	proc := newTestProcess(t, newFakeProvider(time.Hour))
+	p := newHTTPArchive(t, "tok-2")
+	proc.warmUpToken()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, p.URL, strings.NewReader("study"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	broken := errors.New("file is gone")
 	req.GetBody = func() (io.ReadCloser, error) { return nil, broken }
-	if resp, err := w.source.Transport(nil).RoundTrip(req); resp != nil || !errors.Is(err, broken) {
+	if resp, err := proc.source.Transport(nil).RoundTrip(req); resp != nil || !errors.Is(err, broken) {
 		t.Errorf("got %v", err)
 	}
-	if got := p.send(t, w, strings.NewReader("study")); got != http.StatusOK {
+	if got := p.send(t, proc, strings.NewReader("study")); got != http.StatusOK {
 		t.Errorf("the next: status %d", got)
 	}
 }
 
 func TestTransport_NeverSendsTheTokenElsewhere(t *testing.T) {
-	w := newTestProcess(t, newFakeProvider(time.Hour))
+	proc := newTestProcess(t, newFakeProvider(time.Hour))
 	var leaked atomic.Value
 	leaked.Store("")
 	elsewhere := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
@@ -165,7 +165,7 @@ func TestTransport_NeverSendsTheTokenElsewhere(t *testing.T) {
 	front := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		hops++
 		if r.Header.Get("Authorization") == "" {
-			t.Error("no token at home")
+			t.Error("the request to the server's own origin had no token")
 		}
 		to := elsewhere.URL
 		if hops == 1 {
@@ -179,7 +179,7 @@ func TestTransport_NeverSendsTheTokenElsewhere(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c := http.Client{Transport: w.source.Transport(nil)}
+		c := http.Client{Transport: proc.source.Transport(nil)}
 		resp, err := c.Do(req)
 		if err != nil {
 			t.Fatal(err)
@@ -190,7 +190,7 @@ func TestTransport_NeverSendsTheTokenElsewhere(t *testing.T) {
 	if hops != 2 || leaked.Load() != "" {
 		t.Errorf("%d hops, leaked %q", hops, leaked.Load())
 	}
-	w.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("s"), Provider: newFakeProvider(time.Hour), URL: front.URL + "/base"})
+	proc.mustSet(SourceConfig{Name: "pacs", Credential: testCredential("s"), Provider: newFakeProvider(time.Hour), URL: front.URL + "/base"})
 	get(elsewhere.URL)
 	if leaked.Load() != "" {
 		t.Errorf("leaked %q to a first request elsewhere", leaked.Load())
@@ -205,16 +205,16 @@ type closeRecorder struct {
 func (c *closeRecorder) Close() error { c.closed = true; return nil }
 
 func TestTransport_WithoutATokenSendsNothing(t *testing.T) {
-	w := newTestProcess(t, &fakeProvider{respond: func(int) (provider.Response, error) {
+	proc := newTestProcess(t, &fakeProvider{respond: func(int) (provider.Response, error) {
 		return refusalResponse(provider.Error{Code: provider.CodeCredentials})
 	}})
-	p := newPACS(t, "tok")
+	p := newHTTPArchive(t, "tok")
 	body := &closeRecorder{Reader: strings.NewReader("x")}
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, p.URL, body)
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = w.source.Transport(nil).RoundTrip(req)
+	_, err = proc.source.Transport(nil).RoundTrip(req)
 	if e, ok := errors.AsType[*Error](err); !ok || e.Code != provider.CodeCredentials {
 		t.Errorf("got %v", err)
 	}

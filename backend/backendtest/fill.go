@@ -101,7 +101,7 @@ func fillStoresTheGrantedEntry(t *testing.T, h Harness) {
 		t.Fatal("the sealed value was altered")
 	}
 	if e.TTL > made.TTL || got.TTL > made.TTL {
-		t.Fatalf("an entry of %v has %v and %v left", made.TTL, e.TTL, got.TTL)
+		t.Fatalf("an entry with a lifetime of %v has the TTLs %v and %v", made.TTL, e.TTL, got.TTL)
 	}
 }
 
@@ -279,7 +279,7 @@ func expiredIsAcquiredAgain(t *testing.T, h Harness) {
 	first := f.mustFill(t, 0, backend.Stamp{})
 	eventually(t, func() error {
 		if e := f.mustFill(t, 0, backend.Stamp{}); e.ID == first.ID {
-			return fmt.Errorf("%v left of the first", e.TTL)
+			return fmt.Errorf("the first entry has %v left", e.TTL)
 		}
 		return nil
 	})

@@ -95,7 +95,7 @@ func internalFailureIsARefusal(t *testing.T, h Harness) {
 		return backend.Entry{}, errors.New("no entropy")
 	})
 	if r := f.mustBeRefused(t, 0, backend.Stamp{}); r.RetryAfter <= 0 {
-		t.Fatal("an internal failure is asked for again at once")
+		t.Fatal("an internal failure started no backoff")
 	}
 	f.wantFillRefused(t, backend.Stamp{})
 	f.wantCalls(t, 1)
@@ -133,7 +133,7 @@ func retryAfterIsBounded(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	f.idp.setScript(refuseWith(backend.Refusal{Code: "AUTH-003", RetryAfter: 100 * time.Hour}))
 	if r := f.mustBeRefused(t, 0, backend.Stamp{}); r.RetryAfter > backend.MaxRetryAfter {
-		t.Fatalf("silent for %v, longer than %v", r.RetryAfter, backend.MaxRetryAfter)
+		t.Fatalf("the backoff lasts %v, longer than %v", r.RetryAfter, backend.MaxRetryAfter)
 	}
 	f.idp.setScript(grantAtOnce)
 	sleep(backend.MaxRetryAfter + time.Second)
@@ -302,7 +302,7 @@ func knownClientIsRefused(t *testing.T, h Harness) {
 	refuseEvery(false)
 	for calls := 3; calls <= 5; calls += 2 {
 		if eventually(t, fillOnNextMember); binds {
-			t.Fatal("one instance of the provider speaks for all")
+			t.Fatal("a refusal by one provider instance bound the whole fleet")
 		}
 		f.wantCalls(t, calls)
 		sleep(3*backend.MinBackoff + time.Second) // outlasts the backoff of the node that was refused
@@ -313,6 +313,6 @@ func knownClientIsRefused(t *testing.T, h Harness) {
 	}
 	f.wantCalls(t, 7)
 	if e := f.mustFill(t, 0, backend.Stamp{}); e.Stamp != last.Stamp {
-		t.Errorf("serves %v, want %v, which lives", e.Stamp, last.Stamp)
+		t.Errorf("serves %v, want the unexpired %v", e.Stamp, last.Stamp)
 	}
 }

@@ -346,7 +346,7 @@ func ambiguousCooldownGrows(t *testing.T, h Harness) {
 		sleep(time.Minute)
 	}
 	if replacements > 16 { // after 1, 2, 4, ... 64 minutes, then once an hour
-		t.Errorf("%d replacements in ten hours of a token of one", replacements)
+		t.Errorf("%d replacements in ten hours, with one-hour tokens", replacements)
 	}
 }
 

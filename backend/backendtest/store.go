@@ -70,7 +70,7 @@ func emptyIsAMiss(t *testing.T, h Harness) {
 	b := h.newMember(t)
 	wantMiss(t, b, key)
 	if existed, err := b.Delete(t.Context(), key); existed || err != nil {
-		t.Fatalf("delete of nothing returned %v and %v", existed, err)
+		t.Fatalf("Delete of a missing key returned %v and %v", existed, err)
 	}
 }
 
@@ -114,7 +114,7 @@ func setRejectsInvalidEntries(t *testing.T, h Harness) {
 		}
 	}
 	if e := mustGet(t, b, key); !bytes.Equal(e.Value, sealedValue(1)) {
-		t.Fatal("a refused value displaced the one held")
+		t.Fatal("an invalid value replaced the stored one")
 	}
 }
 
@@ -127,7 +127,7 @@ func remainingTTLDecreases(t *testing.T, h Harness) {
 	}
 	eventually(t, func() error {
 		if ttl := mustGet(t, b, key).TTL; ttl >= last {
-			return fmt.Errorf("%v left, as before", ttl)
+			return fmt.Errorf("the TTL is still %v", ttl)
 		}
 		return nil
 	})
@@ -164,7 +164,7 @@ func deleteRemovesEntry(t *testing.T, h Harness) {
 		t.Fatalf("second delete returned %v and %v", existed, err)
 	}
 	if e := f.mustFill(t, 0, backend.Stamp{}); e.ID == first.ID {
-		t.Fatal("what was deleted is served again")
+		t.Fatal("the deleted entry is served again")
 	}
 	f.wantCalls(t, 2)
 }
@@ -182,7 +182,7 @@ func deleteInvalidatesFlightResult(t *testing.T, h Harness) {
 			t.Fatal(err)
 		}
 		if e := f.mustFill(t, 0, backend.Stamp{}); e.ID == first.ID {
-			t.Fatal("what was deleted is served again")
+			t.Fatal("the deleted entry is served again")
 		}
 		flight.Wait()
 		if _, err := b.Delete(t.Context(), key); err != nil {

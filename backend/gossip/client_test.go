@@ -31,10 +31,10 @@ func TestStageTimeouts_InterimResponsesDoNotExtendThemForever(t *testing.T) {
 			sent func(*httptrace.ClientTrace)
 			want time.Duration
 		}{
-			"nothing":                 {func(*httptrace.ClientTrace) {}, stage},
-			"signs":                   {func(c *httptrace.ClientTrace) { _ = c.Got1xxResponse(http.StatusProcessing, nil) }, stage},
-			"signs, after half of it": {lateInterimResponses(), stage + stage/2},
-			"dying connections":       {func(c *httptrace.ClientTrace) { c.GotConn(httptrace.GotConnInfo{}) }, stage},
+			"nothing": {func(*httptrace.ClientTrace) {}, stage},
+			"signs":   {func(c *httptrace.ClientTrace) { _ = c.Got1xxResponse(http.StatusProcessing, nil) }, stage},
+			"interim responses after half of the timeout": {lateInterimResponses(), stage + stage/2},
+			"dying connections":                           {func(c *httptrace.ClientTrace) { c.GotConn(httptrace.GotConnInfo{}) }, stage},
 			"both": {func(c *httptrace.ClientTrace) {
 				c.GotConn(httptrace.GotConnInfo{})
 				_ = c.Got1xxResponse(http.StatusProcessing, nil)

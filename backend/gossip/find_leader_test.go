@@ -117,7 +117,7 @@ func TestFill_NodeThatCannotReachTheProviderTriesMoreThanThreeLeaders(t *testing
 			n.host.Pause()
 		}
 		if _, err := self.fillNewerThan(t.Context(), backend.Stamp{}); err != nil {
-			t.Errorf("nothing, though the fifth of the order can ask: %v", err)
+			t.Errorf("no token, although the fifth node of the order can reach the provider: %v", err)
 		}
 		for _, n := range order[:4] {
 			n.host.Resume()

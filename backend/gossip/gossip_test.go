@@ -175,7 +175,7 @@ func TestFill_RefreshIsLedOnceAndTheOthersFindIt(t *testing.T) {
 
 // Nodes that started after the last token expired do not know its generation. Their new token must
 // still satisfy a node that asks for something newer than the expired one.
-func TestFill_NewcomersGoOnFromTheGenerationsOfOthers(t *testing.T) {
+func TestFill_NewNodesContinueFromTheFleetsGeneration(t *testing.T) {
 	inFleet(t, 3, func(t *testing.T, f *testFleet) {
 		old, ended := f.nodesInOrder()[2], backend.Stamp{Gen: 5, ID: backend.NewID()}
 		old.gossip.store.Merge(testKey, backend.Entry{Stamp: ended, Value: []byte("token"), TTL: time.Second})
@@ -345,7 +345,7 @@ func TestClose_ConcurrentCallsHandOverARunningAcquisition(t *testing.T) {
 	})
 }
 
-func TestPartition_BothSidesGoOnAndHealWithoutACall(t *testing.T) {
+func TestPartition_BothSidesKeepWorkingAndHealWithoutATokenRequest(t *testing.T) {
 	inFleet(t, 6, func(t *testing.T, f *testFleet) {
 		f.mustFillAll(1, backend.Stamp{})
 		left, right := []string{addrOf(0), addrOf(1), addrOf(2)}, []string{addrOf(3), addrOf(4), addrOf(5)}
@@ -357,7 +357,7 @@ func TestPartition_BothSidesGoOnAndHealWithoutACall(t *testing.T) {
 		healed := time.Now()
 		f.awaitMembers(6)
 		if took := time.Since(healed); took > 30*time.Second {
-			t.Errorf("one ring after %v", took)
+			t.Errorf("the membership converged after %v", took)
 		}
 		f.mustFillAll(1, backend.Stamp{})
 		f.wantCalls(1)

@@ -67,7 +67,7 @@ func TestPeer_MalformedRequestGetsTheSenderBanned(t *testing.T) {
 					t.Errorf("status %d", res.StatusCode)
 				}
 				if !f.nodes[1].gossip.suspects.has(f.nodes[0].cluster.Self().ID) {
-					t.Error("the sender is still asked")
+					t.Error("the sender was not banned")
 				}
 				// The node that banned the sender may acquire a second token, but no caller fails.
 				if _, errs := f.fillAll(1, backend.Stamp{}); len(errs) > 0 || f.idp.callCount() > 2 {
@@ -100,7 +100,7 @@ func TestPeer_EntryThatFailsValidationIsNotStored(t *testing.T) {
 			t.Fatal("held")
 		}
 		if !f.nodes[1].gossip.suspects.has(f.nodes[0].cluster.Self().ID) {
-			t.Error("the sender is still asked")
+			t.Error("the sender was not banned")
 		}
 	})
 }
@@ -163,7 +163,7 @@ func TestPeer_ForgedGenerationsDoNotBlockAcquisitions(t *testing.T) {
 				time.Sleep(time.Second)
 				wantHeld(t, token, f.nodes...)
 				if extra := f.idp.callCount() - was - 8; extra > 0 {
-					t.Errorf("%d acquisitions beyond those wanted", extra)
+					t.Errorf("%d more acquisitions than expected", extra)
 				}
 			})
 		})

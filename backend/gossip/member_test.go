@@ -25,15 +25,15 @@ func TestNewMember_RegistryServesOneMemberAfterAnother(t *testing.T) {
 		}
 		first, err := member(0, testSecret)
 		if err != nil {
-			t.Fatalf("after one that failed: %v", err)
+			t.Fatalf("NewMember after a failed NewMember: %v", err)
 		}
 		if _, err := member(1, testSecret); err == nil {
-			t.Error("two at once show the same metrics")
+			t.Error("two live members registered the same metrics")
 		}
 		closeMember(first)
 		second, err := member(0, testSecret)
 		if err != nil {
-			t.Fatalf("after one that was closed: %v", err)
+			t.Fatalf("NewMember after Close: %v", err)
 		}
 		closeMember(second)
 	})

@@ -19,12 +19,12 @@ type pathFault struct {
 }
 
 var pathFaults = map[string]pathFault{
-	"the handshake is reset":     {backend.Refusal{Code: "NET-002", Reach: backend.Unreachable}, 20 * time.Millisecond},
-	"all is swallowed":           {backend.Refusal{Code: "NET-001", Reach: backend.Unreachable}, 3 * time.Second},
-	"the proxy refuses CONNECT":  {backend.Refusal{Code: "NET-002", Reach: backend.Unreachable}, 5 * time.Millisecond},
-	"the name does not resolve":  {backend.Refusal{Code: "NET-002", Reach: backend.Unreachable}, time.Second},
-	"a box answers with a page":  {backend.Refusal{Code: "TOK-005", Reach: backend.Unanswered, RetryAfter: 5 * time.Second}, 100 * time.Millisecond},
-	"a box answers 502 for good": {backend.Refusal{Code: "AUTH-003", Reach: backend.Unanswered}, 100 * time.Millisecond},
+	"the handshake is reset":                 {backend.Refusal{Code: "NET-002", Reach: backend.Unreachable}, 20 * time.Millisecond},
+	"all packets are dropped":                {backend.Refusal{Code: "NET-001", Reach: backend.Unreachable}, 3 * time.Second},
+	"the proxy refuses CONNECT":              {backend.Refusal{Code: "NET-002", Reach: backend.Unreachable}, 5 * time.Millisecond},
+	"the name does not resolve":              {backend.Refusal{Code: "NET-002", Reach: backend.Unreachable}, time.Second},
+	"a middlebox responds with an HTML page": {backend.Refusal{Code: "TOK-005", Reach: backend.Unanswered, RetryAfter: 5 * time.Second}, 100 * time.Millisecond},
+	"a middlebox always responds with 502":   {backend.Refusal{Code: "AUTH-003", Reach: backend.Unanswered}, 100 * time.Millisecond},
 }
 
 // providerPaths simulates the network between each node and the provider, with faults for some
@@ -166,7 +166,7 @@ func TestFill_NoResponseForAnyNodeMeansProviderDown(t *testing.T) {
 				for time.Now().Before(end) {
 					began := time.Now()
 					if _, err := n.fillNewerThan(t.Context(), backend.Stamp{}); err == nil {
-						t.Error("got something")
+						t.Error("Fill succeeded, want an error")
 					}
 					mu.Lock()
 					gets++
@@ -211,10 +211,10 @@ func TestFill_SlowProviderIsAskedOnce(t *testing.T) {
 func TestReachability_UnreachableProviderGetsProbesAndNoTokenRequests(t *testing.T) {
 	inFleet(t, 1, func(t *testing.T, f *testFleet) {
 		w, alone := newProviderPaths(f), f.nodes[0]
-		w.injectFault(pathFaults["all is swallowed"], alone)
+		w.injectFault(pathFaults["all packets are dropped"], alone)
 		for range 600 {
 			if _, err := alone.fillNewerThan(t.Context(), backend.Stamp{}); err == nil {
-				t.Fatal("got something")
+				t.Fatal("Fill succeeded, want an error")
 			}
 			time.Sleep(time.Second)
 		}
@@ -237,7 +237,7 @@ func TestFill_MembersThatJoinDuringAFlightAreTried(t *testing.T) {
 		}
 		w := newProviderPaths(f)
 		late := f.startNode()
-		w.injectFault(pathFaults["all is swallowed"], late)
+		w.injectFault(pathFaults["all packets are dropped"], late)
 		go func() {
 			time.Sleep(1500 * time.Millisecond)
 			for _, n := range f.nodes[:3] {
@@ -284,7 +284,7 @@ func TestFill_NodesWithSlowConnectionsTryOneAtATime(t *testing.T) {
 		inFleet(t, 16, func(t *testing.T, f *testFleet) {
 			stale := f.mustFillAll(1, backend.Stamp{}).Stamp
 			w, order := newProviderPaths(f), f.nodesInOrder()
-			w.injectFault(pathFaults["all is swallowed"], f.nodes...)
+			w.injectFault(pathFaults["all packets are dropped"], f.nodes...)
 			f.killNode(order[0])
 			time.AfterFunc(20*time.Second, w.clearFaults)
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -128,10 +128,10 @@ func TestRejection_ReplacementTakesNoLongerThanTheProvider(t *testing.T) {
 // However the replacement ends, callers that report no rejection are not affected.
 func TestRejection_TokenStaysInServiceForOtherCallers(t *testing.T) {
 	for name, outcome := range map[string]error{
-		"the provider is slow":    nil,
-		"the provider refuses":    &backend.Refusal{Code: "AUTH-003", RetryAfter: time.Minute},
-		"nobody can reach it":     &backend.Refusal{Code: "NET-002", Reach: backend.Unreachable},
-		"the fill fails by a bug": errors.New("no entropy"),
+		"the provider is slow":           nil,
+		"the provider refuses":           &backend.Refusal{Code: "AUTH-003", RetryAfter: time.Minute},
+		"no node can reach the provider": &backend.Refusal{Code: "NET-002", Reach: backend.Unreachable},
+		"the fill fails by a bug":        errors.New("no entropy"),
 	} {
 		t.Run(name, func(t *testing.T) {
 			inFleet(t, 4, func(t *testing.T, f *testFleet) {
@@ -358,7 +358,7 @@ func TestRejection_CooldownAppliesOnEveryNode(t *testing.T) {
 		for _, n := range order {
 			f.mustHitCooldown(n, rejectedBy(second.Stamp, serverX))
 			if e, err := n.gossip.Get(t.Context(), testKey); err != nil || e.Stamp != second.Stamp {
-				t.Fatalf("in service is %v, %v, want %v", e.Stamp, err, second.Stamp)
+				t.Fatalf("the fleet serves %v, %v, want %v", e.Stamp, err, second.Stamp)
 			}
 		}
 		// Another archive accepted the token until now and has had no replacement, so it has no
@@ -561,13 +561,13 @@ func TestRejection_RepeatedTokenStillServesOtherCallers(t *testing.T) {
 		time.Sleep(time.Second)
 		again := f.mustFillAll(1, first.Stamp)
 		if again.ID != first.ID || again.TTL < 59*time.Minute {
-			t.Errorf("got %v for %v, want the same bytes under the longer of both ends", again.Stamp, again.TTL)
+			t.Errorf("got %v for %v, want the same token with the later of the two expiries", again.Stamp, again.TTL)
 		}
 		for _, n := range order {
 			f.mustHitCooldown(n, rejectedBy(first.Stamp, serverX))
 			f.mustHitCooldown(n, rejectedBy(again.Stamp, serverX))
 			if b := n.gossip.store.Backoff(testKey); b != nil {
-				t.Errorf("a repeated token is no refusal: %v", b)
+				t.Errorf("a repeated token caused a refusal: %v", b)
 			}
 		}
 		f.wantCalls(2)

@@ -207,7 +207,7 @@ var attacks = map[string]struct {
 			}
 		},
 	},
-	"what is held is stale": {
+	"claims that the current token is stale": {
 		answer: unsignedResponder(statusNone, nil),
 		once: func(rogue *rogueMember) {
 			for _, n := range rogue.f.nodes {
@@ -234,7 +234,7 @@ var attacks = map[string]struct {
 			}
 		},
 	},
-	"everybody else is gone": {
+	"claims that all other members have left": {
 		answer: unsignedResponder(statusNone, nil),
 		once: func(rogue *rogueMember) {
 			if rogue.forger == nil {

@@ -138,7 +138,7 @@ func TestWire_FloorAndCooldownComeBackAsSent(t *testing.T) {
 	}
 }
 
-func TestWire_EntryWithoutAnAgeIsAsGoodAsNew(t *testing.T) {
+func TestWire_MissingAgeIsReadAsZero(t *testing.T) {
 	h := http.Header{}
 	setEntry(h, backend.Entry{Stamp: backend.Stamp{Gen: 7, ID: backend.NewID()}, TTL: time.Minute, Age: time.Hour})
 	h.Del(hAge)
@@ -235,7 +235,7 @@ func TestVersion_HighestInCommon(t *testing.T) {
 	} {
 		v, ok := commonVersion(cluster.Member{Meta: cluster.Meta{ProtocolMin: c.low, ProtocolMax: c.high}})
 		if ok != c.ok || ok && v != c.want {
-			t.Errorf("peer of %d to %d: speak %d, %v", c.low, c.high, v, ok)
+			t.Errorf("peer with versions %d to %d: chose %d, %v", c.low, c.high, v, ok)
 		}
 	}
 	for header, want := range map[string]bool{"1": true, "2": false, "0": false, "": false, "x": false} {
@@ -245,7 +245,7 @@ func TestVersion_HighestInCommon(t *testing.T) {
 	}
 }
 
-func TestReadReply_RefusalIsAgedByItsTrip(t *testing.T) {
+func TestReadReply_SubtractsTheRoundTripFromARefusal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, ex := newStandalone(t), exchangeID{op: opLead, from: "a", to: "b", nonce: "n"}
 		for _, c := range []struct{ sent, trip, want time.Duration }{

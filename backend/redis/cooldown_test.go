@@ -156,12 +156,12 @@ func TestCooldown_TokenAgeComesFromTheHeader(t *testing.T) {
 func TestCooldown_ForeignValuesAreIgnored(t *testing.T) {
 	s := redistest.Start(t)
 	for name, put := range map[string][]string{
-		"text":              {"SET", cooldownKey(serverX), "a pause of another program"},
-		"empty":             {"SET", cooldownKey(serverX), ""},
-		"a list":            {"RPUSH", cooldownKey(serverX), "1 2 3"},
-		"oversized":         {"SET", cooldownKey(serverX), "1 2 " + fmt.Sprintf("%01000d", 3)},
-		"cooldown too long": {"SET", cooldownKey(serverX), "1 9000000000000000 1", "PX", "3600000"},
-		"over long ago":     {"SET", cooldownKey(serverX), "1 30000 0000000000000001", "PX", "3600000"},
+		"text":                    {"SET", cooldownKey(serverX), "a pause of another program"},
+		"empty":                   {"SET", cooldownKey(serverX), ""},
+		"a list":                  {"RPUSH", cooldownKey(serverX), "1 2 3"},
+		"oversized":               {"SET", cooldownKey(serverX), "1 2 " + fmt.Sprintf("%01000d", 3)},
+		"cooldown too long":       {"SET", cooldownKey(serverX), "1 9000000000000000 1", "PX", "3600000"},
+		"cooldown ended long ago": {"SET", cooldownKey(serverX), "1 30000 0000000000000001", "PX", "3600000"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s.Do("FLUSHALL")

@@ -166,7 +166,7 @@ func TestDeployment_TLSWithPrivateCAClientCertificateAndServerName(t *testing.T)
 	m := newMember(t, cfg)
 	mustFill(t, m, backend.Stamp{}, (&fakeProvider{}).fill)
 	if ok, reason, _ := m.State(); ok || reason != "tls" {
-		t.Fatalf("with another's ca: %v %s", ok, reason)
+		t.Fatalf("with the wrong CA: %v %s", ok, reason)
 	}
 	// The CA bundle rotates without a restart.
 	writeFile(t, cfg.Options.TLS.CAFile, readFile(t, a.CA))

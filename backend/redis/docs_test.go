@@ -32,7 +32,7 @@ func TestDocs_RulesAreThoseTested(t *testing.T) {
 		old += "\n"
 		switch {
 		case !found || !ended && !*update:
-			t.Errorf("no place for %q", mark)
+			t.Errorf("the document has no section for %q", mark)
 		case old != want && !*update:
 			t.Errorf("%q differs; run: go test ./backend/redis -run Docs -update\ngot\n%s\nwant\n%s", mark, old, want)
 		}
@@ -46,7 +46,7 @@ func TestDocs_RulesAreThoseTested(t *testing.T) {
 }
 
 // An operator whose ACL is too narrow learns from the log which commands to allow.
-func TestHint_OfDeniedNamesEveryCommand(t *testing.T) {
+func TestHint_ForADeniedCommandListsAllRequiredCommands(t *testing.T) {
 	words := strings.FieldsFunc(redis.Hint("denied"), func(r rune) bool { return r != '-' && (r < 'a' || r > 'z') })
 	for _, rule := range minimalACL {
 		if command, allowed := strings.CutPrefix(rule, "+"); allowed && !slices.Contains(words, command) {

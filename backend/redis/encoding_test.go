@@ -133,7 +133,7 @@ func FuzzParseSnapshot(f *testing.F) {
 			t.Fatalf("generation %d was trusted", v.entry.Gen)
 		}
 		if v.refusal != nil && (v.refusal.RetryAfter <= 0 || v.refusal.RetryAfter > backend.MaxRetryAfter) {
-			t.Fatalf("silent for %v", v.refusal.RetryAfter)
+			t.Fatalf("a backoff of %v", v.refusal.RetryAfter)
 		}
 		if v.cooldown > backend.MaxTTL {
 			t.Fatalf("a cooldown of %v", v.cooldown)

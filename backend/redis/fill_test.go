@@ -216,28 +216,28 @@ func TestFleet_WaitersAreWokenWithoutPubSubToo(t *testing.T) {
 
 // foreignValues are commands that write data which no version of this package would write.
 var foreignValues = map[string][]string{
-	"text":           {"SET", valueKey(), "a token of another program", "PX", "3600000"},
-	"empty":          {"SET", valueKey(), ""},
-	"binary":         {"SET", valueKey(), "\x00\xff\n\n", "PX", "3600000"},
-	"no newline":     {"SET", valueKey(), "oo1 " + strings.Repeat("f", 60), "PX", "3600000"},
-	"no hex":         {"SET", valueKey(), "oo1 zzzzzzzzzzzzzzzz " + strings.Repeat("z", 32) + "\nx", "PX", "3600000"},
-	"far ahead":      {"SET", valueKey(), "oo1 " + floorValue(1<<21) + " " + strings.Repeat("f", 32) + "\nx", "PX", "3600000"},
-	"last of all":    {"SET", valueKey(), "oo1 " + floorValue(backend.MaxGen) + " " + strings.Repeat("f", 32) + "\nx", "PX", "3600000"},
-	"generation max": {"SET", valueKey(), "oo1 ffffffffffffffff " + strings.Repeat("f", 32) + "\nx", "PX", "3600000"},
-	"oversized":      {"SET", valueKey(), strings.Repeat("x", 1<<20), "PX", "3600000"},
-	"no end":         {"SET", valueKey(), "oo1 0000000000000001 " + strings.Repeat("a", 32) + "\nx"},
-	"outlives all":   {"SET", valueKey(), "oo1 0000000000000001 " + strings.Repeat("a", 32) + "\nx", "PX", "360000000"},
-	"a list":         {"RPUSH", valueKey(), "x"},
-	"lock is a list": {"RPUSH", valueKey() + ":lock", "x"},
-	"bad backoff":    {"SET", valueKey() + ":backoff", "garbage", "PX", "3600000"},
-	"bad floor":      {"SET", floorKey(), "garbage", "PX", "3600000"},
-	"floor no hex":   {"SET", floorKey(), "000000000000000z", "PX", "3600000"},
-	"floor is max":   {"SET", floorKey(), "ffffffffffffffff", "PX", "3600000"},
-	"floor is last":  {"SET", floorKey(), floorValue(backend.MaxGen), "PX", "3600000"},
-	"floor far off":  {"SET", floorKey(), floorValue(1 << 21), "PX", "3600000"},
-	"floor no end":   {"SET", floorKey(), "00000000000000ff"},
-	"floor is long":  {"SET", floorKey(), strings.Repeat("0", 1<<10), "PX", "3600000"},
-	"floor, a list":  {"RPUSH", floorKey(), "x"},
+	"text":                        {"SET", valueKey(), "a token of another program", "PX", "3600000"},
+	"empty":                       {"SET", valueKey(), ""},
+	"binary":                      {"SET", valueKey(), "\x00\xff\n\n", "PX", "3600000"},
+	"no newline":                  {"SET", valueKey(), "oo1 " + strings.Repeat("f", 60), "PX", "3600000"},
+	"no hex":                      {"SET", valueKey(), "oo1 zzzzzzzzzzzzzzzz " + strings.Repeat("z", 32) + "\nx", "PX", "3600000"},
+	"generation far ahead":        {"SET", valueKey(), "oo1 " + floorValue(1<<21) + " " + strings.Repeat("f", 32) + "\nx", "PX", "3600000"},
+	"highest valid generation":    {"SET", valueKey(), "oo1 " + floorValue(backend.MaxGen) + " " + strings.Repeat("f", 32) + "\nx", "PX", "3600000"},
+	"generation max":              {"SET", valueKey(), "oo1 ffffffffffffffff " + strings.Repeat("f", 32) + "\nx", "PX", "3600000"},
+	"oversized":                   {"SET", valueKey(), strings.Repeat("x", 1<<20), "PX", "3600000"},
+	"no expiry":                   {"SET", valueKey(), "oo1 0000000000000001 " + strings.Repeat("a", 32) + "\nx"},
+	"TTL longer than any token's": {"SET", valueKey(), "oo1 0000000000000001 " + strings.Repeat("a", 32) + "\nx", "PX", "360000000"},
+	"a list":                      {"RPUSH", valueKey(), "x"},
+	"lock is a list":              {"RPUSH", valueKey() + ":lock", "x"},
+	"bad backoff":                 {"SET", valueKey() + ":backoff", "garbage", "PX", "3600000"},
+	"bad floor":                   {"SET", floorKey(), "garbage", "PX", "3600000"},
+	"floor is not hex":            {"SET", floorKey(), "000000000000000z", "PX", "3600000"},
+	"floor is max":                {"SET", floorKey(), "ffffffffffffffff", "PX", "3600000"},
+	"floor is last":               {"SET", floorKey(), floorValue(backend.MaxGen), "PX", "3600000"},
+	"floor is far ahead":          {"SET", floorKey(), floorValue(1 << 21), "PX", "3600000"},
+	"floor without expiry":        {"SET", floorKey(), "00000000000000ff"},
+	"floor is long":               {"SET", floorKey(), strings.Repeat("0", 1<<10), "PX", "3600000"},
+	"floor is a list":             {"RPUSH", floorKey(), "x"},
 }
 
 func TestForeignValue_IsAMissAndOverwritten(t *testing.T) {
@@ -264,7 +264,7 @@ func TestForeignValue_IsAMissAndOverwritten(t *testing.T) {
 			}
 			counted := name != "lock is a list" && !strings.Contains(name, "floor")
 			if n := mustCountErrors(t, reg, "foreign"); counted && n == 0 {
-				t.Error("not counted")
+				t.Error("the foreign value was not counted")
 			}
 		})
 	}
@@ -309,7 +309,7 @@ func TestValue_FarAheadGenerationIsAcceptedIfItValidates(t *testing.T) {
 	}
 	mustFill(t, m, backend.Stamp{}, p.fill)
 	if n := near.Load(); validated.Load() == 0 || n != 0 {
-		t.Errorf("%d values were opened and %d of them not far ahead, want the one that was", validated.Load(), n)
+		t.Errorf("%d values were validated, %d of them with a plausible generation; want only the one far ahead", validated.Load(), n)
 	}
 }
 
@@ -369,7 +369,7 @@ func TestClear_TouchesOnlyItsOwnValues(t *testing.T) {
 	}
 	for i := range 3 {
 		if raw := s.Do("GET", fmt.Sprintf("%s{%064x}", prefix, i)); !strings.HasSuffix(raw, "x") {
-			t.Fatalf("a prefix that looks like a pattern has cleared another's: %q", raw)
+			t.Fatalf("Clear treated its prefix as a pattern and deleted another prefix's key: %q", raw)
 		}
 	}
 	m := newMember(t, configFor(s))

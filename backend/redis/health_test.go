@@ -36,10 +36,10 @@ var faults = []faultCase{
 	{name: "wrongpass", reason: "wrongpass", start: []string{"requirepass other"}, opts: func(o *redis.Options) { o.Password = redis.NewSecret("secret-canary") }},
 	{name: "wrong user", reason: "wrongpass", opts: func(o *redis.Options) { o.Username, o.Password = "nobody", redis.NewSecret("secret-canary") }},
 	{name: "wrong database", reason: "wrongdb", opts: func(o *redis.Options) { o.DB = 99 }},
-	{name: "sentinel is away", reason: "sentinel", opts: func(o *redis.Options) {
+	{name: "sentinel is down", reason: "sentinel", opts: func(o *redis.Options) {
 		o.Mode, o.MasterName, o.Addrs = redis.ModeSentinel, "main", []string{"127.0.0.1:1"}
 	}},
-	{name: "no sentinel but a server", reason: "sentinel", opts: func(o *redis.Options) {
+	{name: "plain server configured as a sentinel", reason: "sentinel", opts: func(o *redis.Options) {
 		o.Mode, o.MasterName = redis.ModeSentinel, "other"
 	}},
 	{name: "no cluster", reason: "nocluster", opts: func(o *redis.Options) { o.Mode = redis.ModeCluster }},
@@ -341,6 +341,6 @@ func TestFault_NodeOfAClusterIsNamed(t *testing.T) {
 		named = named || !ok && reason == "moved"
 	}
 	if !named {
-		t.Error("no node says that it is one of a cluster")
+		t.Error("no node reported that it belongs to a cluster")
 	}
 }

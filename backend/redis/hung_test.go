@@ -64,7 +64,7 @@ func withHungRedis(t *testing.T, f func(t *testing.T, m *redis.Redis)) {
 	})
 }
 
-func TestHung_NoTokenCostsHalfASecondAndTheProvider(t *testing.T) {
+func TestHung_FillWithoutATokenIsDelayedByHalfASecond(t *testing.T) {
 	withHungRedis(t, func(t *testing.T, m *redis.Redis) {
 		p := &fakeProvider{delay: 100 * time.Millisecond}
 		began := time.Now()

@@ -50,7 +50,7 @@ func TestConnections_AreFewAndCloseWhenIdle(t *testing.T) {
 	fill(keys[0])
 	awaitConnections(t, s, 1)
 	if left := s.Do("CLIENT", "LIST", "TYPE", "pubsub"); strings.Count(left, "id=") != 1 {
-		t.Errorf("what is left is not the subscription: %s", s.Do("CLIENT", "LIST"))
+		t.Errorf("the remaining connection is not the subscription: %s", s.Do("CLIENT", "LIST"))
 	}
 	fill(keys[1]) // the pool must not hand out a closed connection
 }

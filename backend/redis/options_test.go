@@ -35,16 +35,16 @@ func TestOptions_Defaults(t *testing.T) {
 
 func TestOptions_InvalidOnesFailWithoutRevealingSecrets(t *testing.T) {
 	for name, cfg := range map[string]Config{
-		"braces":              {Prefix: "a{b}"},
-		"long prefix":         {Prefix: strings.Repeat("x", maxPrefixLen+1)},
-		"mode":                {Options: Options{Mode: "ring"}},
-		"sentinel, no master": {Options: Options{Mode: ModeSentinel}},
-		"cluster, database":   {Options: Options{Mode: ModeCluster, DB: 1}},
-		"single, two":         {Options: Options{Addrs: []string{"a:1", "b:1"}}},
-		"no port":             {Options: Options{Addrs: []string{"canary"}}},
-		"URL":                 {Options: Options{Addrs: []string{"redis://:canary@localhost:6379"}}},
-		"URL without a port":  {Options: Options{Addrs: []string{"redis://canary"}}},
-		"certificate, no key": {Options: Options{Password: NewSecret("canary"), TLS: &TLS{CertFile: "x"}}},
+		"braces":                         {Prefix: "a{b}"},
+		"long prefix":                    {Prefix: strings.Repeat("x", maxPrefixLen+1)},
+		"mode":                           {Options: Options{Mode: "ring"}},
+		"sentinel, no master":            {Options: Options{Mode: ModeSentinel}},
+		"cluster, database":              {Options: Options{Mode: ModeCluster, DB: 1}},
+		"single mode with two addresses": {Options: Options{Addrs: []string{"a:1", "b:1"}}},
+		"no port":                        {Options: Options{Addrs: []string{"canary"}}},
+		"URL":                            {Options: Options{Addrs: []string{"redis://:canary@localhost:6379"}}},
+		"URL without a port":             {Options: Options{Addrs: []string{"redis://canary"}}},
+		"certificate, no key":            {Options: Options{Password: NewSecret("canary"), TLS: &TLS{CertFile: "x"}}},
 	} {
 		r, err := New(cfg)
 		if err == nil {
@@ -72,7 +72,7 @@ func TestRedirectDriverLog_NilDiscards(t *testing.T) {
 	}
 }
 
-func TestSecret_ShowsItselfNowhere(t *testing.T) {
+func TestSecret_IsRedactedInAllFormats(t *testing.T) {
 	o := Options{Password: NewSecret("canary"), SentinelPassword: NewSecret("canary")}
 	var log bytes.Buffer
 	slog.New(slog.NewTextHandler(&log, nil)).Info("x", "options", o, "secret", o.Password)
@@ -83,6 +83,6 @@ func TestSecret_ShowsItselfNowhere(t *testing.T) {
 	}
 	all := log.String() + string(js) + fmt.Sprintf("%v %+v %#v %s %q %x %d", o, o, o, o.Password, o.Password, o.Password, o.Password)
 	if strings.Contains(all, "canary") || strings.Contains(all, fmt.Sprintf("%x", "canary")) {
-		t.Fatalf("the secret shows: %s", all)
+		t.Fatalf("the secret is visible: %s", all)
 	}
 }

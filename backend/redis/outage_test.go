@@ -89,7 +89,7 @@ func TestOutage_PatientRenewalWaitsForRedis(t *testing.T) {
 	mustFill(t, m, first.Stamp, p.fill)
 	p.wantCalls(t, 2)
 	if e, err := m.Fill(t.Context(), key, due, p.fill); err != nil || !e.Newer(first.Stamp) {
-		t.Errorf("what this node has got meanwhile is not served: %v, %v", e, err)
+		t.Errorf("the token that this node acquired meanwhile is not served: %v, %v", e, err)
 	}
 }
 
@@ -124,7 +124,7 @@ func TestOutage_DelayedCommandStoresNoExpiredToken(t *testing.T) {
 	s.Resume()
 	for range 5 {
 		if n := s.Do("EXISTS", valueKey()); n != "0" {
-			t.Fatalf("a dead acquisition has %s ms left", s.Do("PTTL", valueKey()))
+			t.Fatalf("an expired token was stored with %s ms left", s.Do("PTTL", valueKey()))
 		}
 	}
 }
@@ -273,7 +273,7 @@ func TestReachability_LocalFailureBindsOnlyThatNode(t *testing.T) {
 			return nil, &backend.Refusal{Code: "NET-001", Reach: reach, Probe: func(context.Context) error { return errors.New("still") }}
 		}
 		if _, err := broken.Fill(t.Context(), own, backend.Want{}, bad); err == nil {
-			t.Fatal("got something")
+			t.Fatal("Fill succeeded, want an error")
 		}
 		e, err := healthy.Fill(t.Context(), own, backend.Want{}, fillWithID(9))
 		if err != nil {
@@ -316,7 +316,7 @@ func TestReachability_FailingLockHolderDelaysOthersOnlyOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := broken.Fill(t.Context(), key, backend.Want{}, bad); err == nil {
-			t.Fatal("the broken one acquired")
+			t.Fatal("the node that cannot reach the provider acquired a token")
 		}
 		if _, err := healthy.Fill(t.Context(), key, backend.Want{}, fillWithID(n)); err != nil {
 			t.Errorf("number %d: %v", n, err)

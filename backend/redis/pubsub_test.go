@@ -196,7 +196,7 @@ func TestPubSub_EverySourceLearnsOfAReplacement(t *testing.T) {
 	})
 	for _, source := range sources {
 		if mustToken(t, source).ID() != first.ID() {
-			t.Fatal("not one token")
+			t.Fatal("the sources have different tokens")
 		}
 	}
 	before = scriptCallCount(s)

@@ -34,9 +34,9 @@ func hasClientCertificate(t *http.Transport) bool {
 	return c != nil && (len(c.Certificates) > 0 || c.GetClientCertificate != nil)
 }
 
-// fetchWithAssertion obtains a token for a client that signs. It repeats a refused request
-// once if the assertion was dated by a wrong clock, and once with the other form of the
-// assertion, so it sends at most three requests.
+// fetchWithAssertion obtains a token for a client that authenticates with a signed assertion. It
+// sends at most three requests. A refused request is repeated once if the assertion was dated by a
+// wrong clock, and once with the other form of the assertion (see Config.FallbackAssertion).
 func (c *ClientCredentials) fetchWithAssertion(ctx context.Context) (Response, error) {
 	useFallback := c.fallbackWorked.Load()
 	mayRedate, maySwitch := true, c.cfg.FallbackAssertion != nil
@@ -67,8 +67,9 @@ func (c *ClientCredentials) fetchWithAssertion(ctx context.Context) (Response, e
 	}
 }
 
-// makeAssertion returns a new assertion, or "" if the style uses none. A failure is Unreachable and
-// so affects only this node, because other nodes may have the file or setting that it lacks.
+// makeAssertion returns a new assertion, or "" if the style uses none. An error has the Reach
+// Unreachable, so that only this node backs off. Other nodes may have the file or setting that this
+// node lacks.
 func (c *ClientCredentials) makeAssertion(style AuthStyle, asserter Asserter) (string, *Error) {
 	if !style.signsAssertion() && style != AuthAssertionFile {
 		return "", nil
@@ -85,8 +86,8 @@ func (c *ClientCredentials) makeAssertion(style AuthStyle, asserter Asserter) (s
 type providerClock struct{ ahead atomic.Int64 } // a time.Duration: how far it is ahead of the local clock
 
 const (
-	// maxClockOffset is the largest offset that is believed. If the local clock is off by more,
-	// verifying the provider's certificate is the next thing to fail.
+	// maxClockOffset is the largest clock offset that is accepted. A local clock that is off by
+	// more would probably fail the verification of the provider's certificate anyway.
 	maxClockOffset = 24 * time.Hour
 	// misdatedThreshold is how far off an assertion's time must be for a retry with a new assertion
 	// to be worthwhile.

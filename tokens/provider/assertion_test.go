@@ -126,7 +126,7 @@ func TestResilient_EachRetryHasItsOwnAssertion(t *testing.T) {
 // An assertion's signature is scrubbed as a known secret. Its other parts are removed only if they
 // look like a JWT.
 func TestFetch_ErrorsDoNotContainTheAssertion(t *testing.T) {
-	e := fetchError(t, newAssertingClient(t, new(timestampAsserter), fixedResponder(401, nil,
+	e := mustFailFetch(t, newAssertingClient(t, new(timestampAsserter), fixedResponder(401, nil,
 		`{"error":"invalid_client","error_description":"canary-signature-0 does not verify for https://idp.example/token"}`)))
 	if text := renderAllFormats(t, e); strings.Contains(text, "signature-0") || !strings.Contains(text, "verify for https://idp.example/token") {
 		t.Error(text)
@@ -141,7 +141,7 @@ func TestFetch_ErrorsDoNotContainTheAssertion(t *testing.T) {
 func TestFetch_WithoutAnAssertionNothingIsSent(t *testing.T) {
 	asserter := &timestampAsserter{fail: errors.New("AssertionFile is empty")}
 	c := newAssertingClient(t, asserter, roundTripper(func(*http.Request) (*http.Response, error) { return nil, errors.New("was sent") }))
-	e := fetchError(t, c)
+	e := mustFailFetch(t, c)
 	if e.Code != CodeConfigInvalid || !e.Way() || !errors.Is(e, asserter.fail) || c.Probe(t.Context()) == nil {
 		t.Errorf("%v, reach %v", e, e.Reach)
 	}

@@ -56,10 +56,12 @@ func formEncodedCredentials(cfg Config) (id, secret string) {
 	return url.QueryEscape(cfg.ClientID), url.QueryEscape(cfg.ClientSecret.Reveal())
 }
 
-// stylesToTry returns the styles to try in order: the configured one, the one that worked before,
-// or all that produce different requests. Five of ten providers do not decode Basic credentials.
-// Most of those accept the form, which needs no second encoding, so AuthPost comes before
-// AuthBasicRaw.
+// stylesToTry returns the auth styles to try, in order. That is the configured style or, with
+// AuthAuto, the style that worked before. If none has worked yet, it is every style that produces a
+// different request.
+//
+// AuthPost comes before AuthBasicRaw. In a comparison of ten providers, five did not decode Basic
+// credentials, and most of those five accepted the credentials in the form.
 func (c *ClientCredentials) stylesToTry() []AuthStyle {
 	if s := c.cfg.AuthStyle; s != AuthAuto {
 		return []AuthStyle{s}
@@ -77,9 +79,9 @@ func (c *ClientCredentials) stylesToTry() []AuthStyle {
 }
 
 // otherStyleMayWork reports whether a refusal can mean that the provider expected the credentials
-// in another place or encoding. Providers report that as a client error, as invalid_request for a
-// missing client_id, as access_denied, or only by the status. Any other refusal, above all a 429 or
-// one that does not depend on the client's authentication, would just happen again.
+// in another place or encoding. Providers report that in several ways: as an error about the
+// client, as invalid_request for a missing client_id, as access_denied, or only by the HTTP status.
+// After any other refusal, such as a 429, another style would get the same response.
 func otherStyleMayWork(e *Error) bool {
 	if e.throttled || e.rule.clientAuthenticated || e.Reach == Unreachable {
 		return false

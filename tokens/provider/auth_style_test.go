@@ -87,7 +87,7 @@ func TestFetch_AutoFindsTheAcceptedStyle(t *testing.T) {
 		{"access_denied", `{"error":"access_denied"}`, 403},
 		{"unauthorized", `{"error":"unauthorized"}`, 401},
 		{"Entra ID without a secret", entraErrorBody("invalid_client", 7000218, "The request body must contain"), 401},
-		{"Okta's own", `{"errorCode":"invalid_client","errorSummary":"Invalid value for 'client_id' parameter."}`, 401},
+		{"Okta's error format", `{"errorCode":"invalid_client","errorSummary":"Invalid value for 'client_id' parameter."}`, 401},
 		{"an API gateway", `{"message":"Forbidden"}`, 403},
 	} {
 		for takes, want := range map[AuthStyle][]AuthStyle{
@@ -164,19 +164,19 @@ func TestFetch_AutoReportsTheMostInformativeRefusal(t *testing.T) {
 		{"at once: a wrong Audience, whatever the style", jsonResponse(403, audience), jsonResponse(401, client), CodeScope, 403, "no API with this Audience"},
 		{"a wrong style, then a wrong Audience", jsonResponse(401, client), jsonResponse(403, audience), CodeScope, 403, "no API with this Audience"},
 		{"at once: no service account, whatever the style", jsonResponse(401, grant), jsonResponse(401, bare), CodeCredentials, 401, "Service accounts"},
-		{"an expired secret, then unseen", jsonResponse(401, expired), jsonResponse(401, unseen), CodeCredentials, 401, "has expired"},
-		{"unseen, then an expired secret", jsonResponse(401, unseen), jsonResponse(401, expired), CodeCredentials, 401, "has expired"},
+		{"an expired secret, then credentials not found", jsonResponse(401, expired), jsonResponse(401, unseen), CodeCredentials, 401, "has expired"},
+		{"credentials not found, then an expired secret", jsonResponse(401, unseen), jsonResponse(401, expired), CodeCredentials, 401, "has expired"},
 		{"a scope, after a wrong style", jsonResponse(401, client), jsonResponse(400, scope), CodeScope, 400, "check Scope"},
-		{"a missing parameter, then the client", jsonResponse(400, request), jsonResponse(401, client), CodeCredentials, 401, "check ClientId"},
-		{"the client, then a missing parameter", jsonResponse(401, client), jsonResponse(400, request), CodeCredentials, 401, "check ClientId"},
+		{"a missing parameter, then invalid_client", jsonResponse(400, request), jsonResponse(401, client), CodeCredentials, 401, "check ClientId"},
+		{"invalid_client, then a missing parameter", jsonResponse(401, client), jsonResponse(400, request), CodeCredentials, 401, "check ClientId"},
 		{"bare 403, then bare 401", jsonResponse(403, bare), jsonResponse(401, bare), CodeCredentials, 403, "without a reason"},
-		{"bare 403, then the client", jsonResponse(403, bare), jsonResponse(401, client), CodeCredentials, 401, "check ClientId"},
-		{"the client, then bare 403", jsonResponse(401, client), jsonResponse(403, bare), CodeCredentials, 401, "check ClientId"},
-		{"a page, then the client", jsonResponse(403, htmlPage), jsonResponse(401, client), CodeCredentials, 401, "check ClientId"},
-		{"the client, then no answer", jsonResponse(401, client), nil, CodeCredentials, 401, "check ClientId"},
-		{"the client, then a gateway's fault", jsonResponse(401, client), jsonResponse(502, bare), CodeCredentials, 401, "check ClientId"},
-		{"denied, then the client", jsonResponse(403, denied), jsonResponse(401, client), CodeScope, 403, "denied this client"},
-		{"twice the client", jsonResponse(401, client), jsonResponse(400, client), CodeCredentials, 401, "check ClientId"},
+		{"bare 403, then invalid_client", jsonResponse(403, bare), jsonResponse(401, client), CodeCredentials, 401, "check ClientId"},
+		{"invalid_client, then bare 403", jsonResponse(401, client), jsonResponse(403, bare), CodeCredentials, 401, "check ClientId"},
+		{"an HTML page, then invalid_client", jsonResponse(403, htmlPage), jsonResponse(401, client), CodeCredentials, 401, "check ClientId"},
+		{"invalid_client, then no response", jsonResponse(401, client), nil, CodeCredentials, 401, "check ClientId"},
+		{"invalid_client, then a gateway error", jsonResponse(401, client), jsonResponse(502, bare), CodeCredentials, 401, "check ClientId"},
+		{"access_denied, then invalid_client", jsonResponse(403, denied), jsonResponse(401, client), CodeScope, 403, "denied this client"},
+		{"invalid_client twice", jsonResponse(401, client), jsonResponse(400, client), CodeCredentials, 401, "check ClientId"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			n := 0
@@ -194,7 +194,7 @@ func TestFetch_AutoReportsTheMostInformativeRefusal(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			e := fetchError(t, cc)
+			e := mustFailFetch(t, cc)
 			want := 2
 			if strings.HasPrefix(c.name, "at once") {
 				want = 1
@@ -218,7 +218,7 @@ func TestFetch_AutoStopsIfNoTimeIsLeft(t *testing.T) {
 			time.Sleep(DefaultTimeout - 300*time.Millisecond)
 			return jsonResponse(401, `{"error":"invalid_client"}`), nil
 		})})
-		if e := fetchError(t, c); n != 1 || e.Code != CodeCredentials || e.Requests != 1 {
+		if e := mustFailFetch(t, c); n != 1 || e.Code != CodeCredentials || e.Requests != 1 {
 			t.Errorf("%d requests, %v", n, e)
 		}
 	})

@@ -102,9 +102,9 @@ func responseTime(h http.Header) time.Time {
 	return time.Now()
 }
 
-// transportError returns the *Error for a request that got no response. It is never retryable on
-// this node: if the request was not written, another node is more likely to succeed, and if it was,
-// a token may have been issued.
+// transportError returns the *Error for a request that got no response. The error is never
+// retryable on this node. If the request was not written, another node is more likely to succeed.
+// If it was written, a token may already have been issued.
 func transportError(err error, reach Reach) *Error {
 	if ue, ok := errors.AsType[*url.Error](err); ok {
 		err = ue.Err // its text contains the URL, which can be secret

@@ -16,8 +16,8 @@ import (
 )
 
 // DefaultTimeout limits one acquisition, including connecting and all requests and responses. It is
-// long because a request that has been sent is worth waiting for: a second one would be just as
-// slow, and might revoke the token of the first.
+// long because giving up on a slow request gains nothing. A second request would be just as slow,
+// and might revoke the token of the first.
 const DefaultTimeout = time.Minute
 
 // reportTimeDivisor sets the share of the caller's time, one twentieth, that is reserved for
@@ -141,7 +141,7 @@ func (c *ClientCredentials) Fetch(ctx context.Context) (Response, error) {
 		r, refused := c.requestToken(ctx, style, c.cfg.Assertion)
 		if refused == nil {
 			r.Requests = n + 1
-			return c.rememberStyle(style, r), nil
+			return c.rememberWorkingStyle(style, r), nil
 		}
 		best = moreInformative(best, refused)
 		best.Requests = n + 1
@@ -171,7 +171,7 @@ func hasTimeForRequest(ctx context.Context) bool {
 	return !ok || time.Until(end) >= minRequestTime
 }
 
-func (c *ClientCredentials) rememberStyle(style AuthStyle, r Response) Response {
+func (c *ClientCredentials) rememberWorkingStyle(style AuthStyle, r Response) Response {
 	if c.cfg.AuthStyle == AuthAuto {
 		c.workingStyle.Store(&style)
 	}
@@ -195,9 +195,9 @@ func (c *ClientCredentials) requestToken(ctx context.Context, style AuthStyle, a
 // values would match in any text.
 const minSecretParamLen = 4
 
-// secretsToScrub returns the secrets that a request carries. Of an assertion it returns only the
-// signature, without which the assertion is useless. Its header and claims contain names that are
-// helpful in a provider's error message.
+// secretsToScrub returns the secrets that a request carries. For an assertion it returns only the
+// signature, without which the assertion is useless. The header and the claims need no scrubbing,
+// and contain names that make a provider's error message more helpful.
 func (c *ClientCredentials) secretsToScrub(assertion string) []string {
 	sent := []string{c.cfg.ClientSecret.Reveal(), assertion[strings.LastIndexByte(assertion, '.')+1:]}
 	for _, values := range c.cfg.EndpointParams {

@@ -39,7 +39,7 @@ func newTestClient(t *testing.T, cfg Config) *ClientCredentials {
 	return c
 }
 
-func fetchError(t *testing.T, c *ClientCredentials) *Error {
+func mustFailFetch(t *testing.T, c *ClientCredentials) *Error {
 	t.Helper()
 	_, err := c.Fetch(t.Context())
 	e, ok := errors.AsType[*Error](err)
@@ -70,7 +70,7 @@ func TestNewClientCredentials_ChecksItsConfig(t *testing.T) {
 			t.Errorf("%q: %v", endpoint, err)
 		}
 		if err != nil && strings.Contains(err.Error(), "canary") {
-			t.Errorf("%q: error tells a secret: %v", endpoint, err)
+			t.Errorf("%q: the error reveals a secret: %v", endpoint, err)
 		}
 	}
 	if _, err := NewClientCredentials(Config{TokenEndpoint: "https://a/"}); err == nil {
@@ -192,7 +192,7 @@ func TestFetch_AutoSendsOtherRefusalsOnce(t *testing.T) {
 			w.WriteHeader(c.status)
 			_, _ = io.WriteString(w, c.body)
 		})
-		if e := fetchError(t, cc); e.Requests > 1 {
+		if e := mustFailFetch(t, cc); e.Requests > 1 {
 			t.Errorf("counts %d requests", e.Requests)
 		}
 		if len(s.received) != 1 {
@@ -211,7 +211,7 @@ func TestFetch_AutoStopsAtAThrottledSecondStyle(t *testing.T) {
 		w.Header().Set("Retry-After", "60")
 		w.WriteHeader(http.StatusTooManyRequests)
 	})
-	e := fetchError(t, c)
+	e := mustFailFetch(t, c)
 	if e.Code != CodeUnavailable || e.RetryAfter != time.Minute || e.Requests != 2 {
 		t.Errorf("got %+v", e)
 	}
@@ -238,7 +238,7 @@ func TestFetch_Classifies(t *testing.T) {
 		{"server error", `{"error":"server_error"}`, 500, CodeUnavailable, 0, true},
 		{"page of a server error", `<html>canary`, 500, CodeUnavailable, 0, false},
 		{"bad gateway", ``, 502, CodeUnavailable, 0, false},
-		{"unavailable by name", `{"error":"temporarily_unavailable"}`, 400, CodeUnavailable, 0, true},
+		{"temporarily_unavailable error code", `{"error":"temporarily_unavailable"}`, 400, CodeUnavailable, 0, true},
 		{"redirect", ``, 307, CodeResponse, badResponseBackoff, false},
 		{"no content", ``, 204, CodeResponse, badResponseBackoff, false},
 		{"html", `<html>canary</html>`, 200, CodeResponse, badResponseBackoff, false},
@@ -252,12 +252,12 @@ func TestFetch_Classifies(t *testing.T) {
 				w.WriteHeader(c.status)
 				_, _ = io.WriteString(w, c.body)
 			})
-			e := fetchError(t, cc)
+			e := mustFailFetch(t, cc)
 			if e.Code != c.code || e.Status != c.status || e.RetryAfter != c.pause || e.Retryable != c.retryable || e.Way() {
 				t.Errorf("got %+v", e)
 			}
 			if strings.Contains(e.Error(), "canary") {
-				t.Errorf("error tells the body: %v", e)
+				t.Errorf("the error reveals the body: %v", e)
 			}
 			if calls.Load() != 1 {
 				t.Errorf("%d requests", calls.Load())
@@ -268,12 +268,12 @@ func TestFetch_Classifies(t *testing.T) {
 
 func TestFetch_ConnectionRefusedIsUnreachable(t *testing.T) {
 	gone := freeport.ClosedServer()
-	e := fetchError(t, newTestClient(t, Config{TokenEndpoint: gone.URL + "/token?canary=1"}))
+	e := mustFailFetch(t, newTestClient(t, Config{TokenEndpoint: gone.URL + "/token?canary=1"}))
 	if e.Code != CodeConnection || e.Reach != Unreachable || e.Retryable {
 		t.Errorf("got %+v", e)
 	}
 	if strings.Contains(e.Error(), "canary") {
-		t.Errorf("error tells the query: %v", e)
+		t.Errorf("the error reveals the query: %v", e)
 	}
 }
 
@@ -285,7 +285,7 @@ func TestFetch_ResetAfterTheRequestIsUnanswered(t *testing.T) {
 			_ = conn.Close()
 		}
 	})
-	if e := fetchError(t, c); e.Code != CodeConnection || e.Reach != Unanswered || e.Retryable {
+	if e := mustFailFetch(t, c); e.Code != CodeConnection || e.Reach != Unanswered || e.Retryable {
 		t.Errorf("got %+v", e)
 	}
 }
@@ -295,7 +295,7 @@ func TestFetch_TruncatedResponseIsUnanswered(t *testing.T) {
 		w.Header().Set("Content-Length", "500")
 		_, _ = io.WriteString(w, `{"access_token":"tok"`)
 	})
-	if e := fetchError(t, c); e.Code != CodeConnection || e.Reach != Unanswered || e.Retryable {
+	if e := mustFailFetch(t, c); e.Code != CodeConnection || e.Reach != Unanswered || e.Retryable {
 		t.Errorf("got %+v", e)
 	}
 }
@@ -305,13 +305,13 @@ func TestFetch_UntrustedCertificateIsDistinct(t *testing.T) {
 	srv.Config.ErrorLog = nil
 	srv.StartTLS()
 	t.Cleanup(srv.Close)
-	e := fetchError(t, newTestClient(t, Config{TokenEndpoint: srv.URL, Transport: &http.Transport{}}))
+	e := mustFailFetch(t, newTestClient(t, Config{TokenEndpoint: srv.URL, Transport: &http.Transport{}}))
 	if e.Code != CodeTLS || e.Reach != Unreachable || e.Retryable {
 		t.Errorf("unknown authority: %+v", e)
 	}
 	trusted := srv.Client().Transport.(*http.Transport).Clone()
 	trusted.TLSClientConfig.ServerName = "elsewhere.example"
-	e = fetchError(t, newTestClient(t, Config{TokenEndpoint: srv.URL, Transport: trusted}))
+	e = mustFailFetch(t, newTestClient(t, Config{TokenEndpoint: srv.URL, Transport: trusted}))
 	if e.Code != CodeTLS || e.Retryable {
 		t.Errorf("wrong host: %+v", e)
 	}
@@ -322,13 +322,13 @@ func TestFetch_AlertAndPlainTextAreTLSFailures(t *testing.T) {
 	srv.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert, MaxVersion: tls.VersionTLS12}
 	srv.StartTLS()
 	t.Cleanup(srv.Close)
-	e := fetchError(t, newTestClient(t, Config{TokenEndpoint: srv.URL, Transport: srv.Client().Transport}))
+	e := mustFailFetch(t, newTestClient(t, Config{TokenEndpoint: srv.URL, Transport: srv.Client().Transport}))
 	if e.Code != CodeTLS || e.Retryable {
 		t.Errorf("alert: %+v", e)
 	}
 	plain := httptest.NewServer(http.NotFoundHandler())
 	t.Cleanup(plain.Close)
-	e = fetchError(t, newTestClient(t, Config{TokenEndpoint: strings.Replace(plain.URL, "http:", "https:", 1), Transport: &http.Transport{}}))
+	e = mustFailFetch(t, newTestClient(t, Config{TokenEndpoint: strings.Replace(plain.URL, "http:", "https:", 1), Transport: &http.Transport{}}))
 	if e.Code != CodeTLS || e.Retryable {
 		t.Errorf("plain text: %+v", e)
 	}
@@ -364,7 +364,7 @@ func drippingProvider(status int) roundTripper {
 func TestFetch_DrippingBodyEndsWithTheTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
-		e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: drippingProvider(200)}))
+		e := mustFailFetch(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: drippingProvider(200)}))
 		if e.Code != CodeTimeout || e.Reach != Unanswered {
 			t.Errorf("got %+v", e)
 		}
@@ -377,7 +377,7 @@ func TestFetch_DrippingBodyEndsWithTheTimeout(t *testing.T) {
 func TestFetch_DrippingRefusalKeepsItsMeaning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
-		e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: drippingProvider(429)}))
+		e := mustFailFetch(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: drippingProvider(429)}))
 		if e.Code != CodeUnavailable || e.RetryAfter != 7*time.Second {
 			t.Errorf("got %+v", e)
 		}
@@ -393,7 +393,7 @@ func TestFetch_SilentProviderEndsWithTheTimeout(t *testing.T) {
 			<-r.Context().Done()
 			return nil, r.Context().Err()
 		})
-		if e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: silent})); e.Code != CodeTimeout || e.Reach != Unanswered || HintOf(e.Clue()) != hintUnanswered { // the hint can be passed to other nodes
+		if e := mustFailFetch(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: silent})); e.Code != CodeTimeout || e.Reach != Unanswered || HintOf(e.Clue()) != hintUnanswered { // the hint can be passed to other nodes
 			t.Errorf("got %+v", e)
 		}
 	})

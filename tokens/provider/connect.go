@@ -46,8 +46,9 @@ func (r Reach) String() string {
 }
 
 // connectTimeout limits the total time before a token request is written: DNS, TCP, the proxy's
-// CONNECT and the TLS handshake. It is long because a resolver tries its second server only after 5
-// s, and returns to the first after trying all. Other nodes are asked to try much earlier.
+// CONNECT and the TLS handshake. It is long because a DNS resolver waits 5 s for each of its
+// servers in turn, and may need several rounds. Callers do not depend on this timeout, because
+// package tokens asks other nodes to try much earlier.
 const connectTimeout = 30 * time.Second
 
 // spareConnTimeout is how long the connection of a probe is kept for a request.
@@ -84,7 +85,7 @@ func newEndpointConnector(endpoint *url.URL, rt http.RoundTripper) *endpointConn
 			return choose((&http.Request{URL: endpoint}).WithContext(req.Context()))
 		}
 	}
-	t.OnProxyConnectResponse = checkProxyConnect(t.OnProxyConnectResponse)
+	t.OnProxyConnectResponse = withProxyStatusCheck(t.OnProxyConnectResponse)
 	return &endpointConnector{endpoint: endpoint, transport: t}
 }
 
@@ -102,7 +103,7 @@ func (e *proxyError) Error() string {
 
 type connectHook = func(ctx context.Context, proxy *url.URL, req *http.Request, resp *http.Response) error
 
-func checkProxyConnect(previous connectHook) connectHook {
+func withProxyStatusCheck(previous connectHook) connectHook {
 	return func(ctx context.Context, proxy *url.URL, req *http.Request, resp *http.Response) error {
 		if previous != nil {
 			if err := previous(ctx, proxy, req, resp); err != nil {

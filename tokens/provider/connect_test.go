@@ -37,7 +37,7 @@ var failureCases = []struct {
 	sent      int  // token requests that arrive
 }{
 	// Before the request is written.
-	{name: "nobody listens", target: func(t *testing.T) testTarget { return testTarget{url: overTLS(closedPort(t))} }, reach: Unreachable, code: CodeConnection},
+	{name: "nobody listens", target: func(t *testing.T) testTarget { return testTarget{url: httpsTokenURL(closedPort(t))} }, reach: Unreachable, code: CodeConnection},
 	{name: "nobody listens, http", target: func(t *testing.T) testTarget { return testTarget{url: "http://" + closedPort(t)} }, reach: Unreachable, code: CodeConnection},
 	{name: "no such name", target: func(t *testing.T) testTarget {
 		return testTarget{url: "https://idp.example/token", transport: transportWithResolver(newFailingResolver(t, true))}
@@ -45,11 +45,11 @@ var failureCases = []struct {
 	{name: "the name server is silent", target: withShortTimeout(func(t *testing.T) testTarget {
 		return testTarget{url: "https://idp.example/token", transport: transportWithResolver(newFailingResolver(t, false))}
 	}), reach: Unreachable, code: CodeTimeout},
-	{name: "reset in the handshake", target: func(t *testing.T) testTarget { return testTarget{url: overTLS(startListener(t, resetAfterRead))} }, reach: Unreachable, code: CodeConnection},
-	{name: "end in the handshake", target: func(t *testing.T) testTarget { return testTarget{url: overTLS(startListener(t, closeAfterRead))} }, reach: Unreachable, code: CodeConnection},
-	{name: "swallowed after TCP", target: withShortTimeout(func(t *testing.T) testTarget { return testTarget{url: overTLS(startListener(t, readForever))} }), reach: Unreachable, code: CodeTimeout},
+	{name: "reset in the handshake", target: func(t *testing.T) testTarget { return testTarget{url: httpsTokenURL(startListener(t, resetAfterRead))} }, reach: Unreachable, code: CodeConnection},
+	{name: "end in the handshake", target: func(t *testing.T) testTarget { return testTarget{url: httpsTokenURL(startListener(t, closeAfterRead))} }, reach: Unreachable, code: CodeConnection},
+	{name: "swallowed after TCP", target: withShortTimeout(func(t *testing.T) testTarget { return testTarget{url: httpsTokenURL(startListener(t, readForever))} }), reach: Unreachable, code: CodeTimeout},
 	{name: "plain text answers TLS", target: func(t *testing.T) testTarget {
-		return testTarget{url: overTLS(startListener(t, func(c net.Conn) { replyWithStatus("400 Bad Request")(c, "") }))}
+		return testTarget{url: httpsTokenURL(startListener(t, func(c net.Conn) { replyWithStatus("400 Bad Request")(c, "") }))}
 	}, reach: Unreachable, code: CodeTLS},
 	{name: "unknown authority", target: func(t *testing.T) testTarget {
 		p := tlsEndpoint(t, respondWith(200, jsonType, grantBody), func(*tls.Config) {})
@@ -85,7 +85,7 @@ var failureCases = []struct {
 		return viaProxy(connectProxy(t, func(c net.Conn, _ string) { readForever(c) }), tlsTarget(respondWith(200, jsonType, grantBody))(t))
 	}), reach: Unreachable, code: CodeTimeout},
 	{name: "reset in the handshake behind the proxy", target: func(t *testing.T) testTarget {
-		return viaProxy(connectProxy(t, tunnelToTarget), testTarget{url: overTLS(startListener(t, resetAfterRead)), transport: &http.Transport{}})
+		return viaProxy(connectProxy(t, tunnelToTarget), testTarget{url: httpsTokenURL(startListener(t, resetAfterRead)), transport: &http.Transport{}})
 	}, reach: Unreachable, code: CodeConnection},
 
 	// The request is written, but no response is certainly the provider's.
@@ -103,7 +103,7 @@ var failureCases = []struct {
 	{name: "HTML 403", target: tlsTarget(respondWith(403, htmlType, htmlPage)), reach: Unanswered, code: CodeScope, status: 403, sent: 1},
 	{name: "HTML 401", target: tlsTarget(respondWith(401, htmlType, htmlPage)), reach: Unanswered, code: CodeCredentials, status: 401, sent: 1},
 	{name: "HTML 502", target: tlsTarget(respondWith(502, htmlType, htmlPage)), reach: Unanswered, code: CodeUnavailable, status: 502, sent: 1},
-	{name: "HTML in JSON's name", target: tlsTarget(respondWith(403, jsonType, htmlPage)), reach: Unanswered, code: CodeScope, status: 403, sent: 1},
+	{name: "HTML labelled as JSON", target: tlsTarget(respondWith(403, jsonType, htmlPage)), reach: Unanswered, code: CodeScope, status: 403, sent: 1},
 	{name: "empty 200", target: tlsTarget(respondWith(200, jsonType, "")), reach: Unanswered, code: CodeResponse, status: 200, sent: 1},
 	{name: "no content", target: tlsTarget(respondWith(204, jsonType, "")), reach: Unanswered, code: CodeResponse, status: 204, sent: 1},
 	{name: "redirect", target: tlsTarget(func(w http.ResponseWriter, _ *http.Request) {
@@ -116,7 +116,7 @@ var failureCases = []struct {
 	{name: "503 in words of its own", target: tlsTarget(respondWith(503, "text/plain", "upstream connect error")), reach: Unanswered, code: CodeUnavailable, status: 503, sent: 1},
 	{name: "JSON of a gateway", target: tlsTarget(respondWith(500, jsonType, `{"timestamp":"2026-01-01T00:00:00Z","status":500,"error":"Internal Server Error","path":"/token"}`)), reach: Unanswered, code: CodeUnavailable, status: 500, sent: 1},
 	{name: "JSON of an API gateway", target: tlsTarget(respondWith(403, jsonType, `{"message":"Forbidden"}`)), reach: Unanswered, code: CodeScope, status: 403, sent: 1},
-	{name: "JSON of nobody", target: tlsTarget(respondWith(404, jsonType, `{"error":"blocked"}`)), reach: Unanswered, code: CodeAcquisition, status: 404, sent: 1},
+	{name: "JSON that is not an OAuth error", target: tlsTarget(respondWith(404, jsonType, `{"error":"blocked"}`)), reach: Unanswered, code: CodeAcquisition, status: 404, sent: 1},
 	{name: "JSON without a token", target: tlsTarget(respondWith(200, jsonType, `{"ok":true}`)), reach: Unanswered, code: CodeResponse, status: 200, sent: 1},
 	{name: "the challenge of a portal", target: tlsTarget(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("WWW-Authenticate", `Basic realm="guest network"`)
@@ -127,17 +127,17 @@ var failureCases = []struct {
 	{name: "JSON error 400", target: tlsTarget(respondWith(400, jsonType, `{"error":"invalid_scope"}`)), reach: Answered, code: CodeScope, status: 400, sent: 1},
 	{name: "JSON error 401", target: tlsTarget(respondWith(401, jsonType, `{"error":"invalid_client"}`)), reach: Answered, code: CodeCredentials, status: 401, sent: 1},
 	{name: "JSON error 200", target: tlsTarget(respondWith(200, jsonType, `{"error":"invalid_client"}`)), reach: Answered, code: CodeCredentials, status: 200, sent: 1},
-	{name: "JSON error in HTML's name", target: tlsTarget(respondWith(401, htmlType, `{"error":"invalid_client"}`)), reach: Answered, code: CodeCredentials, status: 401, sent: 1},
-	{name: "an error of the provider's own", target: tlsTarget(respondWith(400, jsonType, `{"error":"mfa_required","error_description":"no"}`)), reach: Answered, code: CodeAcquisition, status: 400, sent: 1},
-	{name: "an error of Okta's own", target: tlsTarget(respondWith(401, jsonType, `{"errorCode":"invalid_client","errorSummary":"Invalid value for 'client_id' parameter.","errorId":"oae1"}`)), reach: Answered, code: CodeCredentials, status: 401, sent: 1},
+	{name: "JSON error labelled as HTML", target: tlsTarget(respondWith(401, htmlType, `{"error":"invalid_client"}`)), reach: Answered, code: CodeCredentials, status: 401, sent: 1},
+	{name: "non-standard error code", target: tlsTarget(respondWith(400, jsonType, `{"error":"mfa_required","error_description":"no"}`)), reach: Answered, code: CodeAcquisition, status: 400, sent: 1},
+	{name: "Okta's error format", target: tlsTarget(respondWith(401, jsonType, `{"errorCode":"invalid_client","errorSummary":"Invalid value for 'client_id' parameter.","errorId":"oae1"}`)), reach: Answered, code: CodeCredentials, status: 401, sent: 1},
 	{name: "a form", target: tlsTarget(respondWith(400, "application/x-www-form-urlencoded", `error=invalid_client&error_description=no+such+client`)), reach: Answered, code: CodeCredentials, status: 400, sent: 1},
 	{name: "an error in the challenge", target: tlsTarget(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("WWW-Authenticate", `Bearer realm="x", error="invalid_client", error_description="no, \"not\" him"`)
 		w.WriteHeader(401)
 	}), reach: Answered, code: CodeCredentials, status: 401, sent: 1},
 	{name: "429", target: tlsTarget(respondWith(429, jsonType, "")), reach: Answered, code: CodeUnavailable, status: 429, sent: 1},
-	{name: "429 with Retry-After", target: tlsTarget(retryAfterHeader("60", respondWith(429, htmlType, htmlPage))), reach: Answered, code: CodeUnavailable, status: 429, sent: 1},
-	{name: "503 with Retry-After", target: tlsTarget(retryAfterHeader("60", respondWith(503, htmlType, htmlPage))), reach: Unanswered, code: CodeUnavailable, status: 503, sent: 1},
+	{name: "429 with Retry-After", target: tlsTarget(withRetryAfter("60", respondWith(429, htmlType, htmlPage))), reach: Answered, code: CodeUnavailable, status: 429, sent: 1},
+	{name: "503 with Retry-After", target: tlsTarget(withRetryAfter("60", respondWith(503, htmlType, htmlPage))), reach: Unanswered, code: CodeUnavailable, status: 503, sent: 1},
 	{name: "JSON 503", target: tlsTarget(respondWith(503, jsonType, `{"error":"temporarily_unavailable"}`)), reach: Answered, code: CodeUnavailable, status: 503, retryable: true, sent: 1},
 	{name: "JSON 500", target: tlsTarget(respondWith(500, jsonType, `{"error":"server_error"}`)), reach: Answered, code: CodeUnavailable, status: 500, retryable: true, sent: 1},
 	{name: "a token that cannot be used", target: tlsTarget(respondWith(200, jsonType, `{"access_token":"t","token_type":"mac"}`)), reach: Answered, code: CodeResponse, status: 200, sent: 1},
@@ -181,7 +181,7 @@ func TestFetch_ReportsHowFarAFailedRequestGot(t *testing.T) {
 			t.Parallel()
 			p := f.target(t)
 			begin := time.Now()
-			e := fetchError(t, p.newClient(t, AuthBasic))
+			e := mustFailFetch(t, p.newClient(t, AuthBasic))
 			took := time.Since(begin)
 			if e.Reach != f.reach || e.Code != f.code || e.Status != f.status || e.Retryable != f.retryable {
 				t.Errorf("%v: %v, status %d, again %v; want %v %s, status %d, again %v",
@@ -260,7 +260,7 @@ func TestFetch_EndsBeforeTheFlightDoes(t *testing.T) {
 			}
 			left := 10*time.Second - time.Since(begin)
 			if share := (10*time.Second - late) / reportTimeDivisor; left < share {
-				t.Errorf("after %v: %v are left to tell it, want %v", late, left, share)
+				t.Errorf("after %v: %v are left to report the error, want %v", late, left, share)
 			}
 		})
 	}
@@ -373,7 +373,7 @@ func TestFetch_SelectsTheProxyByHostAndPort(t *testing.T) {
 			queried = append(queried, r.URL.Scheme+"://"+r.URL.Host)
 			return nil, errors.New("no proxy")
 		}}
-		fetchError(t, newTestClient(t, Config{TokenEndpoint: endpoint, Transport: transport}))
+		mustFailFetch(t, newTestClient(t, Config{TokenEndpoint: endpoint, Transport: transport}))
 		for _, a := range queried {
 			if !strings.HasPrefix(endpoint, a+"/") {
 				t.Errorf("%s: asked for the proxy of %s", endpoint, a)
@@ -412,7 +412,7 @@ func TestFetch_CancelledWhileConnecting(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() { <-arrived; cancel() }()
 	begin := time.Now()
-	_, err := testTarget{url: overTLS(addr)}.newClient(t, AuthBasic).Fetch(ctx)
+	_, err := testTarget{url: httpsTokenURL(addr)}.newClient(t, AuthBasic).Fetch(ctx)
 	if !errors.Is(err, context.Canceled) || time.Since(begin) > testenv.Slack {
 		t.Errorf("after %v: %v", time.Since(begin), err)
 	}
@@ -448,7 +448,7 @@ func TestFetch_NamesTheFailingStepAndAHint(t *testing.T) {
 		}
 		delete(want, f.name)
 		t.Run(f.name, func(t *testing.T) {
-			e := fetchError(t, f.target(t).newClient(t, AuthBasic))
+			e := mustFailFetch(t, f.target(t).newClient(t, AuthBasic))
 			if !strings.Contains(e.Error(), w.text) || !strings.Contains(e.Hint, w.hint) {
 				t.Errorf("%v, hint %q; want %q and %q", e, e.Hint, w.text, w.hint)
 			}
@@ -490,7 +490,7 @@ func TestFetch_KeepsNoConnection(t *testing.T) {
 func TestFetch_FlightEndsWhileConnecting(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
-	_, err := testTarget{url: overTLS(startListener(t, readForever))}.newClient(t, AuthBasic).Fetch(ctx)
+	_, err := testTarget{url: httpsTokenURL(startListener(t, readForever))}.newClient(t, AuthBasic).Fetch(ctx)
 	if e, ok := errors.AsType[*Error](err); !ok || e.Reach != Unreachable || e.Code != CodeTimeout {
 		t.Errorf("got %v", err)
 	}
@@ -507,11 +507,11 @@ func TestFetch_ThroughAnotherRoundTripper(t *testing.T) {
 		err   error
 		want  Reach
 	}{
-		{"tells nothing, no connection", func(*httptrace.ClientTrace) {}, refused, Unreachable},
-		{"tells nothing, no certificate", func(*httptrace.ClientTrace) {}, x509.UnknownAuthorityError{}, Unreachable},
-		{"tells nothing, reset", func(*httptrace.ClientTrace) {}, reset, Unanswered},
+		{"no trace, dial error", func(*httptrace.ClientTrace) {}, refused, Unreachable},
+		{"no trace, certificate error", func(*httptrace.ClientTrace) {}, x509.UnknownAuthorityError{}, Unreachable},
+		{"no trace, reset", func(*httptrace.ClientTrace) {}, reset, Unanswered},
 		{"connecting, reset", func(tr *httptrace.ClientTrace) { tr.GetConn("") }, reset, Unreachable},
-		{"connecting, time is over", func(tr *httptrace.ClientTrace) { tr.GetConn("") }, context.DeadlineExceeded, Unreachable},
+		{"connecting, timeout", func(tr *httptrace.ClientTrace) { tr.GetConn("") }, context.DeadlineExceeded, Unreachable},
 		{"half written", func(tr *httptrace.ClientTrace) {
 			tr.GetConn("")
 			tr.WroteRequest(httptrace.WroteRequestInfo{Err: reset})
@@ -519,7 +519,7 @@ func TestFetch_ThroughAnotherRoundTripper(t *testing.T) {
 		{"written", func(tr *httptrace.ClientTrace) { tr.GetConn(""); tr.WroteRequest(httptrace.WroteRequestInfo{}) }, reset, Unanswered},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: roundTripper(func(r *http.Request) (*http.Response, error) {
+			e := mustFailFetch(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: roundTripper(func(r *http.Request) (*http.Response, error) {
 				c.trace(httptrace.ContextClientTrace(r.Context()))
 				return nil, c.err
 			})}))
@@ -543,7 +543,7 @@ func TestProbe_ReportsReachability(t *testing.T) {
 			broken := f.reach == Unreachable && !strings.HasSuffix(f.name, "TLS 1.3")
 			e, ok := errors.AsType[*Error](err)
 			if broken != ok || ok && (e.Reach != Unreachable || e.Code != f.code) {
-				t.Errorf("%v; a request says %v", err, f.reach)
+				t.Errorf("probe: %v; request: %v", err, f.reach)
 			}
 			if p.requests != nil && p.requests() != 0 {
 				t.Errorf("%d requests arrived", p.requests())
@@ -570,7 +570,7 @@ func TestProbe_UsesTheRoundTrippersProbe(t *testing.T) {
 		}
 	}
 	if err := newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: new(silentProvider)}).Probe(t.Context()); err != nil {
-		t.Errorf("a RoundTripper that cannot tell: %v", err)
+		t.Errorf("a RoundTripper without Probe: %v", err)
 	}
 }
 
@@ -583,7 +583,7 @@ func (eofOnCancelBody) Close() error               { return nil }
 // A server may end its response because the client has given up.
 func TestFetch_BodyThatEndsAtTheTimeoutIsATimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: roundTripper(func(r *http.Request) (*http.Response, error) {
+		e := mustFailFetch(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: roundTripper(func(r *http.Request) (*http.Response, error) {
 			return &http.Response{StatusCode: 200, Body: eofOnCancelBody{r.Context()}}, nil
 		})}))
 		if e.Code != CodeTimeout || e.Reach != Unanswered {
@@ -603,14 +603,14 @@ func TestFetch_ReachAndBackoffOfRefusals(t *testing.T) {
 		down     bool // an operator may override the backoff
 		ofClient bool // another replica of the provider may know the client
 	}{
-		{"503 of a load balancer", retryAfterHeader(anHour, respondWith(503, htmlType, htmlPage)), Unanswered, time.Minute, false, false},
-		{"502 of a load balancer", retryAfterHeader(anHour, respondWith(502, htmlType, htmlPage)), Unanswered, time.Minute, false, false},
-		{"503 of a load balancer, some seconds", retryAfterHeader("5", respondWith(503, htmlType, htmlPage)), Unanswered, 5 * time.Second, false, false},
-		{"503 in words", retryAfterHeader(anHour, respondWith(503, jsonType, `{"error":"temporarily_unavailable"}`)), Answered, MaxRetryAfter, true, false},
-		{"429 of whoever", retryAfterHeader(anHour, respondWith(429, htmlType, htmlPage)), Answered, MaxRetryAfter, false, false},
+		{"503 of a load balancer", withRetryAfter(anHour, respondWith(503, htmlType, htmlPage)), Unanswered, time.Minute, false, false},
+		{"502 of a load balancer", withRetryAfter(anHour, respondWith(502, htmlType, htmlPage)), Unanswered, time.Minute, false, false},
+		{"503 of a load balancer, some seconds", withRetryAfter("5", respondWith(503, htmlType, htmlPage)), Unanswered, 5 * time.Second, false, false},
+		{"503 in words", withRetryAfter(anHour, respondWith(503, jsonType, `{"error":"temporarily_unavailable"}`)), Answered, MaxRetryAfter, true, false},
+		{"429 of whoever", withRetryAfter(anHour, respondWith(429, htmlType, htmlPage)), Answered, MaxRetryAfter, false, false},
 		{"429 in words", respondWith(429, jsonType, `{"error":"temporarily_unavailable"}`), Answered, 0, false, false},
 		{"client not known", respondWith(401, jsonType, `{"error":"invalid_client"}`), Answered, configErrorBackoff, false, true},
-		{"client not known, and to be asked later", retryAfterHeader("60", respondWith(401, jsonType, `{"error":"invalid_client"}`)), Answered, time.Minute, false, false},
+		{"client not known, with Retry-After", withRetryAfter("60", respondWith(401, jsonType, `{"error":"invalid_client"}`)), Answered, time.Minute, false, false},
 		{"scope not allowed", respondWith(400, jsonType, `{"error":"invalid_scope"}`), Answered, configErrorBackoff, false, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -153,9 +153,10 @@ func (d *Discovery) fetchMetadata(ctx context.Context, endpoint *Endpoint) (meta
 	return metadata, nil
 }
 
-// toDiscoveryError converts the error of a poll to the error of a token request without a known
-// endpoint. That error is Unreachable, because no token request was sent and another node may know
-// the endpoint. Its hint names the discovery setting instead of TokenEndpoint.
+// toDiscoveryError converts the error of a failed poll to the error that token requests return
+// while no endpoint is known. Its Reach is Unreachable, because no token request was sent and
+// another node may know the endpoint. Its hint names the discovery setting instead of
+// TokenEndpoint.
 func (d *Discovery) toDiscoveryError(e *Error) *Error {
 	where := "discovery from " + d.source.url.String()
 	if e.Err != nil {

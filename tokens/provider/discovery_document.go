@@ -83,7 +83,7 @@ func newMetadataSource(issuer, fhirBase string) (metadataSource, error) {
 // endpoint for clients with a TLS certificate.
 func (s metadataSource) parseDocument(body []byte, mutualTLS bool) (*Metadata, error) {
 	var w, alias wireMetadata
-	if !isObject(body) || json.Unmarshal(body, &w) != nil {
+	if !looksLikeJSONObject(body) || json.Unmarshal(body, &w) != nil {
 		return nil, errNoJSON
 	}
 	// The standard requires an exact match, but a differing trailing slash is harmless.
@@ -105,10 +105,10 @@ func (s metadataSource) parseDocument(body []byte, mutualTLS bool) (*Metadata, e
 	if s.url.Scheme == "https" && u.Scheme != "https" {
 		return nil, errors.New("the discovered token_endpoint does not use https")
 	}
-	return &Metadata{TokenEndpoint: endpoint, Issuer: issuer, AuthMethods: parseStringList(w.AuthMethods, maxIdentifiers, isName), Algorithms: parseStringList(w.Algorithms, maxIdentifiers, isName)}, nil
+	return &Metadata{TokenEndpoint: endpoint, Issuer: issuer, AuthMethods: parseStringList(w.AuthMethods, maxIdentifiers, isNonNumericIdentifier), Algorithms: parseStringList(w.Algorithms, maxIdentifiers, isNonNumericIdentifier)}, nil
 }
 
 // maxIdentifiers is more than the number of existing auth methods or algorithms.
 const maxIdentifiers = 64
 
-func isName(s string) bool { return isIdentifier(s) && !isDigits(s) }
+func isNonNumericIdentifier(s string) bool { return isIdentifier(s) && !isDigits(s) }

@@ -80,12 +80,12 @@ func TestDiscovery_PollsInTheBackground(t *testing.T) {
 			time.Sleep(time.Minute)
 		}
 		if n := idp.DiscoveryRequests(); n != 3 {
-			t.Errorf("%d looks in an hour", n)
+			t.Errorf("%d polls in an hour", n)
 		}
 		idp.down.Store(true) // the document is unavailable for a day
 		time.Sleep(24 * time.Hour)
 		if _, err := client.Fetch(t.Context()); err != nil {
-			t.Errorf("what was known is forgotten: %v", err)
+			t.Errorf("the known endpoint was forgotten: %v", err)
 		}
 	})
 }
@@ -160,8 +160,8 @@ func TestDiscovery_RefusesWhatItCannotTrust(t *testing.T) {
 		{"http", `{"issuer":"` + issuer + `","token_endpoint":"http://idp.example/t"}`, 200, "must use https", ""},
 		{"http on loopback", `{"issuer":"` + issuer + `","token_endpoint":"http://127.0.0.1/t"}`, 200, "does not use https", ""},
 		{"a page", `<html>Sign in</html>`, 200, "not a JSON object", "HTML page"},
-		{"too much", `{"issuer":"` + strings.Repeat("x", maxBody), 200, "exceeds", ""},
-		{"nothing there", ``, 404, "status 404", "check the path of Issuer"},
+		{"oversized document", `{"issuer":"` + strings.Repeat("x", maxBody), 200, "exceeds", ""},
+		{"document not found", ``, 404, "status 404", "check the path of Issuer"},
 		{"elsewhere", ``, 302, "status 302", "Issuer redirects"},
 	} {
 		synctest.Test(t, func(t *testing.T) {

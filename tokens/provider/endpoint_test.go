@@ -31,7 +31,7 @@ func TestNewEndpoint_AllowsHTTPOnlyToLocalAddresses(t *testing.T) {
 		}
 	}
 	if _, err := NewEndpoint(EndpointConfig{URL: "http://169.254.169.254/token"}); err == nil {
-		t.Error("a provider is asked by http")
+		t.Error("a provider URL with plain http was accepted")
 	}
 }
 

@@ -124,27 +124,27 @@ type wireError struct {
 
 // parseErrorResponse extracts the error details from a response's header and body.
 func parseErrorResponse(h http.Header, body []byte) errorResponse {
-	s := errorResponse{proxyAuth: netutil.ParseProxyAuth(h)}
-	s.challenge = strings.Join(h.Values("WWW-Authenticate"), ", ")
-	s.challengeCode, s.challengeDescription = parseChallenge(s.challenge)
+	parsed := errorResponse{proxyAuth: netutil.ParseProxyAuth(h)}
+	parsed.challenge = strings.Join(h.Values("WWW-Authenticate"), ", ")
+	parsed.challengeCode, parsed.challengeDescription = parseChallenge(parsed.challenge)
 	body = bytes.TrimPrefix(body, []byte("\xef\xbb\xbf"))
 	switch {
-	case isObject(body) && s.readJSON(body):
+	case looksLikeJSONObject(body) && parsed.readJSON(body):
 	case errorXML.Match(body):
-		parsed := errorXML.FindStringSubmatch(string(body))
-		s.code, s.description = parsed[1], html.UnescapeString(parsed[2])
+		match := errorXML.FindStringSubmatch(string(body))
+		parsed.code, parsed.description = match[1], html.UnescapeString(match[2])
 	case bytes.HasPrefix(bytes.TrimSpace(body), []byte("error=")):
-		s.readForm(body)
+		parsed.readForm(body)
 	}
 	for _, name := range []string{"x-ms-request-id", "X-Okta-Request-Id", "X-Auth0-RequestId", "X-Amzn-Requestid", "X-Request-Id"} {
-		s.trace = cmp.Or(s.trace, h.Get(name))
+		parsed.trace = cmp.Or(parsed.trace, h.Get(name))
 	}
-	s.correlation = cmp.Or(s.correlation, h.Get("X-Correlation-Id"))
-	s.html = isHTML(h, body)
-	if s.json || isText(h) && !s.html {
-		s.body = withoutTokens(body)
+	parsed.correlation = cmp.Or(parsed.correlation, h.Get("X-Correlation-Id"))
+	parsed.html = isHTML(h, body)
+	if parsed.json || hasTextContentType(h) && !parsed.html {
+		parsed.body = bodyUnlessItHasTokens(body)
 	}
-	return s
+	return parsed
 }
 
 // errorXML matches an error of AWS STS or a compatible service.
@@ -201,22 +201,24 @@ func jsonStringOrEmpty(raw json.RawMessage) string {
 	return s
 }
 
-func isDigits(s string) bool { return s != "" && len(s) <= 12 && strings.Trim(s, "0123456789") == "" }
-
-// isHTML reports whether a response is an HTML page. It trusts the body more than the Content-Type,
-// because an intermediary that responds in the provider's place ignores which type was requested.
-func isHTML(h http.Header, body []byte) bool {
-	kind, _, _ := mime.ParseMediaType(h.Get("Content-Type"))
-	return strings.Contains(kind, "html") && !isObject(body) || bytes.HasPrefix(bytes.TrimSpace(body), []byte("<")) && !errorXML.Match(body)
+func isDigits(s string) bool {
+	return s != "" && len(s) <= 12 && strings.Trim(s, "0123456789") == ""
 }
 
-func isText(h http.Header) bool {
+// isHTML reports whether a response is an HTML page. It trusts the body more than the Content-Type,
+// because a proxy or a gateway may label its own responses wrongly.
+func isHTML(h http.Header, body []byte) bool {
+	kind, _, _ := mime.ParseMediaType(h.Get("Content-Type"))
+	return strings.Contains(kind, "html") && !looksLikeJSONObject(body) || bytes.HasPrefix(bytes.TrimSpace(body), []byte("<")) && !errorXML.Match(body)
+}
+
+func hasTextContentType(h http.Header) bool {
 	kind, _, _ := mime.ParseMediaType(h.Get("Content-Type"))
 	return strings.HasPrefix(kind, "text/") || strings.HasSuffix(kind, "json") || kind == "application/x-www-form-urlencoded"
 }
 
-// withoutTokens returns the body as text to be scrubbed, or "" if it may contain a token.
-func withoutTokens(body []byte) string {
+// bodyUnlessItHasTokens returns the body as text to be scrubbed, or "" if it may contain a token.
+func bodyUnlessItHasTokens(body []byte) string {
 	if !utf8.Valid(body) {
 		body = bytes.ToValidUTF8(body, []byte("?"))
 	}
@@ -305,7 +307,7 @@ func (r *errorResponse) entraCodes() []string {
 	return codes
 }
 
-func isObject(body []byte) bool {
+func looksLikeJSONObject(body []byte) bool {
 	return bytes.HasPrefix(bytes.TrimLeft(body, " \t\r\n"), []byte("{"))
 }
 

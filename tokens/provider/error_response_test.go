@@ -42,7 +42,7 @@ var refusalCases = []struct {
 	{"Entra ID, tenant of another cloud", "", 400, entraErrorBody("invalid_request", 90038, "Tenant 'hospital.us' request is being redirected to the National Cloud 'MicrosoftOnline.US'."), CodeAcquisition, Answered, "another national cloud"},
 	{"Entra ID, resource of another cloud", "", 400, entraErrorBody("invalid_request", 900382, "Confidential Client is not supported in Cross Cloud request."), CodeAcquisition, Answered, "another national cloud"},
 	{"Entra ID, public client", "", 401, entraErrorBody("invalid_client", 700025, "Client is public so neither 'client_assertion' nor 'client_secret' should be presented."), CodeCredentials, Answered, "Allow public client flows"},
-	{"Entra ID, a resource beside the scope", "", 400, entraErrorBody("invalid_request", 901002, "The 'resource' request parameter is not supported."), CodeScope, Answered, "does not accept Resource"},
+	{"Entra ID, Resource set in addition to Scope", "", 400, entraErrorBody("invalid_request", 901002, "The 'resource' request parameter is not supported."), CodeScope, Answered, "does not accept Resource"},
 	{"Entra ID, too many requests", "", 400, entraErrorBody("invalid_grant", 50196, "The server terminated an operation because it encountered a loop while processing a request."), CodeUnavailable, Answered, "is throttling"},
 	{"Entra ID, no resource", "", 400, entraErrorBody("invalid_resource", 500011, "The resource principal named https://dicom.example was not found in the tenant."), CodeScope, Answered, "https://dicom.healthcareapis.azure.com/.default"},
 	{"Entra ID, no permission", "", 400, entraErrorBody("invalid_resource", 650057, "Invalid resource. The client has requested access to a resource which is not listed in the requested permissions."), CodeScope, Answered, "API permissions"},
@@ -62,7 +62,7 @@ var refusalCases = []struct {
 	{"Entra ID, expired certificate", "", 401, entraErrorBody("invalid_client", 1000502, "The provided certificate is not within its specified validity window."), CodeCredentials, Answered, "certificate has expired"},
 	{"Entra ID, expired certificate, by its key", "", 401, entraErrorBody("invalid_client", 700027, "Client assertion contains an invalid signature. [Reason - The key used is expired., Thumbprint of key used by client: 'C49C']"), CodeCredentials, Answered, "certificate has expired"},
 	{"Entra ID, no scope", "", 400, entraErrorBody("invalid_request", 900144, "The request body must contain the following parameter: 'scope'."), CodeAcquisition, Answered, "check Scope"},
-	{"Entra ID, in the description alone", "", 401, `{"error":"invalid_client","error_description":"AADSTS7000222: expired"}`, CodeCredentials, Answered, "has expired; create a new secret"},
+	{"Entra ID, code only in the description", "", 401, `{"error":"invalid_client","error_description":"AADSTS7000222: expired"}`, CodeCredentials, Answered, "has expired; create a new secret"},
 
 	{"Keycloak, no service account", "", 401, oauthErrorBody("unauthorized_client", "Client not enabled to retrieve service account"), CodeCredentials, Answered, "Service accounts roles"},
 	{"Keycloak, public client", "", 401, oauthErrorBody("unauthorized_client", "Public client not allowed to retrieve service account"), CodeCredentials, Answered, "Client authentication"},
@@ -102,7 +102,7 @@ var refusalCases = []struct {
 	{"Google, clock", "oauth2.googleapis.com", 400, oauthErrorBody("invalid_grant", "Invalid JWT: Token must be a short-lived token (60 minutes) and in a reasonable timeframe."), CodeAcquisition, Answered, "clock"},
 	{"Google, client", "oauth2.googleapis.com", 401, oauthErrorBody("invalid_client", "The OAuth client was not found."), CodeCredentials, Answered, "Google: the client does not exist"},
 	{"Google, account", "oauth2.googleapis.com", 400, oauthErrorBody("invalid_grant", "Invalid grant: account not found"), CodeAcquisition, Answered, "service account is disabled, deleted"},
-	{"Google, sign-in that ends", "oauth2.googleapis.com", 400, oauthErrorBody("invalid_grant", "reauth related error (invalid_rapt)"), CodeAcquisition, Answered, "use a service account"},
+	{"Google, expired sign-in", "oauth2.googleapis.com", 400, oauthErrorBody("invalid_grant", "reauth related error (invalid_rapt)"), CodeAcquisition, Answered, "use a service account"},
 	{"Google, impersonation", "", 403, `{"error":{"code":403,"message":"Permission 'iam.serviceAccounts.getAccessToken' denied on resource (or it may not exist).","status":"PERMISSION_DENIED"}}`, CodeScope, Unanswered, "roles/iam.workloadIdentityUser"},
 	{"Google, API", "", 403, `{"error":{"code":403,"message":"IAM Service Account Credentials API has not been used in project 1 before or it is disabled.","status":"PERMISSION_DENIED"}}`, CodeScope, Unanswered, "a required API is not enabled"},
 
@@ -111,29 +111,29 @@ var refusalCases = []struct {
 	{"API Management", "", 401, `{"statusCode":401,"message":"Access denied due to missing subscription key. Make sure to include subscription key when making requests to an API."}`, CodeCredentials, Unanswered, "subscription key"},
 	{"an audience is demanded", "", 400, oauthErrorBody("invalid_request", "No audience parameter was provided, and no default audience has been configured"), CodeScope, Answered, "check Audience"},
 	{"fosite and Ory Hydra, no such audience", "", 400, oauthErrorBody("invalid_request", "The request is missing a required parameter, includes an invalid parameter value, includes a parameter more than once, or is otherwise malformed. Requested audience 'https://dicom' has not been whitelisted by the OAuth 2.0 Client."), CodeScope, Answered, "check Audience"},
-	{"expired, by somebody", "", 401, oauthErrorBody("invalid_client", "The secret of this client is expired"), CodeCredentials, Answered, "has expired"},
+	{"expired secret at any provider", "", 401, oauthErrorBody("invalid_client", "The secret of this client is expired"), CodeCredentials, Answered, "has expired"},
 	{"no such grant", "", 400, `{"error":"unsupported_grant_type"}`, CodeAcquisition, Answered, "does not support the client credentials grant"},
 	{"no such target", "", 400, `{"error":"invalid_target"}`, CodeScope, Answered, "check Resource and Audience"},
-	{"no client, by name", "", 401, `{"error":"invalid_client"}`, CodeCredentials, Answered, "AuthStyle"},
+	{"invalid_client code only", "", 401, `{"error":"invalid_client"}`, CodeCredentials, Answered, "AuthStyle"},
 	{"a resource is demanded", "", 400, oauthErrorBody("invalid_request", "MSIS9602: The received 'resource' parameter is invalid."), CodeScope, Answered, "check Resource"},
-	{"grant not allowed, by name", "", 400, `{"error":"unauthorized_client"}`, CodeCredentials, Answered, "allow the grant at the identity provider"},
-	{"denied, as the client", "", 401, oauthErrorBody("access_denied", "Unauthorized"), CodeCredentials, Answered, "ClientId, the client secret"},
-	{"denied, by name", "", 403, `{"error":"access_denied"}`, CodeScope, Answered, "denied this client"},
-	{"unauthorized, by name", "", 401, oauthErrorBody("unauthorized", "Full authentication is required"), CodeCredentials, Answered, "and AuthStyle"},
-	{"bad request, by name", "", 400, `{"error":"invalid_request"}`, CodeAcquisition, Answered, "EndpointParams"},
-	{"bad grant, by name", "", 400, `{"error":"invalid_grant"}`, CodeAcquisition, Answered, "this grant"},
+	{"unauthorized_client code only", "", 400, `{"error":"unauthorized_client"}`, CodeCredentials, Answered, "allow the grant at the identity provider"},
+	{"access_denied with status 401", "", 401, oauthErrorBody("access_denied", "Unauthorized"), CodeCredentials, Answered, "ClientId, the client secret"},
+	{"access_denied code only", "", 403, `{"error":"access_denied"}`, CodeScope, Answered, "denied this client"},
+	{"generic unauthorized", "", 401, oauthErrorBody("unauthorized", "Full authentication is required"), CodeCredentials, Answered, "and AuthStyle"},
+	{"invalid_request code only", "", 400, `{"error":"invalid_request"}`, CodeAcquisition, Answered, "EndpointParams"},
+	{"invalid_grant code only", "", 400, `{"error":"invalid_grant"}`, CodeAcquisition, Answered, "this grant"},
 	{"a fault", "", 500, `{"error":"server_error"}`, CodeUnavailable, Answered, "has an internal error"},
 	{"throttled", "", 429, ``, CodeUnavailable, Answered, "is throttling"},
 	{"throttled, with a code that says less", "", 429, oauthErrorBody("temporarily_unavailable", ""), CodeUnavailable, Answered, "is throttling"},
-	{"a wrong secret, without a word", "", 403, ``, CodeCredentials, Unanswered, "often means a wrong secret"},
-	{"a wrong secret, by the status's name", "", 403, `Forbidden`, CodeCredentials, Unanswered, "check ClientId and the client secret"},
+	{"a wrong secret, no reason given", "", 403, ``, CodeCredentials, Unanswered, "often means a wrong secret"},
+	{"a wrong secret, only the status text", "", 403, `Forbidden`, CodeCredentials, Unanswered, "check ClientId and the client secret"},
 	{"a page", "", 403, htmlPage, CodeScope, Unanswered, "HTML page"},
-	{"nothing there", "", 404, `not found`, CodeAcquisition, Unanswered, "no token endpoint"},
-	{"nothing there, by a page", "", 404, htmlPage, CodeAcquisition, Unanswered, "no token endpoint"},
-	{"nothing there, in Auth0's words", "", 404, `{"message":"Service Not Found"}`, CodeAcquisition, Unanswered, "no token endpoint"},
+	{"not found", "", 404, `not found`, CodeAcquisition, Unanswered, "no token endpoint"},
+	{"not found, HTML page", "", 404, htmlPage, CodeAcquisition, Unanswered, "no token endpoint"},
+	{"not found, Auth0's message", "", 404, `{"message":"Service Not Found"}`, CodeAcquisition, Unanswered, "no token endpoint"},
 	{"a gateway", "", 502, `upstream connect error`, CodeUnavailable, Unanswered, "gateway"},
-	{"a gateway, by a page", "", 502, htmlPage, CodeUnavailable, Unanswered, "gateway"},
-	{"a network to sign in to", "", 511, htmlPage, CodeUnavailable, Unanswered, "login page"},
+	{"gateway error, HTML page", "", 502, htmlPage, CodeUnavailable, Unanswered, "gateway"},
+	{"captive portal", "", 511, htmlPage, CodeUnavailable, Unanswered, "login page"},
 	{"moved", "", 308, ``, CodeResponse, Unanswered, "redirects"},
 }
 
@@ -169,7 +169,7 @@ func TestFetch_GivesTheOperatorAHint(t *testing.T) {
 			if host == "" {
 				host = "idp.example"
 			}
-			e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://" + host + "/token", AuthStyle: AuthPost, Transport: fixedResponder(r.status, nil, r.body)}))
+			e := mustFailFetch(t, newTestClient(t, Config{TokenEndpoint: "https://" + host + "/token", AuthStyle: AuthPost, Transport: fixedResponder(r.status, nil, r.body)}))
 			if e.Code != r.code || e.Reach != r.reach || !strings.Contains(e.Hint, r.hint) {
 				t.Errorf("%s %v %q; want %s %v and %q", e.Code, e.Reach, e.Hint, r.code, r.reach, r.hint)
 			}
@@ -188,7 +188,7 @@ func TestHintRules_EachIsReached(t *testing.T) {
 		if host == "" {
 			host = "idp.example"
 		}
-		e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://" + host + "/token", AuthStyle: AuthPost, Transport: fixedResponder(r.status, nil, r.body)}))
+		e := mustFailFetch(t, newTestClient(t, Config{TokenEndpoint: "https://" + host + "/token", AuthStyle: AuthPost, Transport: fixedResponder(r.status, nil, r.body)}))
 		reached = append(reached, e.Hint)
 	}
 	for _, c := range hintRules {
@@ -196,7 +196,7 @@ func TestHintRules_EachIsReached(t *testing.T) {
 			continue // this rule sets only the code, and another one supplies the hint
 		}
 		if !slices.Contains(reached, c.hint) {
-			t.Errorf("no answer leads to %q", c.hint)
+			t.Errorf("no test response produces the hint %q", c.hint)
 		}
 		if cause, advice, both := strings.Cut(c.hint, "; "); !both || cause == "" || strings.HasSuffix(advice, ".") || c.code+c.aadsts+strings.Join(c.phrases, "") == "" && c.status == 0 && !c.needsHTML {
 			t.Errorf("row %+v", c)
@@ -219,17 +219,17 @@ func TestFetch_KeepsTheProvidersErrorMessage(t *testing.T) {
 			"token endpoint: status 401: invalid_client: AADSTS7000222: The keys are expired. (trace t-1, correlation c-1) (AUTH-001)",
 		},
 		{
-			"ids that the description says", 400, nil, `{"error":"invalid_request","error_description":"AADSTS90002: no. Trace ID: t-1","error_codes":["90002"],"trace_id":"t-1"}`,
+			"ids already in the description", 400, nil, `{"error":"invalid_request","error_description":"AADSTS90002: no. Trace ID: t-1","error_codes":["90002"],"trace_id":"t-1"}`,
 			Words{Code: "invalid_request", Description: "AADSTS90002: no. Trace ID: t-1", Codes: []string{"90002"}, TraceID: "t-1"},
 			"token endpoint: status 400: invalid_request: AADSTS90002: no. Trace ID: t-1 (TOK-001)",
 		},
 		{
-			"a code of its own", 400, nil, `{"error":"mfa_required","error_description":"no"}`,
+			"non-standard code", 400, nil, `{"error":"mfa_required","error_description":"no"}`,
 			Words{Code: "mfa_required", Description: "no"},
 			"status 400: mfa_required: no (TOK-001)",
 		},
 		{
-			"a code alone", 400, nil, `{"error":"mfa_required"}`,
+			"code without a description", 400, nil, `{"error":"mfa_required"}`,
 			Words{Code: "mfa_required"},
 			"status 400: mfa_required (TOK-001)",
 		},
@@ -274,19 +274,19 @@ func TestFetch_KeepsTheProvidersErrorMessage(t *testing.T) {
 		{"a form", 400, http.Header{"Content-Type": {"application/x-www-form-urlencoded"}}, `error=invalid_client&error_description=no+such`, Words{Code: "invalid_client", Description: "no such"}, "invalid_client: no such (AUTH-001)"},
 		{"a BOM", 401, nil, "\xef\xbb\xbf" + `{"error":"invalid_client"}`, Words{Code: "invalid_client"}, "invalid_client (AUTH-001)"},
 		{"a page", 403, http.Header{"Content-Type": {htmlType}}, htmlPage, Words{}, "token endpoint: status 403 (AUTH-002)"},
-		{"text is not for a log", 503, http.Header{"Content-Type": {"text/plain"}}, "upstream connect error", Words{Body: "upstream connect error"}, "token endpoint: status 503 (AUTH-003)"},
+		{"plain text is kept out of the log", 503, http.Header{"Content-Type": {"text/plain"}}, "upstream connect error", Words{Body: "upstream connect error"}, "token endpoint: status 503 (AUTH-003)"},
 		{"text that is HTML", 503, http.Header{"Content-Type": {"text/plain"}}, htmlPage, Words{}, "token endpoint: status 503 (AUTH-003)"},
 		{"binary", 503, http.Header{"Content-Type": {"application/octet-stream"}}, "\x00\x01", Words{}, "token endpoint: status 503 (AUTH-003)"},
-		{"one that grants", 400, nil, `{"error":"invalid_client","access_token":"granted-canary"}`, Words{Code: "invalid_client"}, "invalid_client (AUTH-001)"},
-		{"a grant that cannot be read", 200, nil, `{"access_token":"granted-canary","error_description":"x"`, Words{}, "body is not a JSON object (TOK-005)"},
-		{"text in a grant's place", 200, http.Header{"Content-Type": {"text/plain"}}, "granted-canary", Words{}, "body is not a JSON object (TOK-005)"},
-		{"JSON in a grant's place", 200, nil, `{"tok":"granted-canary"}`, Words{}, "no access_token (TOK-005)"},
+		{"error body that contains a token", 400, nil, `{"error":"invalid_client","access_token":"granted-canary"}`, Words{Code: "invalid_client"}, "invalid_client (AUTH-001)"},
+		{"unparsable token response", 200, nil, `{"access_token":"granted-canary","error_description":"x"`, Words{}, "body is not a JSON object (TOK-005)"},
+		{"text instead of a token response", 200, http.Header{"Content-Type": {"text/plain"}}, "granted-canary", Words{}, "body is not a JSON object (TOK-005)"},
+		{"other JSON instead of a token response", 200, nil, `{"tok":"granted-canary"}`, Words{}, "no access_token (TOK-005)"},
 		{"control characters", 401, nil, `{"error":"invalid_client","error_description":"a\u001b[31mb\r\nlevel=ERROR\u202ec"}`, Words{Code: "invalid_client", Description: "a [31mb level=ERROR c"}, "invalid_client: a [31mb level=ERROR c (AUTH-001)"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: fixedResponder(c.status, c.header, c.body)}))
+			e := mustFailFetch(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: fixedResponder(c.status, c.header, c.body)}))
 			got := e.Words
-			if strings.HasPrefix(c.body, "{") && c.status != 200 && c.name != "one that grants" && got.Body == "" {
+			if strings.HasPrefix(c.body, "{") && c.status != 200 && c.name != "error body that contains a token" && got.Body == "" {
 				t.Error("the body is not kept")
 			}
 			if c.want.Body == "" && strings.Contains(c.body, "error") && !strings.Contains(c.name, "HTML") {
@@ -310,7 +310,7 @@ func TestWords_AreBounded(t *testing.T) {
 	header := http.Header{"Www-Authenticate": {"Basic realm=\"" + long + "\""}, "X-Request-Id": {long}}
 	body := fmt.Sprintf(`{"error":%q,"error_description":%q,"error_codes":[%s1],"correlation_id":%q}`, long, long, strings.Repeat("12345,", 100), long)[:maxRefusalBody+1000]
 	for _, b := range []string{body, strings.Replace(body[:maxRefusalBody-10], long, "invalid_client", 1), oauthErrorBody("invalid_client", long[:20_000])} {
-		e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: fixedResponder(400, header, b)}))
+		e := mustFailFetch(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: fixedResponder(400, header, b)}))
 		for name, bound := range map[string]struct {
 			text  string
 			limit int
@@ -337,7 +337,7 @@ func (endlessBody) Close() error { return nil }
 func TestFetch_AnEndlessRefusalEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begin := time.Now()
-		e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: roundTripper(func(*http.Request) (*http.Response, error) {
+		e := mustFailFetch(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: roundTripper(func(*http.Request) (*http.Response, error) {
 			return &http.Response{StatusCode: 400, Header: http.Header{"Content-Type": {"text/plain"}}, Body: endlessBody{}}, nil
 		})}))
 		if n := utf8.RuneCountInString(e.Words.Body); n != maxKeptBody || time.Since(begin) > 0 {
@@ -424,7 +424,7 @@ func TestFetch_EchoedSecretsAreScrubbed(t *testing.T) {
 func TestFetch_TransportErrorsContainNoSecret(t *testing.T) {
 	for _, answer := range []string{"%s", "HTTP/1.1 %s\r\n\r\n", "HTTP/1.1 400 Bad\r\n%s\r\n\r\n", "HTTP/1.1 400 Bad\r\nTransfer-Encoding: %s\r\n\r\n", "HTTP/1.1 400 Bad\r\nContent-Length: %s\r\n\r\n"} {
 		p := tlsTarget(hijackWith(func(c net.Conn) { fmt.Fprintf(c, answer, "s%:é canary") }))(t)
-		e := fetchError(t, p.newClient(t, AuthBasic))
+		e := mustFailFetch(t, p.newClient(t, AuthBasic))
 		if out := renderAllFormats(t, e); strings.Contains(out, "canary") || strings.Contains(out, "s%:") {
 			t.Errorf("%q: %v", answer, out)
 		}
@@ -437,7 +437,7 @@ func TestFetch_TransportErrorsContainNoSecret(t *testing.T) {
 func TestFetch_MalformedProxyResponseLeaksNoPassword(t *testing.T) {
 	for _, answer := range []string{"proxy-canary-password", "HTTP/1.1 proxy-canary-password\r\n\r\n", "HTTP/1.1 407 proxy-canary-password\r\n\r\n", "HTTP/1.1 407 No\r\nproxy canary password\r\n\r\n"} {
 		p := viaProxy(connectProxy(t, func(c net.Conn, _ string) { io.WriteString(c, answer); c.Close() }), tlsTarget(silentHandler)(t))
-		e := fetchError(t, p.newClient(t, AuthBasic))
+		e := mustFailFetch(t, p.newClient(t, AuthBasic))
 		if e.Reach != Unreachable || strings.Contains(renderAllFormats(t, e), "canary") {
 			t.Errorf("%q: %v, %v", answer, e.Reach, e)
 		}
@@ -449,7 +449,7 @@ func TestFetch_EchoedProxyPasswordIsScrubbed(t *testing.T) {
 	p := tlsTarget(respondWith(401, "text/plain", "you came with proxy-canary-password"))(t)
 	p.transport.TLSClientConfig.ServerName = "example.com"
 	p = viaProxy(connectProxy(t, tunnelToTarget), p)
-	e := fetchError(t, p.newClient(t, AuthBasic))
+	e := mustFailFetch(t, p.newClient(t, AuthBasic))
 	if e.Status != 401 || strings.Contains(renderAllFormats(t, e), "proxy-canary") || e.Words.Body == "" {
 		t.Errorf("%v, body %q", e, e.Words.Body)
 	}

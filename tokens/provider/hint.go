@@ -187,9 +187,9 @@ func HintOf(code string) string { return hintsByCode()[code] }
 
 var hintsByCode = sync.OnceValue(func() map[string]string {
 	all := map[string]string{clueUnanswered: hintUnanswered}
-	for _, c := range hintRules {
-		if c.hint != "" {
-			all[c.clue] = c.hint
+	for _, rule := range hintRules {
+		if rule.hint != "" {
+			all[rule.clue] = rule.hint
 		}
 	}
 	return all
@@ -207,20 +207,20 @@ func matchHintRule(e *Error, parsed *errorResponse, endpoint *url.URL) (found hi
 	if _, tooLarge := errors.AsType[*tokenSizeError](e.Err); tooLarge {
 		return hintRule{hint: fmt.Sprintf("the token is larger than the limit of %d KiB; at the identity provider, remove claims such as groups or roles from this client's tokens", maxToken>>10)}
 	}
-	codes, text := parsed.entraCodes(), parsed.searchText()
+	codes, text := parsed.entraCodes(), parsed.lowercaseSearchText()
 	var codeRule hintRule
 	fleetWide := false
-	for _, c := range hintRules {
-		if !c.matches(e, codes, text, endpoint) || c.needsHTML && !parsed.html || c.needsNoReason && !parsed.hasNoReason() {
+	for _, rule := range hintRules {
+		if !rule.matches(e, codes, text, endpoint) || rule.needsHTML && !parsed.html || rule.needsNoReason && !parsed.hasNoReason() {
 			continue
 		}
 		if found.hint == "" {
-			found = c
+			found = rule
 		}
 		if codeRule.errorCode == "" {
-			codeRule = c
+			codeRule = rule
 		}
-		fleetWide = fleetWide || c.fleetWide
+		fleetWide = fleetWide || rule.fleetWide
 	}
 	found.errorCode, found.retryable, found.fleetWide = codeRule.errorCode, codeRule.retryable, fleetWide
 	return found
@@ -239,9 +239,9 @@ func (r *hintRule) matches(e *Error, aadsts []string, text string, endpoint *url
 		(r.status == 0 || r.status == e.Status || r.status == e.Status/100)
 }
 
-// searchText returns the response's texts in lower case, for matching phrases. It contains nothing
+// lowercaseSearchText returns the response's texts in lower case, for matching phrases. It contains nothing
 // of an HTML page.
-func (r *errorResponse) searchText() string {
+func (r *errorResponse) lowercaseSearchText() string {
 	all := []string{r.code, r.description, r.challengeDescription, r.body}
 	for i, text := range all {
 		all[i] = text[:min(len(text), scrubWindow)]

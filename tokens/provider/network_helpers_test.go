@@ -205,7 +205,7 @@ func respondWith(status int, contentType, body string) http.HandlerFunc {
 	}
 }
 
-func retryAfterHeader(seconds string, h http.HandlerFunc) http.HandlerFunc {
+func withRetryAfter(seconds string, h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Retry-After", seconds)
 		h(w, r)
@@ -239,8 +239,9 @@ func drippingHandler(status int) http.HandlerFunc {
 	}
 }
 
-// silentHandler never responds, not even when its client disconnects. A handler that returned would
-// send a 200, which could still arrive because TLS announces a close before the connection ends.
+// silentHandler never responds, and does not return even when its client disconnects. Returning
+// would send a 200. The client could still receive that, because a TLS client announces its close
+// before the connection really ends.
 func silentHandler(_ http.ResponseWriter, r *http.Request) {
 	<-r.Context().Done()
 	panic(http.ErrAbortHandler)
@@ -252,7 +253,7 @@ const (
 	jsonType = "application/json"
 )
 
-func overTLS(addr string) string { return "https://" + addr + "/token" }
+func httpsTokenURL(addr string) string { return "https://" + addr + "/token" }
 
 func viaProxy(proxy func(*http.Request) (*url.URL, error), p testTarget) testTarget {
 	p.transport.Proxy = proxy

@@ -19,7 +19,7 @@ func TestFetch_NamesTheProxysUnsupportedAuthentication(t *testing.T) {
 				TokenEndpoint: "https://idp.example", AuthStyle: AuthPost,
 				Transport: fixedResponder(http.StatusProxyAuthRequired, http.Header{"Proxy-Authenticate": {c.header}, "Content-Type": {htmlType}}, htmlPage),
 			})
-			for _, e := range []*Error{fetchError(t, tunnel), fetchError(t, inspecting)} {
+			for _, e := range []*Error{mustFailFetch(t, tunnel), mustFailFetch(t, inspecting)} {
 				if !strings.Contains(e.Hint, c.hint) {
 					t.Errorf("%v: hint %q, want %q", e, e.Hint, c.hint)
 				}

@@ -26,9 +26,9 @@ func newRateLimiter() rateLimiter {
 	return rateLimiter{rate.NewLimiter(rate.Every(budgetInterval), budgetBurst)}
 }
 
-// reserve consumes one request, or returns an error that says when the next is allowed. The error
-// makes the whole fleet back off, like a refusal by the provider, so that a runaway loop does not
-// continue with the next node's budget.
+// reserve consumes one request of the budget, or returns an error that says when the next request
+// is allowed. That error makes the whole fleet back off, like a refusal by the provider. Otherwise
+// a runaway loop would move on to the next node and use up its budget too.
 func (l rateLimiter) reserve() *Error {
 	r := l.limiter.Reserve()
 	wait := r.Delay()

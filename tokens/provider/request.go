@@ -46,7 +46,7 @@ func (e *Endpoint) sendRequest(ctx context.Context, r Request, parseBody func(*h
 		readErr.Status = resp.StatusCode
 		return sent, e.annotateError(readErr, nil, r)
 	}
-	failure := badResponse(errImpostor)
+	failure := badResponseError(errImpostor)
 	if name, value, _ := strings.Cut(r.Proof, ": "); resp.Header.Get(name) == value {
 		failure = parseBody(resp, body)
 	}
@@ -157,7 +157,7 @@ func adaptToMachineService(refused *Error) *Error {
 	switch {
 	case refused.rule.specific && refused.rule.code == "": // keep a cloud-specific hint, such as for a forwarded Entra ID error
 	case refused.Status >= http.StatusInternalServerError:
-		refused.Retryable = refused.RetryAfter == 0 // the service repeats its token, so a retry loses none
+		refused.Retryable = refused.RetryAfter == 0 // These services cache their token, so a retry cannot revoke an earlier one.
 		refused.Hint = "this machine's identity service is busy or being updated; retrying automatically. If the error persists, check the identity's setup in the cloud"
 	case refused.Status == http.StatusTooManyRequests:
 		refused.Hint = "this machine's identity service is throttling requests, with one limit for all programs on the machine; retrying automatically"

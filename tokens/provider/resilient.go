@@ -156,7 +156,7 @@ func (r *Resilient) Fetch(ctx context.Context) (Response, error) {
 	resp, err := r.breaker.Execute(func() (Response, error) { return r.fetchWithRetries(ctx) })
 	if errors.Is(err, gobreaker.ErrOpenState) || errors.Is(err, gobreaker.ErrTooManyRequests) {
 		r.cfg.Metrics.rejections.WithLabelValues(r.cfg.Server).Inc()
-		return Response{}, r.withLastCause(&Error{
+		return Response{}, r.withLastFailureAsCause(&Error{
 			Code: CodeUnavailable, RetryAfter: r.breakerRetryAfter(), Err: err, unsent: true,
 			Hint: "token requests for this server are paused after repeated failures (the circuit breaker is open); see the log for the cause",
 		})
@@ -178,7 +178,7 @@ func (r *Resilient) fetchWithRetries(ctx context.Context) (Response, error) {
 		return Response{}, throttle
 	}
 	if denied := r.budget.reserve(); denied != nil {
-		return Response{}, r.withLastCause(denied)
+		return Response{}, r.withLastFailureAsCause(denied)
 	}
 	for n := 1; ; n++ {
 		resp, err := r.next.Fetch(ctx)
@@ -221,9 +221,9 @@ func (r *Resilient) logWarningsOnce(warnings []string) {
 	}
 }
 
-// withLastCause adds the last real failure to an error of the rate limit or the circuit breaker. An
+// withLastFailureAsCause adds the last real failure to an error of the rate limit or the circuit breaker. An
 // operator needs to read that the connection was refused, not just that it was tried too often.
-func (r *Resilient) withLastCause(denied *Error) *Error {
+func (r *Resilient) withLastFailureAsCause(denied *Error) *Error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.lastErr == nil {

@@ -117,9 +117,9 @@ func TestResilient_ConfigurationOnlyTightens(t *testing.T) {
 		{"shorter pauses are ignored", ResilienceConfig{RetryInitialDelay: time.Millisecond, RetryStrategy: RetryFixed}, 3, minRetryDelay},
 		{"longer pauses are honoured", ResilienceConfig{RetryInitialDelay: 2 * time.Second, RetryStrategy: RetryFixed}, 3, 2 * time.Second},
 		{"linear", ResilienceConfig{RetryInitialDelay: time.Second, RetryIncrement: 2 * time.Second, RetryStrategy: RetryLinear}, 3, time.Second},
-		{"pauses beyond the flight end it", ResilienceConfig{RetryInitialDelay: time.Minute}, 1, 0},
-		{"a greatest pause bounds them", ResilienceConfig{RetryInitialDelay: time.Minute, RetryMaxDelay: time.Second}, 3, time.Second},
-		{"a wild multiplier ends it", ResilienceConfig{RetryMultiplier: 1e300}, 2, minRetryDelay},
+		{"delays beyond the deadline end the retries", ResilienceConfig{RetryInitialDelay: time.Minute}, 1, 0},
+		{"RetryMaxDelay limits the delays", ResilienceConfig{RetryInitialDelay: time.Minute, RetryMaxDelay: time.Second}, 3, time.Second},
+		{"a huge multiplier ends the retries", ResilienceConfig{RetryMultiplier: 1e300}, 2, minRetryDelay},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

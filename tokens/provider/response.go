@@ -116,8 +116,8 @@ func parseTokenResponse(body []byte, now time.Time, assumed time.Duration) (Resp
 	var w wireResponse
 	body = bytes.TrimPrefix(body, []byte("\xef\xbb\xbf"))
 	// The JSON error is dropped, because its text quotes the offending character.
-	if json.Unmarshal(body, &w) != nil || !isObject(body) {
-		return Response{}, badResponse(errNoJSON)
+	if json.Unmarshal(body, &w) != nil || !looksLikeJSONObject(body) {
+		return Response{}, badResponseError(errNoJSON)
 	}
 	if len(w.AccessToken) == 0 {
 		w.AccessToken = w.GoogleToken
@@ -144,8 +144,8 @@ func parseTokenResponse(body []byte, now time.Time, assumed time.Duration) (Resp
 	return r, nil
 }
 
-// badResponse returns the error for an invalid response that may not come from the provider.
-func badResponse(err error) *Error {
+// badResponseError returns the error for an invalid response that may not come from the provider.
+func badResponseError(err error) *Error {
 	return &Error{Code: CodeResponse, Reach: Unanswered, RetryAfter: badResponseBackoff, Err: err}
 }
 
@@ -154,7 +154,7 @@ func badResponse(err error) *Error {
 func missingTokenError(w wireResponse) *Error {
 	code := knownOAuthCode(jsonStringOrEmpty(w.Error))
 	if code == "" {
-		return badResponse(errNoToken)
+		return badResponseError(errNoToken)
 	}
 	e := &Error{Status: http.StatusOK, OAuthError: code}
 	e.applyRule(matchHintRule(e, new(errorResponse), new(url.URL)))
@@ -192,18 +192,20 @@ var bearerSpellings = []string{
 	"urnietfparamsoauthtokentypeaccesstoken", "urnietfparamsoauthtokentypejwt", "urnietfparamsoauthtokentypebearer",
 }
 
-// tokenLifetime returns the shorter of expires_in and the time left until a timestamp such as
-// expires_on, because Azure may count expires_in from the first issue of a token that it repeats.
-// Without either, it uses the claims of a JWT, and failing that the assumed lifetime.
+// tokenLifetime returns the lifetime of a token, and whether that lifetime is only assumed.
+//
+// If the response has both expires_in and a timestamp such as expires_on, the shorter result wins.
+// When Azure repeats a token, its expires_in may count from the first issue and so be too long. If
+// the response has neither, the claims of a JWT are used, and failing that the assumed lifetime.
 func tokenLifetime(w wireResponse, token string, now time.Time, assumed time.Duration) (lifetime time.Duration, isAssumed bool) {
-	lifetime = clampLifetime(parseNumber(w.ExpiresIn))
+	lifetime = plausibleLifetime(parseNumber(w.ExpiresIn))
 	for _, raw := range []json.RawMessage{w.ExpiresOn, w.ExpiresAt, w.GoogleEnd} {
 		end := parseTimestamp(raw)
 		until := end.Sub(now)
 		if !end.IsZero() && until.Abs() <= time.Second { // the token's last second, since both times are truncated to seconds
 			until = time.Second
 		}
-		if left := clampLifetime(until.Seconds()); left > 0 && (lifetime == 0 || left < lifetime) {
+		if left := plausibleLifetime(until.Seconds()); left > 0 && (lifetime == 0 || left < lifetime) {
 			lifetime = left
 		}
 	}
@@ -255,19 +257,20 @@ func parseNumber(raw json.RawMessage) float64 {
 	return f
 }
 
-// clampLifetime rounds a number of seconds down and caps it at MaxLifetime. It returns 0 if the
+// plausibleLifetime rounds a number of seconds down and caps it at MaxLifetime. It returns 0 if the
 // number is not a plausible lifetime.
-func clampLifetime(f float64) time.Duration {
+func plausibleLifetime(f float64) time.Duration {
 	if math.IsNaN(f) || f < 1 || f >= absurdSeconds {
 		return 0
 	}
 	return min(time.Duration(f)*time.Second, MaxLifetime)
 }
 
-// jwtLifetime returns the remaining lifetime of a JWT at the time now, or 0. The token may have
-// been issued long ago, so exp - iat serves only as an upper bound, in case now comes from a wrong
-// clock. The signature is not verified, because the claims only replace a guess and came over the
-// same connection.
+// jwtLifetime returns the remaining lifetime of a JWT at the time now, or 0 if it has none. The
+// result is capped at exp - iat, in case now comes from a clock that is behind.
+//
+// The signature is not verified. The claims only replace an assumed lifetime, and they came from
+// the provider over the same connection as the rest of the response.
 func jwtLifetime(token string, now time.Time) time.Duration {
 	parts := strings.Split(token, ".")
 	if len(parts) != 3 {
@@ -288,5 +291,5 @@ func jwtLifetime(token string, now time.Time) time.Duration {
 	if issued := parseNumber(claims.Iat); issued > since {
 		since = issued
 	}
-	return clampLifetime(parseNumber(claims.Exp) - since)
+	return plausibleLifetime(parseNumber(claims.Exp) - since)
 }

@@ -42,8 +42,8 @@ func TestParse_Lifetime(t *testing.T) {
 		{"below one", `0.4`, "t", DefaultAssumedLifetime, true},
 		{"negative", `-5`, "t", DefaultAssumedLifetime, true},
 		{"absurd", `1e30`, "t", DefaultAssumedLifetime, true},
-		{"beyond float", `1e999`, "t", DefaultAssumedLifetime, true},
-		{"an instant", `1767225600`, "t", DefaultAssumedLifetime, true},
+		{"too large for a float", `1e999`, "t", DefaultAssumedLifetime, true},
+		{"a timestamp", `1767225600`, "t", DefaultAssumedLifetime, true},
 		{"no number", `"soon"`, "t", DefaultAssumedLifetime, true},
 		{"not a number", `"NaN"`, "t", DefaultAssumedLifetime, true},
 		{"infinite", `"Inf"`, "t", DefaultAssumedLifetime, true},
@@ -53,8 +53,8 @@ func TestParse_Lifetime(t *testing.T) {
 		{"jwt", `null`, unsignedJWT(`{"iat":1000,"exp":1900}`), 15 * time.Minute, false},
 		{"jwt and a number", `60`, unsignedJWT(`{"iat":1000,"exp":1900}`), time.Minute, false},
 		{"jwt without iat", `null`, unsignedJWT(`{"exp":1900}`), DefaultAssumedLifetime, true},
-		{"jwt turned round", `null`, unsignedJWT(`{"iat":1900,"exp":1000}`), DefaultAssumedLifetime, true},
-		{"jwt of nonsense", `null`, unsignedJWT(`[]`), DefaultAssumedLifetime, true},
+		{"jwt with exp before iat", `null`, unsignedJWT(`{"iat":1900,"exp":1000}`), DefaultAssumedLifetime, true},
+		{"malformed jwt", `null`, unsignedJWT(`[]`), DefaultAssumedLifetime, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			field := ""
@@ -133,7 +133,7 @@ func TestParse_Refuses(t *testing.T) {
 				t.Errorf("%s after %v, want %s after %v", err.Code, err.RetryAfter, c.code, c.pause)
 			}
 			if strings.Contains(fmt.Sprintf("%+v", err), "canary") {
-				t.Errorf("error tells the body: %v", err)
+				t.Errorf("the error reveals the body: %v", err)
 			}
 		})
 	}
@@ -163,11 +163,11 @@ func TestFetch_AcceptsCompressedResponses(t *testing.T) {
 		to             func(io.Writer) io.WriteCloser
 	}{
 		{"gzip", "gzip", zipped},
-		{"gzip that nobody names", "", zipped},
+		{"gzip without Content-Encoding", "", zipped},
 		{"zlib", "deflate", func(w io.Writer) io.WriteCloser { return zlib.NewWriter(w) }},
 		{"deflate", "deflate", func(w io.Writer) io.WriteCloser { f, _ := flate.NewWriter(w, 6); return f }},
-		{"gzip in name only", "gzip", nil},
-		{"deflate in name only", "deflate", nil},
+		{"plain body labelled gzip", "gzip", nil},
+		{"plain body labelled deflate", "deflate", nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			fetch := func(status int, text string) (Response, error) {
@@ -189,7 +189,7 @@ func TestFetch_AcceptsCompressedResponses(t *testing.T) {
 			}
 			_, err = fetch(200, strings.Repeat(" ", maxBody+1))
 			if !errors.Is(err, errTooLarge) {
-				t.Errorf("more than it seems: %v", err)
+				t.Errorf("oversized after decompression: %v", err)
 			}
 		})
 	}
@@ -280,7 +280,7 @@ func TestFetch_AcceptsNonStandardTokenResponsesWithAWarning(t *testing.T) {
 		body     string
 		warnings []string
 	}{
-		{"as it should be", 200, grantBody, nil},
+		{"standard response", 200, grantBody, nil},
 		{"201", 201, grantBody, []string{warnStatus}},
 		{"202", 202, grantBody, []string{warnStatus}},
 		{"203", 203, grantBody, []string{warnStatus}},
@@ -364,11 +364,11 @@ func TestFetch_ReadsAbsoluteExpiryTimes(t *testing.T) {
 		{"year first", `"expires_on":"2031-05-06 08:08:09"`, time.Hour, false},
 		{"repeated by IMDS", fmt.Sprintf(`"expires_in":"86399","expires_on":"%d"`, in(time.Hour)), time.Hour, false},
 		{"repeated in its last second", fmt.Sprintf(`"expires_in":"86399","expires_on":"%d"`, in(0)), time.Second, false},
-		{"ended while it was answered", fmt.Sprintf(`"expires_on":"%d"`, in(-time.Second)), time.Second, false},
+		{"expired during the response", fmt.Sprintf(`"expires_on":"%d"`, in(-time.Second)), time.Second, false},
 		{"past, in a zone that it does not name", `"expires_in":3600,"expires_at":"2031-05-06 03:08:09"`, time.Hour, false},
 		{"unreadable, of a JWT", ofJWT(`"soon"`, in(-23*time.Hour), in(time.Hour)), time.Hour, false},
 		{"of a JWT that is issued later, by a wrong clock", ofJWT(`null`, in(10*time.Hour), in(11*time.Hour)), time.Hour, false},
-		{"of a JWT without issue", `"access_token":"` + unsignedJWT(fmt.Sprintf(`{"exp":%d}`, in(time.Hour))) + `"`, time.Hour, false},
+		{"of a JWT without iat", `"access_token":"` + unsignedJWT(fmt.Sprintf(`{"exp":%d}`, in(time.Hour))) + `"`, time.Hour, false},
 		{"RFC 3339", `"expires_on":"2031-05-06T08:08:09Z"`, time.Hour, false},
 		{"expires_at", `"expires_at":"2031-05-06T10:08:09+02:00"`, time.Hour, false},
 		{"null beside it", fmt.Sprintf(`"expires_in":null,"expires_on":"%d"`, in(time.Hour)), time.Hour, false},
@@ -377,7 +377,7 @@ func TestFetch_ReadsAbsoluteExpiryTimes(t *testing.T) {
 		{"past", fmt.Sprintf(`"expires_on":%d`, in(-time.Hour)), DefaultAssumedLifetime, true},
 		{"a duration", `"expires_on":3600`, DefaultAssumedLifetime, true},
 		{"absurd", `"expires_on":1e30`, DefaultAssumedLifetime, true},
-		{"beyond float", `"expires_on":1e999`, DefaultAssumedLifetime, true},
+		{"too large for a float", `"expires_on":1e999`, DefaultAssumedLifetime, true},
 		{"soon", `"expires_on":"soon"`, DefaultAssumedLifetime, true},
 		{"null", `"expires_on":null`, DefaultAssumedLifetime, true},
 		{"object", `"expires_on":{}`, DefaultAssumedLifetime, true},
@@ -401,7 +401,7 @@ func TestFetch_ReadsAbsoluteExpiryTimes(t *testing.T) {
 
 func TestFetch_NamesTheTokenSizeLimit(t *testing.T) {
 	body := `{"access_token":"` + strings.Repeat("x", maxToken+1) + `"}`
-	e := fetchError(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: fixedResponder(200, nil, body)}))
+	e := mustFailFetch(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", AuthStyle: AuthPost, Transport: fixedResponder(200, nil, body)}))
 	if !strings.Contains(e.Error(), "has 65537 bytes, which exceeds the limit of 65536 bytes") || !strings.Contains(e.Hint, "claims") {
 		t.Errorf("%v, hint %q", e, e.Hint)
 	}

@@ -24,8 +24,8 @@ const (
 	// that starts there and is cut off could not be recognized.
 	scrubTail = 512
 	// gramSize is the length in bytes of the shortest fragment (n-gram) of a secret that is
-	// removed. Shorter fragments occur in ordinary words, and so does the base64 form of a secret
-	// that is shorter than minEncoded.
+	// removed. minEncoded is the length of the shortest secret whose encoded forms are removed too.
+	// Below these lengths, a match would often be an ordinary word.
 	gramSize, minEncoded = 8, 4
 )
 
@@ -138,9 +138,10 @@ var (
 	escapedWord = regexp.MustCompile(`(?i)[^ "/]*(?:%u?[0-9a-f]{2}|\\(?:u[0-9a-f{]|x[0-9a-f]|[0-7])|&#?[0-9a-z]+;|\b0x[0-9a-f]{2}\b|=3d|(?:=[0-9a-f]{2}){2})[^ "/]*`)
 	// byteList matches four or more bytes as programs print them.
 	byteList = regexp.MustCompile(`\b(?:[0-9]{1,3}(?:[ ,]|\\+[nr])+){3,}[0-9]{1,3}\b|(?:[0-9A-Fa-f]{2}(?:[ :-]|\\+[nr])+){8,}`)
-	// hexText and base64Text match ASCII text in these encodings, after stripSeparators. The high
-	// bits of the encoded bytes distinguish it from IDs and words. A shorter run of base64 is
-	// enough if it encodes no control character.
+	// hexText and base64Text match ASCII text that is encoded in hexadecimal or base64, after
+	// stripSeparators. ASCII bytes have their high bit clear, which allows only certain characters
+	// in each position and so tells encoded text from IDs and words. base64Text needs 16 characters
+	// if they encode no control character, and otherwise 24.
 	hexText    = regexp.MustCompile(`(?:[2-7][0-9A-Fa-f]){16,}`)
 	base64Text = regexp.MustCompile(`(?:[I-Za-f][C-HS-Xi-ny-z0-3][ABEFIJMNQRUVYZcdghklopstwx014589][A-Za-z0-9]){4,}` +
 		`|(?:[A-Za-f][A-HQ-Xg-nw-z0-3][ABEFIJMNQRUVYZcdghklopstwx014589][A-Za-z0-9]){6,}`)

@@ -439,8 +439,8 @@ func FuzzScrubber(f *testing.F) {
 		f.Add(secret, uint64(i), "the client sent ", " and is refused")
 	}
 	f.Fuzz(func(t *testing.T, secret string, seed uint64, before, after string) {
-		// Of a shorter secret, no recognizable fragment is left if its first character forms an
-		// escape sequence with the preceding text.
+		// Skip short secrets. If the first character of one forms an escape sequence with the
+		// preceding text, the rest is too short to be recognized.
 		if len([]rune(secret)) < 2*gramSize || len(secret) > 300 || len(before)+len(after) > 1000 || !utf8.ValidString(secret) || strings.Contains(secret, "�") {
 			return
 		}

@@ -54,7 +54,7 @@ func TestSecretsAreRedactedInAllFormats(t *testing.T) {
 		}
 	}
 	if s.Reveal() != canary || s.IsZero() || !(Secret{}).IsZero() || (Secret{}).Reveal() != "" {
-		t.Error("secret lost")
+		t.Error("Reveal does not return the secret")
 	}
 }
 

@@ -64,30 +64,30 @@ func New(clock func() time.Time) *Counter {
 
 // AddRequest counts a token request of this process.
 func (co *Counter) AddRequest() {
-	co.updateOwnCounts(func(w *processCounts, minute uint32) {
-		w.requested = min(w.requested+1, maxCount)
-		if minute > w.minute {
-			w.minute, w.inMinute = minute, 0
+	co.updateOwnCounts(func(counts *processCounts, minute uint32) {
+		counts.requested = min(counts.requested+1, maxCount)
+		if minute > counts.minute {
+			counts.minute, counts.inMinute = minute, 0
 		}
-		w.inMinute = min(w.inMinute+1, maxInMinute)
+		counts.inMinute = min(counts.inMinute+1, maxInMinute)
 	})
 }
 
 // AddTokenUsed counts a token that this process used, and would have had to request itself without
 // sharing.
 func (co *Counter) AddTokenUsed() {
-	co.updateOwnCounts(func(w *processCounts, _ uint32) { w.used = min(w.used+1, maxCount) })
+	co.updateOwnCounts(func(counts *processCounts, _ uint32) { counts.used = min(counts.used+1, maxCount) })
 }
 
-func (co *Counter) updateOwnCounts(update func(w *processCounts, minute uint32)) {
+func (co *Counter) updateOwnCounts(update func(counts *processCounts, minute uint32)) {
 	now := co.clock()
 	co.mu.Lock()
 	defer co.mu.Unlock()
 	co.pruneLocked(now)
 	d := co.ensureDay(dayOf(now))
-	w := d.byProcess[co.processID]
-	update(&w, minuteOfDay(now))
-	d.byProcess[co.processID] = w
+	counts := d.byProcess[co.processID]
+	update(&counts, minuteOfDay(now))
+	d.byProcess[co.processID] = counts
 	d.limitProcesses(co.processID)
 }
 
@@ -125,9 +125,9 @@ func (co *Counter) Counts() (c Counts) {
 	c.Alone = max(c.Alone, c.Month)
 	if d := co.days[today]; d != nil {
 		c.Day = int(d.sum().requested)
-		for _, w := range d.byProcess {
-			if w.minute == minuteOfDay(now) {
-				c.Minute += int(w.inMinute)
+		for _, counts := range d.byProcess {
+			if counts.minute == minuteOfDay(now) {
+				c.Minute += int(counts.inMinute)
 			}
 		}
 	}
@@ -139,7 +139,7 @@ func (co *Counter) Counts() (c Counts) {
 
 // countingSinceLocked returns when this process or any peer began counting. The start of this
 // process is computed from the elapsed time, which stays correct if the wall clock has been set
-// since. The caller holds t.mu.
+// since. The caller holds co.mu.
 func (co *Counter) countingSinceLocked(now time.Time) time.Time {
 	own := now.Add(-now.Sub(co.createdAt))
 	if co.peersSince.IsZero() || own.Before(co.peersSince) {
@@ -150,7 +150,7 @@ func (co *Counter) countingSinceLocked(now time.Time) time.Time {
 
 // pruneLocked drops data that is no longer needed. It deletes future days and the days of earlier
 // months, except yesterday, for which counts may still arrive. For days before yesterday it keeps
-// only the total, because all peers have received the counts by then. The caller holds t.mu.
+// only the total, because all peers have received the counts by then. The caller holds co.mu.
 func (co *Counter) pruneLocked(now time.Time) {
 	today := dayOf(now)
 	for n, d := range co.days {
@@ -166,9 +166,9 @@ func (co *Counter) pruneLocked(now time.Time) {
 // sum returns the day's total: the sum over its processes, or the lower bound if that is greater.
 func (d *dayCounts) sum() requestCounts {
 	var all requestCounts
-	for _, w := range d.byProcess {
-		all.requested = min(all.requested+w.requested, maxCount)
-		all.used = min(all.used+w.used, maxCount)
+	for _, counts := range d.byProcess {
+		all.requested = min(all.requested+counts.requested, maxCount)
+		all.used = min(all.used+counts.used, maxCount)
 	}
 	return d.lowerBound.merge(all)
 }

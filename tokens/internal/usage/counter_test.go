@@ -129,7 +129,7 @@ func TestCounts_ReportWhenCountingBegan(t *testing.T) {
 		}
 		time.Sleep(21 * 24 * time.Hour)
 		if since := New(time.Now).Counts().Since; since.IsZero() {
-			t.Error("a new one in a new month has counted all of it")
+			t.Error("a counter that started in the middle of a month claims to cover all of it")
 		}
 	})
 }

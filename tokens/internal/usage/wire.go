@@ -39,10 +39,10 @@ func (d *dayCounts) appendTo(out []byte) []byte {
 	out = d.lowerBound.appendTo(out)
 	out = binary.AppendUvarint(out, uint64(len(d.byProcess)))
 	for _, id := range slices.Sorted(maps.Keys(d.byProcess)) {
-		w := d.byProcess[id]
-		out = w.appendTo(binary.BigEndian.AppendUint32(out, id))
-		out = binary.BigEndian.AppendUint16(out, uint16(w.minute))
-		out = append(out, byte(w.inMinute))
+		counts := d.byProcess[id]
+		out = counts.appendTo(binary.BigEndian.AppendUint32(out, id))
+		out = binary.BigEndian.AppendUint16(out, uint16(counts.minute))
+		out = append(out, byte(counts.inMinute))
 	}
 	return out
 }
@@ -74,12 +74,12 @@ func (co *Counter) Merge(encoded []byte) error {
 	for n, received := range days {
 		d := co.ensureDay(n)
 		d.lowerBound = d.lowerBound.merge(received.lowerBound)
-		for id, w := range received.byProcess {
-			d.byProcess[id] = d.byProcess[id].merge(w)
+		for id, counts := range received.byProcess {
+			d.byProcess[id] = d.byProcess[id].merge(counts)
 		}
 		d.limitProcesses(co.processID)
 	}
-	co.pruneLocked(now) // drops past days and future ones; a peer whose clock is seconds ahead sends them again
+	co.pruneLocked(now) // This may drop counts from a peer whose clock is ahead. The peer sends them again later.
 	return nil
 }
 
@@ -96,13 +96,13 @@ func (wd *wireDecoder) readAll() (since time.Time, days map[int]*dayCounts) {
 		d := &dayCounts{lowerBound: wd.readCounts(), byProcess: make(map[uint32]processCounts)}
 		for range wd.readUvarint(maxProcesses) {
 			id := wd.readBytes(4)
-			w := processCounts{requestCounts: wd.readCounts()}
+			counts := processCounts{requestCounts: wd.readCounts()}
 			minuteFields := wd.readBytes(3)
 			if wd.failed {
 				return since, nil
 			}
-			w.minute, w.inMinute = uint32(binary.BigEndian.Uint16(minuteFields)), min(uint32(minuteFields[2]), maxInMinute)
-			d.byProcess[binary.BigEndian.Uint32(id)] = w
+			counts.minute, counts.inMinute = uint32(binary.BigEndian.Uint16(minuteFields)), min(uint32(minuteFields[2]), maxInMinute)
+			d.byProcess[binary.BigEndian.Uint32(id)] = counts
 		}
 		days[n] = d
 	}

@@ -40,6 +40,6 @@ func TestCache_PasswordIsAsBotocoreSignsIt(t *testing.T) {
 		}
 	}
 	if _, err := (Cache{}).Password("Bearer x", now); err == nil {
-		t.Error("a bearer token signs")
+		t.Error("a bearer token was accepted as an AWS session")
 	}
 }

@@ -27,8 +27,8 @@ type sessionDocument struct {
 var accountIDPattern = regexp.MustCompile("[0-9]{12}")
 
 // matchesRole reports whether the session can belong to role. It compares the role if the document
-// names one, and otherwise the account. A document that names neither matches any role, because
-// every IAM ARN contains "::".
+// names one, and otherwise the account. If the document names neither, any role matches: the empty
+// account ID makes the search string "::", which every IAM ARN contains.
 func (d sessionDocument) matchesRole(role string) bool {
 	return role == "" || d.RoleArn == role || d.RoleArn == "" && strings.Contains(role, ":"+accountIDPattern.FindString(d.AccountID+d.InstanceProfileArn)+":")
 }

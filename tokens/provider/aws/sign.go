@@ -96,7 +96,7 @@ func canonicalizeURL(u *url.URL) {
 		clean += "/"
 	}
 	u.Path, u.RawPath = percentDecode(clean), clean
-	var pairs []string // a zero byte sorts before every character of a name
+	var pairs []string // Name and value are joined by a zero byte for now, so that the pairs sort by name first.
 	for pair := range strings.SplitSeq(u.RawQuery, "&") {
 		if pair != "" {
 			name, value, _ := strings.Cut(strings.ReplaceAll(pair, "+", " "), "=")

@@ -153,7 +153,7 @@ func TestSign_AsBotocoreDoes(t *testing.T) {
 			}
 		}
 		if _, ok := headers["x-amz-content-sha256"]; !ok && r.ContentLength > 0 {
-			t.Errorf("%s: nothing stands for the body", name)
+			t.Errorf("%s: the request has no payload hash header", name)
 		}
 		json.NewEncoder(in).Encode(map[string]any{
 			"method": r.Method, "url": "https://" + r.Host + uri, "headers": headers,

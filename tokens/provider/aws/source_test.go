@@ -81,7 +81,7 @@ func TestSource_ObtainsASessionWhereverItRuns(t *testing.T) {
 		}
 		key, _, _ := strings.Cut(r.AccessToken.Reveal(), "\n")
 		if _, ok := cloud.LookupSession(key); !ok {
-			t.Errorf("%s: session %q is none of the cloud's", name, key)
+			t.Errorf("%s: session %q was not issued by the fake AWS", name, key)
 		}
 		if err := s.Probe(t.Context()); err != nil {
 			t.Errorf("%s: probe: %v", name, err)
@@ -152,7 +152,7 @@ func TestSource_EC2SessionsAreUsedPastTheirExpiration(t *testing.T) {
 		}
 		cloud.QueueFaults(awstest.Respond(200, "proof"), awstest.Respond(404, ""))
 		if _, err := s.Fetch(t.Context()); err == nil {
-			t.Errorf("ends in %v, and the instance has no role any more: the session goes on", life)
+			t.Errorf("expires in %v, and the instance has lost its role: the session is still used", life)
 		}
 	}
 }
@@ -288,7 +288,7 @@ func TestSource_ConfiguredRoleMustMatchTheMachine(t *testing.T) {
 	for _, platform := range []string{"ECS", "EC2"} {
 		cfg := configs[platform]
 		if s := newSource(t, cfg); s.Principal() != "" {
-			t.Errorf("%s: %q is named, and only this machine knows it", platform, s.Principal())
+			t.Errorf("%s: the principal is %q, want none because it depends on the machine", platform, s.Principal())
 		}
 		cfg.RoleARN = role
 		s := newSource(t, cfg)
@@ -334,7 +334,7 @@ aws_secret_access_key = two`)}
 		}
 	}
 	if _, err := newSource(t, aws.Config{Profile: "p", ProfileFile: t.TempDir()}).Fetch(t.Context()); err == nil {
-		t.Error("a folder is taken for a file")
+		t.Error("a directory was accepted as a file")
 	}
 }
 
@@ -342,10 +342,10 @@ func TestNewSource_SaysWhatIsWrong(t *testing.T) {
 	secret := provider.NewSecret("secret")
 	none := func(string) string { return "" }
 	for want, cfg := range map[string]aws.Config{
-		"exactly one of":     {},
-		"set exactly one":    {AccessKeyID: "AKIA", SecretAccessKey: secret, Platform: true},
-		"is missing":         {AccessKeyID: "AKIA"},
-		"requires SessionToken":  {AccessKeyID: "ASIA", SecretAccessKey: secret},
+		"exactly one of":        {},
+		"set exactly one":       {AccessKeyID: "AKIA", SecretAccessKey: secret, Platform: true},
+		"is missing":            {AccessKeyID: "AKIA"},
+		"requires SessionToken": {AccessKeyID: "ASIA", SecretAccessKey: secret},
 		"requires RoleArn":      {WebIdentityTokenFile: "f", Region: "eu-west-1"},
 		"requires Region":       {WebIdentityTokenFile: "f", RoleARN: role},
 		"not the ARN of a role": {Platform: true, RoleARN: "orthanc"},

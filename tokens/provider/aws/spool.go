@@ -38,14 +38,14 @@ func (s *uploadSpool) storeUpload(body io.Reader) (*spooledUpload, error) {
 	if err != nil {
 		return nil, fmt.Errorf("buffer upload on disk: %w", err)
 	}
-	h := &spooledUpload{spool: s, file: file, needsRemove: os.Remove(file.Name()) != nil}
+	upload := &spooledUpload{spool: s, file: file, needsRemove: os.Remove(file.Name()) != nil}
 	sum := sha256.New()
-	if _, err := io.Copy(io.MultiWriter(h, sum), body); err != nil {
-		h.release()
+	if _, err := io.Copy(io.MultiWriter(upload, sum), body); err != nil {
+		upload.release()
 		return nil, fmt.Errorf("buffer upload on disk: %w", err)
 	}
-	h.hash = hex.EncodeToString(sum.Sum(nil))
-	return h, nil
+	upload.hash = hex.EncodeToString(sum.Sum(nil))
+	return upload, nil
 }
 
 // Write implements io.Writer. It fails if the spool's size limit would be exceeded.

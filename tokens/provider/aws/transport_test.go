@@ -35,23 +35,23 @@ type signingFixture struct {
 
 func newSigningFixture(t *testing.T, configure func(*awstest.Archive)) *signingFixture {
 	cloud, configs := platformConfigs(t)
-	l := &signingFixture{t: t, cloud: cloud, archive: &awstest.Archive{Cloud: cloud}, spool: t.TempDir()}
+	fixture := &signingFixture{t: t, cloud: cloud, archive: &awstest.Archive{Cloud: cloud}, spool: t.TempDir()}
 	if configure != nil {
-		configure(l.archive)
+		configure(fixture.archive)
 	}
-	l.server = httptest.NewTLSServer(l.archive)
-	t.Cleanup(l.server.Close)
+	fixture.server = httptest.NewTLSServer(fixture.archive)
+	t.Cleanup(fixture.server.Close)
 	clock := backend.NewClock(nil)
-	l.store = backend.NewMemory(clock)
-	t.Cleanup(func() { l.store.Close(t.Context()) })
+	fixture.store = backend.NewMemory(clock)
+	t.Cleanup(func() { fixture.store.Close(t.Context()) })
 	var err error
-	l.transport, err = aws.NewTransport(aws.TransportConfig{Region: "eu-west-1", Base: l.server.Client().Transport, SpoolDir: l.spool, SpoolBytes: 1 << 20})
+	fixture.transport, err = aws.NewTransport(aws.TransportConfig{Region: "eu-west-1", Base: fixture.server.Client().Transport, SpoolDir: fixture.spool, SpoolBytes: 1 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.source = l.addInstance(newSource(t, configs["STS"]))
-	l.Client = &http.Client{Transport: l.source.Transport(l.transport)}
-	return l
+	fixture.source = fixture.addInstance(newSource(t, configs["STS"]))
+	fixture.Client = &http.Client{Transport: fixture.source.Transport(fixture.transport)}
+	return fixture
 }
 
 // addInstance returns the token source of another instance with the same credential and backend.
@@ -94,91 +94,91 @@ func unknownLengthBody(size int) io.Reader {
 }
 
 func TestTransport_SearchesAndStores(t *testing.T) {
-	l := newSigningFixture(t, nil)
-	if status, body := l.sendRequest("GET", "/studies?PatientName=M%C3%BCller,A+B&includefield=a%2Cb", nil); status != 200 {
+	fixture := newSigningFixture(t, nil)
+	if status, body := fixture.sendRequest("GET", "/studies?PatientName=M%C3%BCller,A+B&includefield=a%2Cb", nil); status != 200 {
 		t.Fatalf("search: %d %s", status, body)
 	}
-	if got := l.transport.Payload(); got != "unsigned (assumed)" {
+	if got := fixture.transport.Payload(); got != "unsigned (assumed)" {
 		t.Errorf("before an upload: %q", got)
 	}
 	for _, size := range []int{300 << 10, 0, 500 << 10} { // of unknown length, as Orthanc sends them
-		if status, body := l.sendRequest("POST", "/studies", unknownLengthBody(size)); status != 200 {
+		if status, body := fixture.sendRequest("POST", "/studies", unknownLengthBody(size)); status != 200 {
 			t.Errorf("upload of %d: %d %s", size, status, body)
 		}
 	}
-	if status, body := l.sendRequest("POST", "/studies", bytes.NewReader(make([]byte, 3<<20))); status != 200 { // larger than the spool
+	if status, body := fixture.sendRequest("POST", "/studies", bytes.NewReader(make([]byte, 3<<20))); status != 200 { // larger than the spool
 		t.Errorf("upload of known length: %d %s", status, body)
 	}
-	if sizes, payload := l.archive.Uploads(); len(sizes) != 4 || sizes[3] != 3<<20 || payload != "UNSIGNED-PAYLOAD" {
+	if sizes, payload := fixture.archive.Uploads(); len(sizes) != 4 || sizes[3] != 3<<20 || payload != "UNSIGNED-PAYLOAD" {
 		t.Errorf("stored %v, signed %q", sizes, payload)
 	}
-	if got := l.transport.Payload(); got != "unsigned" {
+	if got := fixture.transport.Payload(); got != "unsigned" {
 		t.Errorf("after an upload: %q", got)
 	}
-	if left, _ := os.ReadDir(l.spool); len(left) != 0 {
+	if left, _ := os.ReadDir(fixture.spool); len(left) != 0 {
 		t.Errorf("left on disk: %v", left)
 	}
-	if calls := l.cloud.Calls(); len(calls) != 1 {
+	if calls := fixture.cloud.Calls(); len(calls) != 1 {
 		t.Errorf("sessions asked for: %v", calls)
 	}
 }
 
 func TestTransport_SignsTheHashIfTheServiceRequiresIt(t *testing.T) {
-	l := newSigningFixture(t, func(a *awstest.Archive) { a.DemandHash = true })
+	fixture := newSigningFixture(t, func(a *awstest.Archive) { a.DemandHash = true })
 	for range 2 {
-		if status, body := l.sendRequest("POST", "/studies", unknownLengthBody(200<<10)); status != 200 {
+		if status, body := fixture.sendRequest("POST", "/studies", unknownLengthBody(200<<10)); status != 200 {
 			t.Fatalf("%d %s", status, body)
 		}
 	}
-	if sizes, payload := l.archive.Uploads(); len(sizes) != 2 || len(payload) != 64 || l.transport.Payload() != "hash" {
-		t.Errorf("stored %v, signed %q, says %q", sizes, payload, l.transport.Payload())
+	if sizes, payload := fixture.archive.Uploads(); len(sizes) != 2 || len(payload) != 64 || fixture.transport.Payload() != "hash" {
+		t.Errorf("stored %v, signed %q, says %q", sizes, payload, fixture.transport.Payload())
 	}
-	if status, body := l.sendRequest("POST", "/studies", unknownLengthBody(2<<20)); status != 503 || !strings.Contains(body, "too many uploads buffered") {
-		t.Errorf("beyond the disk's bound: %d %s", status, body)
+	if status, body := fixture.sendRequest("POST", "/studies", unknownLengthBody(2<<20)); status != 503 || !strings.Contains(body, "too many uploads buffered") {
+		t.Errorf("upload above the spool limit: %d %s", status, body)
 	}
-	if status, body := l.sendRequest("POST", "/studies", unknownLengthBody(900<<10)); status != 200 {
-		t.Errorf("the disk is not free again: %d %s", status, body)
+	if status, body := fixture.sendRequest("POST", "/studies", unknownLengthBody(900<<10)); status != 200 {
+		t.Errorf("the spool space was not released: %d %s", status, body)
 	}
 }
 
 func TestTransport_AClockThatIsOff(t *testing.T) {
 	for _, ahead := range []time.Duration{-10 * time.Minute, 10 * time.Minute} {
-		l := newSigningFixture(t, func(a *awstest.Archive) { a.ClockOffset = ahead; a.DemandHash = true })
-		if status, body := l.sendRequest("POST", "/studies", unknownLengthBody(1000)); status != 200 {
+		fixture := newSigningFixture(t, func(a *awstest.Archive) { a.ClockOffset = ahead; a.DemandHash = true })
+		if status, body := fixture.sendRequest("POST", "/studies", unknownLengthBody(1000)); status != 200 {
 			t.Errorf("%v: %d %s", ahead, status, body)
 		}
 	}
 }
 
 func TestTransport_ExpiredSessionIsReplaced(t *testing.T) {
-	l := newSigningFixture(t, nil)
-	l.sendRequest("GET", "/studies", nil)
-	l.cloud.ExpireSessions()
-	if status, body := l.sendRequest("GET", "/studies", nil); status != 200 || len(l.cloud.Calls()) != 2 {
-		t.Errorf("%d %s after asking %v", status, body, l.cloud.Calls())
+	fixture := newSigningFixture(t, nil)
+	fixture.sendRequest("GET", "/studies", nil)
+	fixture.cloud.ExpireSessions()
+	if status, body := fixture.sendRequest("GET", "/studies", nil); status != 200 || len(fixture.cloud.Calls()) != 2 {
+		t.Errorf("%d %s after asking %v", status, body, fixture.cloud.Calls())
 	}
 }
 
 func TestTransport_SessionStaysInUseWhileEC2CannotRenewIt(t *testing.T) {
-	l := newSigningFixture(t, nil)
+	fixture := newSigningFixture(t, nil)
 	cloud, configs := platformConfigs(t)
-	l.archive.Cloud, cloud.Lifetime = cloud, -time.Minute
-	l.Client = &http.Client{Transport: l.addInstance(newSource(t, configs["EC2"])).Transport(l.transport)}
+	fixture.archive.Cloud, cloud.Lifetime = cloud, -time.Minute
+	fixture.Client = &http.Client{Transport: fixture.addInstance(newSource(t, configs["EC2"])).Transport(fixture.transport)}
 	for _, stuck := range []bool{true, false} {
 		cloud.SetRenewalOutage(stuck)
-		if status, body := l.sendRequest("GET", "/studies", nil); (status == 200) != stuck {
+		if status, body := fixture.sendRequest("GET", "/studies", nil); (status == 200) != stuck {
 			t.Errorf("stuck %v: %d %s", stuck, status, body)
 		}
 	}
 }
 
 func TestTransport_AFleetSharesASession(t *testing.T) {
-	l := newSigningFixture(t, nil)
-	l.sendRequest("GET", "/studies", nil)
+	fixture := newSigningFixture(t, nil)
+	fixture.sendRequest("GET", "/studies", nil)
 	_, configs := platformConfigs(t) // a second fake AWS, which must not be needed
-	l.Client = &http.Client{Transport: l.addInstance(newSource(t, configs["IRSA"])).Transport(l.transport)}
-	if status, body := l.sendRequest("GET", "/studies", nil); status != 200 || len(l.cloud.Calls()) != 1 {
-		t.Errorf("%d %s after asking %v", status, body, l.cloud.Calls())
+	fixture.Client = &http.Client{Transport: fixture.addInstance(newSource(t, configs["IRSA"])).Transport(fixture.transport)}
+	if status, body := fixture.sendRequest("GET", "/studies", nil); status != 200 || len(fixture.cloud.Calls()) != 1 {
+		t.Errorf("%d %s after asking %v", status, body, fixture.cloud.Calls())
 	}
 }
 
@@ -196,11 +196,11 @@ func TestLimitOf(t *testing.T) {
 
 // If a program forgets the Transport, the session must not leave the machine.
 func TestTransport_WithoutItNothingIsSent(t *testing.T) {
-	l := newSigningFixture(t, nil)
+	fixture := newSigningFixture(t, nil)
 	reached := false
 	s := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { reached = true }))
 	defer s.Close()
-	session, err := l.source.Token(t.Context())
+	session, err := fixture.source.Token(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -217,12 +217,12 @@ type failingReader struct{}
 func (failingReader) Read([]byte) (int, error) { return 0, errors.New("caller is gone") }
 
 func TestTransport_AnUploadThatBreaksOff(t *testing.T) {
-	l := newSigningFixture(t, nil)
-	req, _ := http.NewRequestWithContext(t.Context(), "POST", l.server.URL+datastore+"/studies", io.MultiReader(strings.NewReader("DICM"), failingReader{}))
-	if _, err := l.Do(req); err == nil || !strings.Contains(err.Error(), "caller is gone") {
+	fixture := newSigningFixture(t, nil)
+	req, _ := http.NewRequestWithContext(t.Context(), "POST", fixture.server.URL+datastore+"/studies", io.MultiReader(strings.NewReader("DICM"), failingReader{}))
+	if _, err := fixture.Do(req); err == nil || !strings.Contains(err.Error(), "caller is gone") {
 		t.Error(err)
 	}
-	if sizes, _ := l.archive.Uploads(); len(sizes) != 0 {
+	if sizes, _ := fixture.archive.Uploads(); len(sizes) != 0 {
 		t.Errorf("half an upload was stored: %v", sizes)
 	}
 }
@@ -231,14 +231,14 @@ func TestTransport_AnUploadThatBreaksOff(t *testing.T) {
 // AWS-specific code.
 func TestTransport_UnderTheDataPath(t *testing.T) {
 	for _, isHash := range []bool{false, true} {
-		l := newSigningFixture(t, func(a *awstest.Archive) { a.DemandHash = isHash })
+		fixture := newSigningFixture(t, func(a *awstest.Archive) { a.DemandHash = isHash })
 		p, err := proxy.New(proxy.Config{Authorize: func(*http.Request) error { return nil }, ReplayBytes: 1000, ReplayTotalBytes: 64 << 20})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer p.Close(t.Context())
-		base, _ := url.Parse(l.server.URL + datastore)
-		if err := p.SetUpstreams([]proxy.Upstream{{Name: "aws", URL: base, Source: l.source, Transport: l.transport}}); err != nil {
+		base, _ := url.Parse(fixture.server.URL + datastore)
+		if err := p.SetUpstreams([]proxy.Upstream{{Name: "aws", URL: base, Source: fixture.source, Transport: fixture.transport}}); err != nil {
 			t.Fatal(err)
 		}
 		front := httptest.NewServer(p)
@@ -257,13 +257,13 @@ func TestTransport_UnderTheDataPath(t *testing.T) {
 			}
 			resp.Body.Close()
 		}
-		l.cloud.ExpireSessions()
+		fixture.cloud.ExpireSessions()
 		resp, err := http.Post(front.URL+"/aws/studies", "application/dicom", unknownLengthBody(500)) //nolint:noctx // as above
 		if err != nil || resp.StatusCode != 200 {
-			t.Errorf("upload with a session that ended: %v %v", resp, err)
+			t.Errorf("upload with an expired session: %v %v", resp, err)
 		}
 		resp.Body.Close()
-		if sizes, _ := l.archive.Uploads(); len(sizes) != 3 {
+		if sizes, _ := fixture.archive.Uploads(); len(sizes) != 3 {
 			t.Errorf("hash %v: stored %v", isHash, sizes)
 		}
 	}

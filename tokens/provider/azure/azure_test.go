@@ -83,15 +83,15 @@ func TestFetch_EveryMachineAndIdentity(t *testing.T) {
 		cfg      azure.Config
 		identity string
 	}{
-		{"VM, its own", vm, azure.Config{}, "system"},
+		{"VM, system-assigned", vm, azure.Config{}, "system"},
 		{"VM, by client id", vm, azure.Config{ClientID: "c1"}, "c1"},
 		{"VM, by object id", vm, azure.Config{ObjectID: "o1"}, "o1"},
 		{"VM, by resource id", vm, azure.Config{ResourceID: "/subscriptions/1"}, "/subscriptions/1"},
-		{"App Service, its own", appService, azure.Config{}, "system"},
+		{"App Service, system-assigned", appService, azure.Config{}, "system"},
 		{"App Service, by client id", appService, azure.Config{ClientID: "c1"}, "c1"},
 		{"App Service, by object id", appService, azure.Config{ObjectID: "o1"}, "o1"},
 		{"Container Apps, by resource id", containers, azure.Config{ResourceID: "/subscriptions/1"}, "/subscriptions/1"},
-		{"Arc, its own", arc, azure.Config{}, "system"},
+		{"Arc, system-assigned", arc, azure.Config{}, "system"},
 		{"Arc, by client id", arc, azure.Config{ClientID: "C1"}, "C1"},
 		{"Arc, by object id", arc, azure.Config{ObjectID: "o1"}, "o1"},
 		{"Arc, by resource id", arc, azure.Config{ResourceID: "/subscriptions/1"}, "/subscriptions/1"},
@@ -185,7 +185,7 @@ func TestFetch_SaysWhatIsWrong(t *testing.T) {
 		{"intercepted", vm, azure.Config{}, cloudtest.Respond(403, "failed to refresh token"), provider.CodeScope, false, "the response did not come from"},
 		{"App Service, not assigned", appService, azure.Config{}, cloudtest.Respond(400, `{"statusCode":400,"message":"No User Assigned or Delegated Managed Identity found for specified ClientId/ResourceId/PrincipalId."}`), provider.CodeCredentials, false, "not assigned to this machine"},
 		{"App Service, set up wrong", appService, azure.Config{}, cloudtest.Respond(500, `{"statusCode":500,"message":"An unexpected error occured while fetching the AAD Token."}`), provider.CodeUnavailable, true, "If the error persists, check the identity's setup"},
-		{"Entra ID's words", vm, azure.Config{}, cloudtest.Respond(400, `{"error":"invalid_resource","error_description":"AADSTS500011: The resource principal was not found"}`), provider.CodeScope, false, "does not exist in this tenant"},
+		{"error forwarded from Entra ID", vm, azure.Config{}, cloudtest.Respond(400, `{"error":"invalid_resource","error_description":"AADSTS500011: The resource principal was not found"}`), provider.CodeScope, false, "does not exist in this tenant"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cloud := &cloudtest.Cloud{Assigned: []string{"c1"}, IdentityHeader: canary}
@@ -222,7 +222,7 @@ func TestFetch_UnreachableServiceGetsAHint(t *testing.T) {
 			t.Errorf("%v %v, hint %q; want %q", e.Reach, e, e.Hint, c.hint)
 		}
 		if err := m.Probe(t.Context()); err == nil {
-			t.Error("the probe finds a service")
+			t.Error("the probe succeeded without a service")
 		}
 	}
 }
@@ -274,9 +274,9 @@ func TestNew_RejectsInvalidConfigurations(t *testing.T) {
 		cfg azure.Config
 		env map[string]string
 	}{
-		"set only one of":   {azure.Config{ClientID: "a", ObjectID: "b"}, vm},
-		"Service Fabric":    {azure.Config{}, map[string]string{"IDENTITY_SERVER_THUMBPRINT": "x", "IDENTITY_ENDPOINT": "https://localhost", "IDENTITY_HEADER": "x"}},
-		"Cloud Shell":       {azure.Config{}, map[string]string{"MSI_ENDPOINT": "http://localhost"}},
+		"set only one of":                       {azure.Config{ClientID: "a", ObjectID: "b"}, vm},
+		"Service Fabric":                        {azure.Config{}, map[string]string{"IDENTITY_SERVER_THUMBPRINT": "x", "IDENTITY_ENDPOINT": "https://localhost", "IDENTITY_HEADER": "x"}},
+		"Cloud Shell":                           {azure.Config{}, map[string]string{"MSI_ENDPOINT": "http://localhost"}},
 		"must use https, or be on this machine": {azure.Config{}, map[string]string{"IDENTITY_ENDPOINT": "http://evil.example/msi/token", "IDENTITY_HEADER": canary}},
 	} {
 		_, err := azure.New(machineConfig(c.cfg, c.env))
@@ -287,7 +287,7 @@ func TestNew_RejectsInvalidConfigurations(t *testing.T) {
 	cfg := machineConfig(azure.Config{}, vm)
 	cfg.Resource = "/.default"
 	if _, err := azure.New(cfg); err == nil {
-		t.Error("a token for nothing is asked for")
+		t.Error("an empty resource was accepted")
 	}
 }
 

@@ -69,17 +69,17 @@ func newFederatedProvider(cfg Config, f credentialFile) (*Provider, error) {
 	if err := f.validate(); err != nil {
 		return nil, fmt.Errorf("google credentials: external account: %w", err)
 	}
-	x := federatedExchanger{federationConfig: f.federationConfig, scope: cfg.Scope}
+	exchanger := federatedExchanger{federationConfig: f.federationConfig, scope: cfg.Scope}
 	var err error
-	if x.readSubject, err = newSubjectReader(cfg, f.Source); err != nil {
+	if exchanger.readSubject, err = newSubjectReader(cfg, f.Source); err != nil {
 		return nil, fmt.Errorf("google credentials: credential_source: %w", err)
 	}
-	x.sts, err = provider.NewEndpoint(provider.EndpointConfig{URL: cmp.Or(f.TokenURL, "https://sts.googleapis.com/v1/token"), Transport: cfg.Transport})
+	exchanger.sts, err = provider.NewEndpoint(provider.EndpointConfig{URL: cmp.Or(f.TokenURL, "https://sts.googleapis.com/v1/token"), Transport: cfg.Transport})
 	if err != nil {
 		return nil, fmt.Errorf("google credentials: token_url: %w", err)
 	}
 	const hint = "Google: the workload identity pool does not accept this machine's token; compare the token's issuer, audience and attributes with the pool's provider"
-	return &Provider{fetch: x.fetch, probe: x.sts.Probe, principal: qualifiedPrincipal(f.Audience, f.Source.File+f.Source.URL), hints: hintTable{
+	return &Provider{fetch: exchanger.fetch, probe: exchanger.sts.Probe, principal: qualifiedPrincipal(f.Audience, f.Source.File+f.Source.URL), hints: hintTable{
 		"invalid_grant": hint, "invalid_request": hint, "invalid_target": hint, "unauthorized_client": hint, "access_denied": hint,
 	}}, nil
 }

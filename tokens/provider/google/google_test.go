@@ -52,7 +52,7 @@ func pkcs8(t testing.TB, key any) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))
 }
 
-// file is the JSON of a credential file.
+// credentialFile is the JSON of a credential file.
 type credentialFile map[string]any
 
 func (f credentialFile) text(t testing.TB) provider.Secret {
