@@ -46,7 +46,7 @@ func (c *Cluster) Examine(ctx context.Context, peers []string) ([]*Look, error) 
 			results = append(results, &Look{Peer: peers[i], Addr: a})
 		}
 	}
-	taskgroup.ForEach(c.log, "examine", maxParallel, results, func(l *Look) {
+	taskgroup.ForEach(c.log, "examine peer", maxParallel, results, func(l *Look) {
 		if l.Err == nil {
 			c.probeAddr(ctx, l)
 		}

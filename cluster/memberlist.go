@@ -197,7 +197,7 @@ func (c *Cluster) pingWhileGossipDisagrees(m Member, known *Member, delay time.D
 		return
 	}
 	c.table.notifyChange()
-	c.tasks.Go("ask", func(ctx context.Context) {
+	c.tasks.Go("verify member", func(ctx context.Context) {
 		for tries := 0; taskgroup.Sleep(ctx, delay) && c.table.isVerifying(m.ID); tries++ {
 			delay = verifyInterval
 			if tries == verifyWarnAfterTries {

@@ -333,7 +333,7 @@ func (c *Cluster) Meet(ctx context.Context, key string) {
 	// Each node pings in a different sequence. All nodes of a starting fleet do this at once, and a
 	// member closes connections if too many are still unauthenticated.
 	rand.Shuffle(len(unproven), func(a, b int) { unproven[a], unproven[b] = unproven[b], unproven[a] })
-	taskgroup.ForEach(c.log, "meet", maxParallel, unproven, func(m Member) { _ = c.Ping(ctx, m) })
+	taskgroup.ForEach(c.log, "ping unproven members", maxParallel, unproven, func(m Member) { _ = c.Ping(ctx, m) })
 	changes := c.table.changeCount.Load()
 	c.awaitSnapshot(ctx, func(s *memberSnapshot) bool { return s.changes >= changes })
 }
@@ -351,7 +351,7 @@ const connDrainTimeout = 5 * time.Second
 func (c *Cluster) retireOldConnections(epoch uint64) {
 	old := c.client.Swap(c.newClient())
 	old.CloseIdleConnections()
-	c.tasks.Go("drain", func(ctx context.Context) {
+	c.tasks.Go("drain old connections", func(ctx context.Context) {
 		taskgroup.Sleep(ctx, connDrainTimeout)
 		old.CloseIdleConnections()
 		c.transport.closeConnsBefore(epoch)

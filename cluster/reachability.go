@@ -252,7 +252,7 @@ func (c *Cluster) reachabilityLoop(ctx context.Context) {
 			return
 		}
 		due, wait := c.reach.takeMembersDueForPing(c.Members())
-		taskgroup.ForEach(c.log, "call", maxParallel, due, func(m Member) {
+		taskgroup.ForEach(c.log, "ping member", maxParallel, due, func(m Member) {
 			pingCtx, cancel := context.WithTimeout(ctx, dialTimeout)
 			defer cancel()
 			if err := c.Ping(pingCtx, m); err != nil && ctx.Err() == nil {

@@ -162,7 +162,7 @@ func (p *peekedBody) peekMore(timeout <-chan time.Time) bool {
 	}
 	if p.pending == nil {
 		pending := make(chan readResult, 1)
-		if !p.tasks.Go("beginning of an answer", func(context.Context) { p.readChunk(pending) }) {
+		if !p.tasks.Go("read start of response", func(context.Context) { p.readChunk(pending) }) {
 			return false
 		}
 		p.pending = pending

@@ -87,7 +87,7 @@ func (c *activeCredential) joinOrStartConnect() *connectAttempt {
 	if !c.connecting.CompareAndSwap(last, attempt) {
 		return c.joinOrStartConnect()
 	}
-	started := c.manager.tasks.Go("reach provider", func(ctx context.Context) {
+	started := c.manager.tasks.Go("connect to provider", func(ctx context.Context) {
 		defer close(attempt.done)
 		attempt.err = c.provider.Probe(attempt.withStageTrace(ctx))
 		attempt.endedAt = time.Now()

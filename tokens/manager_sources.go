@@ -53,7 +53,7 @@ func (m *Manager) Start() error {
 		return errors.New("tokens: started twice") // a second clock watcher would count each suspend twice
 	}
 	m.started = true
-	m.tasks.Go("clock", func(ctx context.Context) {
+	m.tasks.Go("watch clock", func(ctx context.Context) {
 		m.clock.Watch(ctx, func(leap time.Duration) {
 			m.log.Warn("machine was suspended or its clock jumped, token lifetimes adjusted", "seconds", leap.Seconds())
 			m.Age(leap)

@@ -38,7 +38,7 @@ func (s *Source) requestReplacement(ctx context.Context, rejected *grantedToken,
 	}
 	var g *grantedToken
 	caller, done := requestid.Ensure(ctx), make(chan struct{})
-	started := s.manager.tasks.Go("complaint", func(ctx context.Context) {
+	started := s.manager.tasks.Go("replace rejected token", func(ctx context.Context) {
 		defer close(done)
 		ctx, cancel := context.WithTimeout(requestid.Inherit(ctx, caller), refreshTimeout)
 		defer cancel()

@@ -100,7 +100,7 @@ func (g *Gossip) schedulePull(from string, pull pendingPull) {
 	if g.suspects.has(from) || !g.pulls.enqueue(from, pull, ok && m.Vouched()) {
 		return
 	}
-	g.tasks.Go("pull", func(ctx context.Context) {
+	g.tasks.Go("pull state after digest", func(ctx context.Context) {
 		m, ok := g.awaitMember(ctx, from)
 		for {
 			pull, more := g.pulls.dequeue(from)

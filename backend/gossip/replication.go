@@ -53,7 +53,7 @@ func (g *Gossip) peekPeers(ctx context.Context, key string, want backend.Want, p
 		started++
 		// The peek does not use the caller's context, because cancelling a request closes its
 		// connection.
-		g.tasks.Go("peek", func(ctx context.Context) {
+		g.tasks.Go("peek at peer", func(ctx context.Context) {
 			isLeading, err := g.peekPeer(ctx, m, key, purpose)
 			results <- peekResult{m, isLeading, err}
 		})
@@ -109,7 +109,7 @@ func (g *Gossip) peekPeer(ctx context.Context, m cluster.Member, key string, pur
 // pushToPeers offers the live entry of key, and the refusal if it is not nil, to all peers that
 // have the key.
 func (g *Gossip) pushToPeers(ctx context.Context, key string, refusal *backend.Refusal) {
-	taskgroup.ForEach(g.cfg.Log, "push", 0, g.eligiblePeers(key), func(m cluster.Member) { g.pushToPeer(ctx, m, key, refusal) })
+	taskgroup.ForEach(g.cfg.Log, "push to peer", 0, g.eligiblePeers(key), func(m cluster.Member) { g.pushToPeer(ctx, m, key, refusal) })
 }
 
 // pushToNewMembers offers this node's state to the members that have entered a key's order since
@@ -131,8 +131,8 @@ func (g *Gossip) pushToNewMembers(previousOrders map[string][]cluster.Member) {
 			continue
 		}
 		newMembers := slices.DeleteFunc(slices.Clone(order), func(m cluster.Member) bool { return wasMember[m.ID] || !m.Vouched() })
-		g.tasks.Go("greet", func(ctx context.Context) {
-			taskgroup.ForEach(g.cfg.Log, "greet", 0, newMembers, func(m cluster.Member) { g.pushToPeer(ctx, m, key, g.fleetBackoff(key)) })
+		g.tasks.Go("push to new members", func(ctx context.Context) {
+			taskgroup.ForEach(g.cfg.Log, "push to new members", 0, newMembers, func(m cluster.Member) { g.pushToPeer(ctx, m, key, g.fleetBackoff(key)) })
 		})
 	}
 }

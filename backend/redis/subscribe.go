@@ -35,10 +35,10 @@ func (r *Redis) ensureRunning(ctx context.Context) error {
 		return err
 	}
 	r.started.Do(func() {
-		r.tasks.Go("listen", r.runSubscriber)
-		r.tasks.Go("read", r.runReader)
+		r.tasks.Go("subscribe to changes", r.runSubscriber)
+		r.tasks.Go("read changed keys", r.runReader)
 		if r.credRefresher != nil {
-			r.tasks.Go("credentials", r.credRefresher.reauthenticateLoop)
+			r.tasks.Go("refresh redis credentials", r.credRefresher.reauthenticateLoop)
 		}
 	})
 	return nil
