@@ -39,8 +39,8 @@ func TestEmbedding_CodeMatchesTheExample(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, code, _ := strings.Cut(joinCodeBlocks(t, "embedding.md", "go"), "\nfunc search(")
-	if code == "" || !strings.Contains(string(example), "\nfunc search("+code) {
+	_, code, _ := strings.Cut(joinCodeBlocks(t, "embedding.md", "go"), "\nfunc joinFleetAndQuery(")
+	if code == "" || !strings.Contains(string(example), "\nfunc joinFleetAndQuery("+code) {
 		t.Error("docs/embedding.md shows something else than what backend/gossip/example_test.go runs")
 	}
 }
