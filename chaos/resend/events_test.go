@@ -78,7 +78,6 @@ func (r *run) cancel(first, second *study) {
 	running, queued, release := r.occupy(m, first, second)
 	i := pick(r.random, []*intent{running, queued})
 	m.controlJob(i.job, "cancel")
-	i.changedAt = time.Now()
 	i.study.note("job %s is asked to cancel", i.job)
 	release()
 	status := m.awaitJob(i.job)
@@ -165,6 +164,9 @@ func (r *run) restart(first, second *study) {
 	r.members[index] = r.startMember(m.identifier, pick(r.random, []int{m.port, 0}))
 }
 
+// crashWindow is the time that the plugin gets to store a new job or a cancel before a kill.
+const crashWindow = 2 * time.Second
+
 // kill spares the last member, which scaleDown removes: the open jobs of a killed Orthanc return
 // only with its DatabaseServerIdentifier.
 func (r *run) kill(first, second *study) {
@@ -172,7 +174,6 @@ func (r *run) kill(first, second *study) {
 	m := r.members[index]
 	_, _, release := r.occupy(m, first, second)
 	time.Sleep(crashWindow)
-	r.judge.noteKill(m)
 	m.Kill()
 	release()
 	r.noteEnd(m, "is killed")

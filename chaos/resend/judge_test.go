@@ -10,10 +10,6 @@ import (
 	"time"
 )
 
-// crashWindow is the time before a kill in which the plugin may not have stored a new job or a
-// cancel yet. The judge demands nothing of such a job.
-const crashWindow = 2 * time.Second
-
 // study is the test's record of a study.
 type study struct {
 	number      int
@@ -46,11 +42,10 @@ type intent struct {
 	// follow only if the job was still open at the change, or if the operator has chosen them.
 	archives []*archive
 
-	member    *member
-	job       string
-	changedAt time.Time // The job was submitted or cancelled at this time.
+	member *member
+	job    string
 
-	optional bool // The instances may or may not be sent.
+	optional bool // Orthanc has forgotten the job before it showed whether a cancel came in time.
 	// cancelled is true if Orthanc has confirmed a cancel. An upload may then begin only before
 	// uploadsEndAt, which is zero if the job never ran.
 	cancelled    bool
@@ -68,16 +63,6 @@ func (i *intent) isRequired() bool { return !i.optional && !i.cancelled }
 type judge struct {
 	archives []*archive
 	intents  []*intent
-}
-
-// noteKill releases the plugin from what happened just before its Orthanc was killed.
-func (j *judge) noteKill(m *member) {
-	for _, i := range j.intents {
-		if i.member == m && time.Since(i.changedAt) < crashWindow {
-			i.optional, i.cancelled = true, false
-			i.study.note("job %s is within the crash window", i.job)
-		}
-	}
 }
 
 // allowArchive lets the intents that match deliver to another archive.

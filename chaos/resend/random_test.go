@@ -130,7 +130,6 @@ func (r *run) send(m *member, server string, s *study) *intent {
 	var err error
 	i.job, err = m.submit(r.t.Context(), server, resources...)
 	must(r.t, err)
-	i.changedAt = time.Now()
 	r.judge.intents = append(r.judge.intents, i)
 	s.note("job %s of %s sends %d instances, named by %s, to %s (%s)", i.job, m.Name, len(i.uids), level, server, i.archives[0].name)
 	return i
