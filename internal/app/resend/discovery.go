@@ -11,49 +11,46 @@ import (
 // any amount, and a failed job can leave Orthanc's short history before its first event arrives.
 // While jobs upload, the tracker therefore also looks for them in Orthanc's list.
 const (
-	// longJobList is the length from which Orthanc's list is too costly to read after each failure.
-	longJobList = 1000
-	// discoveryTimeout bounds how long a failed upload waits until its job has been read.
-	discoveryTimeout = 5 * time.Second
+	// searchPauseFactor lengthens the pause after a slow search, so that reading a long list takes
+	// only a part of the processor. MaxSearchPause bounds that pause, because uploads wait meanwhile.
+	searchPauseFactor = 4
+	maxSearchPause    = time.Second
+	// cautiousPeriod is how long after a failed upload each upload to that archive waits for a search.
+	cautiousPeriod = time.Minute
+	// discoveryTimeout bounds that wait.
+	discoveryTimeout = 30 * time.Second
 )
 
 // discovery is the state of the search for jobs. Engine.mu guards it.
 type discovery struct {
-	uploadsSince time.Time // The first upload since the last search began then. It is zero if there was none.
-	restUntil    time.Time // A long list is not read again before then, unless an upload waits for it.
-	uploads      int       // The number of uploads since the start.
-	// Uploads up to the number coveredUploads need no search. Orthanc runs jobs in order, so they
-	// belong to jobs that the last search has read, unless the history is long enough to keep them.
-	coveredUploads int
-	nextSearch     chan struct{} // The tracker closes it after its next search.
+	uploadsSince time.Time     // The first upload since the last search began then. It is zero if there was none.
+	restUntil    time.Time     // No search begins before then.
+	awaited      bool          // An upload waits for the next search.
+	nextSearch   chan struct{} // The tracker closes it after its next search.
 }
 
+// noteUpload makes the tracker search at its next poll.
 func (d *discovery) noteUpload() {
-	d.uploads++
-	d.requestSearch()
-}
-
-func (d *discovery) requestSearch() {
 	if d.uploadsSince.IsZero() {
 		d.uploadsSince = time.Now()
 	}
 }
 
-// awaitDiscovery delays the end of a failed upload, and with it the end of its job, until the
-// tracker has read all jobs that Orthanc has now.
-func (e *Engine) awaitDiscovery() {
+// awaitDiscovery holds back an upload to an archive that has just failed until the tracker has read
+// all jobs that Orthanc has now. The upload's job cannot end meanwhile, so it cannot be missed.
+// A long queue is no substitute, because Orthanc does not start jobs of one priority in order.
+func (e *Engine) awaitDiscovery(hash string) {
 	var searched chan struct{}
 	e.withLock(func() {
-		if e.caps.TracksFailedJobs && !e.stopping && e.discovery.uploads > e.discovery.coveredUploads {
-			e.discovery.requestSearch()
-			e.discovery.restUntil = time.Time{}
-			searched = e.discovery.nextSearch
+		if e.caps.TracksFailedJobs && !e.stopping && time.Since(e.archiveLocked(hash).failedAt) < cautiousPeriod {
+			e.discovery.noteUpload()
+			searched, e.discovery.awaited = e.discovery.nextSearch, true
 		}
 	})
 	if searched == nil {
 		return
 	}
-	notify(e.uploadFailed)
+	notify(e.searchNow)
 	timeout := time.NewTimer(discoveryTimeout)
 	defer timeout.Stop()
 	select {
@@ -70,7 +67,7 @@ func (e *Engine) searchForJobs(ctx context.Context, examined map[string]bool) {
 	e.withLock(func() {
 		if d := &e.discovery; e.caps.TracksFailedJobs && !d.uploadsSince.IsZero() && !time.Now().Before(d.restUntil) {
 			state = *d
-			d.uploadsSince, d.nextSearch = time.Time{}, make(chan struct{})
+			d.uploadsSince, d.awaited, d.nextSearch = time.Time{}, false, make(chan struct{})
 		}
 	})
 	if state.nextSearch == nil {
@@ -80,22 +77,25 @@ func (e *Engine) searchForJobs(ctx context.Context, examined map[string]bool) {
 	startedAt := time.Now()
 	var ids []string
 	_ = e.client.get("/jobs", &ids) // Without the list, the events remain.
-	rest := refreshPauseFactor * time.Since(startedAt)
+	pause := min(searchPauseFactor*time.Since(startedAt), maxSearchPause)
+	e.withLock(func() { e.discovery.restUntil = time.Now().Add(pause) })
+	time.AfterFunc(pause, e.resumeSearch)
 	e.followUnknownJobs(ctx, ids, examined, state.uploadsSince)
-	e.withLock(func() {
-		if d := &e.discovery; len(ids) >= longJobList {
-			d.coveredUploads = state.uploads + len(ids)/2 // The other half is a margin for ended and cancelled jobs.
-			if d.uploads <= d.coveredUploads {
-				d.restUntil = time.Now().Add(rest)
-			}
-		}
-	})
 
 	listed := make(map[string]bool, len(ids))
 	for _, id := range ids {
 		listed[id] = true
 	}
 	maps.DeleteFunc(examined, func(id string, _ bool) bool { return !listed[id] })
+}
+
+// resumeSearch wakes the tracker after its pause if an upload has begun waiting meanwhile.
+func (e *Engine) resumeSearch() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.discovery.awaited {
+		notify(e.searchNow)
+	}
 }
 
 // followUnknownJobs starts to follow those of the jobs that are open or have ended after a time, and

@@ -28,14 +28,14 @@ func TestLateEvents_LoseNoJobIfALongListIsSlowToRead(t *testing.T) {
 	withOrthanc(t, orthancOptions{manual: true, workers: 50}, func(m *member) {
 		m.holdEvents()
 		m.setDown(true)
-		m.locked(func() { m.orthanc.listDelay = time.Second })
-		instances := numbered("a.%d", 3*longJobList)
+		m.locked(func() { m.orthanc.listDelay, m.orthanc.newestFirst = time.Second, true })
+		instances := numbered("a.%d", 3000)
 		for i, id := range instances {
-			if m.submit("pacs", nil, id); i > longJobList {
+			if m.submit("pacs", nil, id); i > 1500 {
 				m.wait(10 * time.Millisecond)
 			}
 		}
-		m.wait(4 * time.Minute)
+		m.wait(290 * time.Second)
 		m.locked(func() { m.orthanc.listDelay = 0 })
 		if waiting := m.engine.Summary().Total.Waiting.Instances; waiting != len(instances) {
 			m.Errorf("%d of %d instances are waiting", waiting, len(instances))

@@ -48,7 +48,7 @@ type Engine struct {
 	process string // It identifies this engine in journals and leases.
 
 	wakeTracker, wakeWorker chan struct{}
-	uploadFailed            chan struct{} // It makes the tracker search for jobs.
+	searchNow               chan struct{} // It makes the tracker search for jobs.
 	uploadBegan             chan struct{} // It makes the tracker read the job of a new upload.
 	handlingEvents          sync.Mutex    // It keeps the events in order.
 
@@ -98,7 +98,7 @@ func New(cfg Config) *Engine {
 	return &Engine{
 		cfg: cfg, log: cfg.Log, client: client{cfg.Orthanc}, journal: j, tasks: taskgroup.New(cfg.Log), process: process,
 		wakeTracker: make(chan struct{}, 1), wakeWorker: make(chan struct{}, 1), uploadBegan: make(chan struct{}, 1),
-		uploadFailed: make(chan struct{}, 1), discovery: discovery{nextSearch: make(chan struct{})},
+		searchNow: make(chan struct{}, 1), discovery: discovery{nextSearch: make(chan struct{})},
 		nextRound:     make(chan struct{}),
 		slotSightings: map[int]slotSighting{}, endedProcesses: map[string]bool{},
 		archives: map[string]*archiveState{}, backlog: newBacklog(j), startedAt: time.Now(),

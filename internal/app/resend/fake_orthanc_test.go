@@ -215,6 +215,7 @@ type fakeOrthanc struct {
 	unsendable     string // No job can be submitted for this instance.
 	onSubmit       func() // It runs before the response to a submitted job.
 	panicsAt       string // A request for this URI panics.
+	newestFirst    bool   // The newest queued job starts first. Orthanc keeps no order within one priority.
 	submitted      int
 	listDelay      time.Duration // A request for the list of jobs takes this long.
 }
@@ -364,7 +365,11 @@ func (o *fakeOrthanc) signalLocked(id string, state JobState) {
 func (o *fakeOrthanc) enqueueLocked(j *fakeJob) {
 	o.history = slices.DeleteFunc(o.history, func(other *fakeJob) bool { return other == j })
 	j.state, j.cancelled, j.paused = JobPending, false, false
-	o.queue = append(o.queue, j)
+	if o.newestFirst {
+		o.queue = slices.Insert(o.queue, 0, j)
+	} else {
+		o.queue = append(o.queue, j)
+	}
 	o.startJobsLocked()
 }
 

@@ -76,7 +76,7 @@ func (e *Engine) trackJobs(ctx context.Context) {
 		case <-e.wakeTracker:
 		case <-e.uploadBegan:
 			e.pollStartedJobs(ctx)
-		case <-e.uploadFailed:
+		case <-e.searchNow:
 			e.searchForJobs(ctx, examined)
 		case <-ticker.C:
 			e.searchForJobs(ctx, examined)

@@ -96,10 +96,13 @@ const (
 	jobEndDelay = 2 * time.Second
 )
 
-// BeginUpload is called by the proxy for each upload of a job. The proxy must call finish once,
-// before it ends its response. After a failure, finish can block for up to discoveryTimeout.
+// BeginUpload is called by the proxy for each upload of a job. The proxy must call finish once.
+// While the archive is failing, BeginUpload can block for up to discoveryTimeout.
 func (e *Engine) BeginUpload(upload Upload) (policy UploadPolicy, finish func(UploadResult)) {
 	to := newDestination(upload.Server, upload.URL)
+	if upload.Batch == "" {
+		e.awaitDiscovery(to.Hash)
+	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	uploads := e.uploads[upload.Boundary]
@@ -127,12 +130,7 @@ func (e *Engine) BeginUpload(upload Upload) (policy UploadPolicy, finish func(Up
 		b.uploads, uploads.claimed = uploads, true
 		policy.MayBeStored = b.mayBeStored
 	}
-	return policy, func(result UploadResult) {
-		e.finishUpload(uploads, upload.RequestID, result)
-		if result.Failed && upload.Batch == "" {
-			e.awaitDiscovery()
-		}
-	}
+	return policy, func(result UploadResult) { e.finishUpload(uploads, upload.RequestID, result) }
 }
 
 func (e *Engine) finishUpload(uploads *jobUploads, requestID string, result UploadResult) {
@@ -151,6 +149,8 @@ func (e *Engine) finishUpload(uploads *jobUploads, requestID string, result Uplo
 		result.Named = nil
 		uploads.failure, uploads.failedRequests = cmp.Or(uploads.failure, &result), append(uploads.failedRequests, requestID)
 		archive.failedAt = uploads.endedAt
+		e.discovery.noteUpload()
+		notify(e.searchNow) // The job may be the first to fail, and then has not waited for a search.
 		return
 	}
 	uploads.confirmed += result.Instances
