@@ -42,7 +42,7 @@ func (p *PKI) validate(insecure bool) error {
 	case p.PeerName == "":
 		return ErrNoPeerName
 	case !netutil.IsCertNamePattern(p.PeerName):
-		return fmt.Errorf("PeerName %q must be a DNS name, optionally starting with *.", p.PeerName)
+		return fmt.Errorf("PeerName %q must be a DNS name, or a wildcard such as *.example.com", p.PeerName)
 	}
 	return nil
 }

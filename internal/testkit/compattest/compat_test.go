@@ -161,6 +161,7 @@ func startProgram(t *testing.T, binary string, args ...string) {
 func TestPromise_EventsAndVariables(t *testing.T) {
 	event := regexp.MustCompile(`(?:"event"|audit\.Key|\bKey), "([a-z_]+)"`)
 	variable := regexp.MustCompile(`(?i)(?:getenv|lookupenv)\("(\w+)"\)`)
+	commentLine := regexp.MustCompile(`(?m)^\s*//.*$`)
 	var events, variables []string
 	for _, folder := range []string{"backend", "cluster", "cmd/orthanc-oauth", "internal", "plugin", "tokens"} {
 		err := filepath.WalkDir(filepath.Join(ModuleRoot(t), folder), func(path string, d fs.DirEntry, err error) error {
@@ -171,6 +172,7 @@ func TestPromise_EventsAndVariables(t *testing.T) {
 				return nil
 			}
 			text, err := os.ReadFile(path)
+			text = commentLine.ReplaceAll(text, nil) // Examples in comments name variables too.
 			for _, m := range event.FindAllSubmatch(text, -1) {
 				events = append(events, string(m[1]))
 			}
