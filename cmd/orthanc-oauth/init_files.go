@@ -200,6 +200,9 @@ func (d *configDraft) backUpIfOtherServersAreDropped() error {
 // change would add an error to the file. Errors that the file already has are only warnings. They
 // may not occur in Orthanc, whose environment variables this shell lacks.
 func (d *configDraft) existingTextWithServer() (string, error) {
+	if err := d.existing.CheckMethodChange(d.server, d.provider, d.method); err != nil {
+		return "", err
+	}
 	edited, err := d.existing.WithServer(d.server, d.method, d.answers, d.update)
 	if err != nil {
 		return "", err

@@ -2,6 +2,7 @@ package setup
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -73,21 +74,44 @@ func (f ConfigFile) ServerCount() int { return len(f.servers()) }
 // HasGossipSecret reports whether the file sets the gossip secret in any way.
 func (f ConfigFile) HasGossipSecret() bool {
 	gossip := f.section().member("Gossip")
-	return gossip.member("SecretKey") != nil || gossip.member("SecretKeyFile") != nil || gossip.member("SecretKeyEnv") != nil
+	return gossip.member("SecretKey") != nil || gossip.member("SecretKeyFile") != nil || gossip.member("SecretKeys") != nil
 }
 
-// SharedFiles returns the files that every instance of a fleet needs: those of the servers, and the
-// gossip secret. The names are as written in the file.
+// SharedFiles returns the files that every instance of a fleet needs: those of the servers and of
+// Redis, the encryption key, the gossip secret and the gossip CA. An instance's own gossip
+// certificate is not among them. The names are as written in the file.
 func (f ConfigFile) SharedFiles() (names []string) {
-	for _, server := range f.servers() {
-		for _, setting := range server.children {
+	section := f.section()
+	gossip, redis := section.member("Gossip"), section.member("Redis")
+	for _, object := range slices.Concat(f.servers(), []*jsonValue{redis, redis.member("TLS")}) {
+		if object == nil {
+			continue
+		}
+		for _, setting := range object.children {
 			if strings.HasSuffix(setting.key, "File") || strings.HasSuffix(setting.key, "VerifySSL") {
 				names = append(names, stringAt(f.text, setting))
 			}
 		}
 	}
-	names = append(names, stringAt(f.text, f.section().member("Gossip").member("SecretKeyFile")))
+	for _, setting := range []*jsonValue{gossip.member("SecretKeyFile"), gossip.member("TLS").member("CAFile"), section.member("EncryptionKeyFile")} {
+		names = append(names, stringAt(f.text, setting))
+	}
 	return slices.DeleteFunc(names, func(name string) bool { return name == "" })
+}
+
+// CheckMethodChange returns an error if the named server has a setting that only other methods of
+// the provider write. An update with method m would keep that setting, so the server could go on
+// using its old identity. The setting is not deleted, because the operator may have added it on
+// purpose.
+func (f ConfigFile) CheckMethodChange(name string, p Provider, m AuthMethod) error {
+	for _, other := range p.Methods {
+		for _, key := range slices.Sorted(maps.Keys(other.Settings)) {
+			if _, written := m.Settings[key]; !written && f.server(name).member(key) != nil {
+				return fmt.Errorf("server %q has the setting %s, which the method %q does not use; remove that setting from the file first", name, key, m.Name)
+			}
+		}
+	}
+	return nil
 }
 
 // WithServer returns the file with the server that the answers describe. If the server exists, the

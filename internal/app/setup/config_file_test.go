@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"errors"
 	"strings"
 	"testing"
 
@@ -98,6 +99,45 @@ func TestWithServer_TurnsOnGossipButKeepsExistingPeers(t *testing.T) {
 	a["peers"] = "a,c"
 	if _, refusal := file.WithServer("third", inlineSecretMethod, a, false); err != nil || refusal == nil {
 		t.Errorf("other peers were accepted: %v", err)
+	}
+}
+
+func TestCheckMethodChange_RefusesToKeepAnOldIdentity(t *testing.T) {
+	for _, p := range Providers() {
+		for _, old := range p.Methods {
+			var members []string
+			for key := range old.Settings {
+				members = append(members, `"`+key+`": "x"`)
+			}
+			file, err := ParseConfigFile(`{"Servers": {"a": {"Timeout": 5, ` + strings.Join(members, ", ") + `}}}`)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := errors.Join(file.CheckMethodChange("a", p, old), file.CheckMethodChange("new", p, p.Methods[0])); err != nil {
+				t.Errorf("%s, %s: %v", p.Name, old.Name, err)
+			}
+			for _, m := range p.Methods {
+				_, hadKeyFile := old.Settings["ServiceAccountFile"]
+				_, hadIdentity := old.Settings["ManagedIdentity"]
+				if (hadKeyFile || hadIdentity) && m.Name != old.Name && file.CheckMethodChange("a", p, m) == nil {
+					t.Errorf("%s: a change from %s to %s keeps the old identity", p.Name, old.Name, m.Name)
+				}
+			}
+		}
+	}
+}
+
+func TestConfigFile_KnowsTheSecretsAndFilesOfAFleet(t *testing.T) {
+	file, err := ParseConfigFile(`{"Servers": {"a": {"ClientSecretFile": "client"}}, "EncryptionKeyFile": "encryption",
+		"Redis": {"PasswordFile": "redis"}, "Gossip": {"SecretKeys": ["x"], "TLS": {"CAFile": "ca", "KeyFile": "own"}}}`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !file.HasGossipSecret() {
+		t.Error("SecretKeys does not count as a gossip secret")
+	}
+	if got, want := strings.Join(file.SharedFiles(), " "), "client redis ca encryption"; got != want {
+		t.Errorf("shared files: %q, want %q", got, want)
 	}
 }
 
