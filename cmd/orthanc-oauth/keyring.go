@@ -184,7 +184,7 @@ func readRing(file, clusterName string) (*keyRing, error) {
 func (r *keyRing) indexOf(fingerprint string) (int, error) {
 	i := slices.IndexFunc(r.lines, func(line string) bool { return r.fingerprints[line] == fingerprint })
 	if i < 0 {
-		return i, fmt.Errorf("the file has no secret with the fingerprint %q; \"orthanc-oauth keyring show\" lists the fingerprints", fingerprint)
+		return i, fmt.Errorf("the file has no secret with the fingerprint %s; \"orthanc-oauth keyring show\" lists the fingerprints", quoteUnlessSecret(fingerprint))
 	}
 	return i, nil
 }

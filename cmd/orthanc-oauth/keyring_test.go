@@ -84,6 +84,7 @@ func TestKeyring_SaysWhatIsWrong(t *testing.T) {
 		{[]string{"show", bad}, "not a valid gossip secret"},
 		{[]string{"add", ring, bad}, "not a valid gossip secret"},
 		{[]string{"use", ring, "00000000"}, "no secret with the fingerprint"},
+		{[]string{"use", ring, "Pasted8Q~abcDEF12345"}, "no secret with the fingerprint (not shown"},
 		{[]string{"show", ring + ".missing"}, "no such file"},
 	} {
 		got := runCommand(t, "", append([]string{"keyring"}, c.args...)...)

@@ -273,6 +273,7 @@ func TestRun_UsageErrorsNameTheHelp(t *testing.T) {
 		{[]string{"init", "azur"}, "error: unknown identity provider \"azur\"; choose one of: azure, google, aws, keycloak, auth0, okta, smart, generic\nSee: orthanc-oauth init --help\n"},
 		{[]string{"keyring", "ad", "ring", "key"}, "error: unknown keyring command \"ad\"; choose one of: show, add, use, remove\nSee: orthanc-oauth keyring --help\n"},
 		{[]string{"check"}, "error: the argument FILE is missing\nSee: orthanc-oauth check --help\n"},
+		{[]string{"keygen", "Pasted8Q~abcDEF12345"}, "error: unexpected argument (not shown, because it could be a secret)\nSee: orthanc-oauth keygen --help\n"},
 		{[]string{"keyring", "add", "a", "b", "c"}, "error: unexpected argument \"c\"\nSee: orthanc-oauth keyring add --help\n"},
 		{[]string{"keyring", "add", "ring"}, "error: the argument NEWKEYFILE is missing\nSee: orthanc-oauth keyring add --help\n"},
 		{[]string{"status", "--user", "a"}, "error: --user requires --password-file\nSee: orthanc-oauth status --help\n"},

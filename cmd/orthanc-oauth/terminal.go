@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -14,6 +15,7 @@ import (
 
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/setup"
+	"orthanc-oauth/internal/util/safefile"
 	"orthanc-oauth/internal/util/sanitize"
 )
 
@@ -26,9 +28,19 @@ func requireArgsFromUsage(cmd *cobra.Command, args []string) error {
 	case len(args) < len(wanted):
 		return fmt.Errorf("the argument %s is missing", wanted[len(args)])
 	case len(args) > len(wanted) && !several:
-		return fmt.Errorf("unexpected argument %q", args[len(wanted)])
+		return fmt.Errorf("unexpected argument %s", quoteUnlessSecret(args[len(wanted)]))
 	}
 	return nil
+}
+
+// quoteUnlessSecret quotes a wrong argument for an error message. It hides a long argument that is
+// neither a plain word nor a path, because that may be a secret which was pasted by mistake.
+func quoteUnlessSecret(argument string) string {
+	const minSecretLength = 16
+	if len(argument) < minSecretLength || safefile.LooksLikeNewPath(argument) {
+		return strconv.Quote(argument)
+	}
+	return "(not shown, because it could be a secret)"
 }
 
 // inputTerminal returns the command's standard input if it is a terminal, and nil otherwise.
