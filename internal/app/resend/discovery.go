@@ -12,7 +12,7 @@ import (
 // While jobs upload, the tracker therefore also looks for them in Orthanc's list.
 const (
 	// searchPauseFactor lengthens the pause after a slow search, so that reading a long list takes
-	// only a part of the processor. MaxSearchPause bounds that pause, because uploads wait meanwhile.
+	// only a part of the processor. maxSearchPause bounds that pause, because uploads wait meanwhile.
 	searchPauseFactor = 4
 	maxSearchPause    = time.Second
 	// cautiousPeriod is how long after a failed upload each upload to that archive waits for a search.
