@@ -275,7 +275,7 @@ type Backend interface {
 	// Set stores value as a new entry that replaces the current one.
 	Set(ctx context.Context, key string, value []byte, ttl time.Duration) error
 
-	// Delete raises the floor of a key to the highest generation seen so far, and reports whether
+	// Delete leaves a tombstone (the floor) at the highest generation seen so far. It reports whether
 	// that deleted a live entry. A node that has learned the floor never returns an entry at or
 	// below it. An acquisition that is in progress gets a generation above the floor.
 	Delete(ctx context.Context, key string) (existed bool, err error)

@@ -197,8 +197,8 @@ func (m Member) encodeHeader() string {
 	return m.Addr.String() + " " + base64.StdEncoding.EncodeToString(m.Meta.encode())
 }
 
-// parseMemberHeader parses the value of headerMember that the instance with this id has sent.
-func parseMemberHeader(id, text string) (m Member, err error) {
+// parseMemberFromPingHeader parses the value of headerMember that the instance with this id has sent.
+func parseMemberFromPingHeader(id, text string) (m Member, err error) {
 	addr, meta, _ := strings.Cut(text, " ")
 	if m.Addr, err = netip.ParseAddrPort(addr); err != nil {
 		return m, fmt.Errorf("%w: address", errMemberRefused)

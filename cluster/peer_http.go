@@ -113,7 +113,7 @@ func (c *Cluster) servePeer(w http.ResponseWriter, r *http.Request) {
 // our credentials but differs from gossip, this node pings the sender back. The sender's data takes
 // effect only after it has responded to that ping.
 func (c *Cluster) handlePing(w http.ResponseWriter, from, text string) {
-	if m, err := parseMemberHeader(from, text); err == nil && !c.table.gossipAgrees(m) && c.withProvenKeys(m).Vouched() {
+	if m, err := parseMemberFromPingHeader(from, text); err == nil && !c.table.gossipAgrees(m) && c.withProvenKeys(m).Vouched() {
 		c.pingWhileGossipDisagrees(m, nil, 0)
 	}
 	if !c.left.Load() {
@@ -290,7 +290,7 @@ func (c *Cluster) Ping(ctx context.Context, to Member) error {
 // agree. Any unknown members that it lists in named are then pinged too. If it proves no
 // credential, gossip wins.
 func (c *Cluster) applyPingResponse(id, text string, named []string) {
-	m, err := parseMemberHeader(id, text) // A member that is leaving sends no header.
+	m, err := parseMemberFromPingHeader(id, text) // A member that is leaving sends no header.
 	m = c.withProvenKeys(m)
 	c.table.reconciling.Lock()
 	defer c.table.reconciling.Unlock()

@@ -137,11 +137,11 @@ func FuzzParseMemberHeader(f *testing.F) {
 	f.Add(self.encodeHeader())
 	f.Add("10.0.0.1:7946 ")
 	f.Fuzz(func(t *testing.T, s string) {
-		m, err := parseMemberHeader(self.ID, s)
+		m, err := parseMemberFromPingHeader(self.ID, s)
 		if err != nil {
 			return
 		}
-		if again, err := parseMemberHeader(m.ID, m.encodeHeader()); err != nil || !again.sameAddrAndMeta(m) {
+		if again, err := parseMemberFromPingHeader(m.ID, m.encodeHeader()); err != nil || !again.sameAddrAndMeta(m) {
 			t.Errorf("%q: %+v became %+v, %v", s, m, again, err)
 		}
 	})

@@ -154,8 +154,9 @@ type readResult struct {
 	err  error
 }
 
-// peekMore reads ahead and reports whether it is worth inspecting the buffer again. If the timeout
-// fires first, the read stays pending for the next call of Read.
+// peekMore reads one more chunk into the buffer. It returns false after the timeout, if the buffer
+// is full, or if no more data can come. After a timeout, the read stays pending for the next call
+// of Read.
 func (p *peekedBody) peekMore(timeout <-chan time.Time) bool {
 	if p.err != nil || len(p.buffered) >= maxPeek {
 		return false

@@ -273,7 +273,8 @@ func clearEndsProviderDown(t *testing.T, h Harness) {
 	f.wantCalls(t, 2)
 }
 
-// knownClientIsRefused uses a provider of which some instances do not know the client yet.
+// knownClientIsRefused checks a provider of which only some replicas refuse a client that has
+// worked before. One such refusal must not make the whole fleet back off.
 func knownClientIsRefused(t *testing.T, h Harness) {
 	f := h.newFleet(t, 3)
 	last := f.mustFill(t, 0, backend.Stamp{})

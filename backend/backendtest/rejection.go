@@ -13,7 +13,7 @@ import (
 
 var rejectionCases = []testCase{
 	{name: "Complaint_ReplacesAndTheNewOneIsServed", run: rejectionReplaces},
-	{name: "Complaint_RefusedTokenStaysWhereNothingReplacesIt", run: rejectedTokenStays},
+	{name: "Complaint_RefusedTokenStaysWhereNothingReplacesIt", run: rejectedTokenIsServedUntilReplaced},
 	{name: "Complaint_LateOneAdoptsTheNewToken", run: lateRejectionGetsTheReplacement},
 	{name: "Complaint_SameBytesAgainArePaced", run: repeatedTokenHitsCooldown},
 	{name: "Complaint_AfterOtherBytesTheRefusedOnesMayComeBack", run: rejectedTokenMayReturn},
@@ -84,7 +84,7 @@ func rejectionReplaces(t *testing.T, h Harness) {
 	f.wantCalls(t, 2)
 }
 
-func rejectedTokenStays(t *testing.T, h Harness) {
+func rejectedTokenIsServedUntilReplaced(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	first := f.mustFill(t, 0, backend.Stamp{})
 	f.idp.setScript(refuseWith(backend.Refusal{Code: "AUTH-003", RetryAfter: time.Minute}))

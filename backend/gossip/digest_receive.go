@@ -52,7 +52,7 @@ func (g *Gossip) MergeState(state []byte) { g.Gossip(state) }
 // fleet.
 func (g *Gossip) applyRecord(from, key string, r digestRecord) {
 	if r.kind == recRejection {
-		if proof, ok := g.rejectionProof(key, r); ok && hmac.Equal(proof[:], r.proof[:]) {
+		if proof, ok := g.rejectionRecordMAC(key, r); ok && hmac.Equal(proof[:], r.proof[:]) {
 			g.relayRejection(key, r)
 		}
 		return

@@ -63,7 +63,7 @@ func (g *Gossip) State() []byte {
 func (g *Gossip) announceRejection(key string, want backend.Want) {
 	if p, ok := prefixOf(key); ok {
 		r := digestRecord{kind: recRejection, prefix: p, stamp: want.Stale, server: want.Refused.Server}
-		r.proof, _ = g.rejectionProof(key, r)
+		r.proof, _ = g.rejectionRecordMAC(key, r)
 		g.relayRejection(key, r)
 	}
 }

@@ -300,7 +300,7 @@ func TestRejection_IsNotAnnouncedIfNothingIsReplaced(t *testing.T) {
 		f.mustReplace(f.nodes[3], rejectedBy(first.Stamp, serverX))
 		p, _ := prefixOf(testKey)
 		late := digestRecord{kind: recRejection, prefix: p, stamp: first.Stamp, server: serverX}
-		late.proof, _ = f.nodes[2].gossip.rejectionProof(testKey, late)
+		late.proof, _ = f.nodes[2].gossip.rejectionRecordMAC(testKey, late)
 		f.nodes[1].gossip.Gossip(late.appendTo(beginDigest(f.nodes[2].cluster.Self().ID)))
 		time.Sleep(5 * time.Second)
 		for _, stamp := range []backend.Stamp{first.Stamp, second.Stamp} {
@@ -715,7 +715,8 @@ func TestRejection_DeletedTokenSkipsTheCooldown(t *testing.T) {
 	})
 }
 
-// During a backoff, a rejection report gets the refusal, unless a peer holds a different token.
+// During a backoff, a node that reports a rejected token gets the provider's last error, unless a
+// peer holds a different token.
 func TestRejection_DuringABackoffFindsAPeersToken(t *testing.T) {
 	inFleet(t, 5, func(t *testing.T, f *testFleet) {
 		first := f.mustFillAll(1, backend.Stamp{})

@@ -171,7 +171,7 @@ func (r *Redis) handleMessage(msg any) {
 		switch from, hint, isHint := strings.Cut(rest, " "); {
 		case from == r.selfID:
 		case isHint:
-			r.handleRejectionHint(key, hint)
+			r.handleReplacementStarted(key, hint)
 		default:
 			if woken, inFlight := r.wakeups.Load(key); inFlight {
 				notifyNonBlocking(woken.(chan struct{}))
@@ -183,10 +183,10 @@ func (r *Redis) handleMessage(msg any) {
 	}
 }
 
-// handleRejectionHint tells the watchers that another node is replacing a rejected token, so that
+// handleReplacementStarted tells the watchers that another node is replacing a rejected token, so that
 // uploads to the same archive wait for the result. It does nothing if the replacement has already
 // arrived.
-func (r *Redis) handleRejectionHint(key, hint string) {
+func (r *Redis) handleReplacementStarted(key, hint string) {
 	want, err := parseRejectionHint(hint)
 	if err != nil {
 		r.health.countError(reasonForeign)

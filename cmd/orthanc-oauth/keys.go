@@ -12,7 +12,7 @@ import (
 	"orthanc-oauth/internal/app/admin"
 )
 
-func newKeysCommand() *cobra.Command {
+func newListCachedTokensCommand() *cobra.Command {
 	return newReportCommand(&cobra.Command{
 		Use:   "keys [URL...]",
 		Short: "List the cached tokens, to see which instances share them",

@@ -154,7 +154,7 @@ func subcommands() []*cobra.Command {
 		newWatchCommand(),
 		newServersCommand(),
 		newMembersCommand(),
-		newKeysCommand(),
+		newListCachedTokensCommand(),
 		newTokenCommand(),
 		newLiveCommand(),
 		newFailuresCommand(),

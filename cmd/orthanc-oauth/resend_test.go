@@ -76,7 +76,8 @@ func TestResend_RejectsANameThatOrthancWouldShorten(t *testing.T) {
 	}
 }
 
-// An unhealthy instance answers 503 with a valid status. An error with that code is not a report.
+// A 503 carries either the report of an unhealthy instance or an error, such as "busy". If it is an
+// error, doctor must print its message.
 func TestDoctor_SaysThatTheInstanceIsBusy(t *testing.T) {
 	busy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		reply.Fail(w, "1.1.0", "", problem.CallerError(http.StatusServiceUnavailable, problem.CodeRequest, "too many callers", "try again"))

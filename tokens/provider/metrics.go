@@ -20,11 +20,11 @@ func NewMetrics(reg prometheus.Registerer) (*Metrics, error) {
 	m := &Metrics{
 		breakerState: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "dicomweb_oauth_circuit_breaker_state",
-			Help: "State of the token endpoint's circuit breaker: 0 closed, 1 open, 2 half-open.",
+			Help: "Whether the circuit breaker has paused token requests after repeated failures: 0 closed (normal), 1 open (paused), 2 half-open (trying again).",
 		}, server),
 		rejections: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "dicomweb_oauth_circuit_breaker_rejections_total",
-			Help: "Token requests that were not sent because the circuit breaker was open.",
+			Help: "Token requests that were not sent because the circuit breaker had paused them after repeated failures.",
 		}, server),
 		retries: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "dicomweb_oauth_retry_attempts_total",

@@ -177,7 +177,7 @@ func checkTokenType(raw json.RawMessage) (warning string, err error) {
 	case kind == "" || strings.EqualFold(kind, "bearer"):
 		return "", nil
 	case word == "mac" || word == "dpop":
-		return "", fmt.Errorf("token_type %s: only bearer tokens can be used", word)
+		return "", fmt.Errorf("token_type %s: only bearer tokens can be used; configure the client at the identity provider to get bearer tokens", word)
 	case slices.Contains(bearerSpellings, word):
 		return warnType, nil
 	}

@@ -155,9 +155,9 @@ func readBackend(c *checker, cfg *Config, section jsonObject, redisBeyondPythonG
 // them key by key.
 var inheritedObjects = []string{"ResilienceConfig", "TokenBudget"}
 
-// fillDefaults writes the schema's defaults into the section, and copies inheritedObjects into each
-// server. If Proxy or the object of the selected backend is missing, it creates that object. It
-// creates none for the other backend.
+// fillDefaults writes the schema's defaults into this product's section of the configuration, and
+// copies inheritedObjects into each server. It creates the Proxy object if that is missing, and
+// likewise the Gossip or Redis object if that backend is selected.
 func fillDefaults(doc *configDocument, sidecar bool) {
 	section := doc.section.values
 	for _, key := range []string{"Proxy", "Redis", "Gossip"} {

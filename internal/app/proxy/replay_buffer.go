@@ -216,7 +216,7 @@ func (b *replayBuffer) readSource(attempt int, p []byte) (n int, err error) {
 	// the process.
 	defer func() {
 		if v := recover(); v != nil {
-			n, err = 0, fmt.Errorf("reading the request body: panic: %s", taskgroup.DescribePanic(v))
+			n, err = 0, fmt.Errorf("internal error while reading the request body; please report this bug: panic: %s", taskgroup.DescribePanic(v))
 		}
 	}()
 	n, err = b.source.Read(p)

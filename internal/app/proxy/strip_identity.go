@@ -44,8 +44,8 @@ var (
 	}
 )
 
-// gatewayHeaders resemble identities, but the callers of a sidecar send them for the archive
-// or for a gateway in front of it.
+// gatewayHeaders are forwarded by a sidecar although they look like a caller's credentials. Its
+// callers send them for the archive, or for a gateway in front of the archive.
 var gatewayHeaders = [...]string{"api-key", "cf-access-client-id", "cf-access-client-secret", "remote-aet"}
 
 // isGatewayHeader reports whether a header is one of gatewayHeaders that may reach the

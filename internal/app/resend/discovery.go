@@ -79,7 +79,7 @@ func (e *Engine) searchForJobs(ctx context.Context, examined map[string]bool) {
 	_ = e.client.get("/jobs", &ids) // Without the list, the events remain.
 	pause := min(searchPauseFactor*time.Since(startedAt), maxSearchPause)
 	e.withLock(func() { e.discovery.restUntil = time.Now().Add(pause) })
-	time.AfterFunc(pause, e.resumeSearch)
+	time.AfterFunc(pause, e.wakeTrackerIfUploadWaits)
 	e.followUnknownJobs(ctx, ids, examined, state.uploadsSince)
 
 	listed := make(map[string]bool, len(ids))
@@ -89,8 +89,8 @@ func (e *Engine) searchForJobs(ctx context.Context, examined map[string]bool) {
 	maps.DeleteFunc(examined, func(id string, _ bool) bool { return !listed[id] })
 }
 
-// resumeSearch wakes the tracker after its pause if an upload has begun waiting meanwhile.
-func (e *Engine) resumeSearch() {
+// wakeTrackerIfUploadWaits wakes the tracker after its pause if an upload has begun waiting meanwhile.
+func (e *Engine) wakeTrackerIfUploadWaits() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.discovery.awaited {

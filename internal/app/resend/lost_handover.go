@@ -14,7 +14,8 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// Lost instances cannot carry a label, and other Orthancs cannot read this one's journal. An
+// A DICOM instance is lost if it was deleted from Orthanc before the archive confirmed it. There is
+// then nothing to put a label on, so only this Orthanc's private journal records the loss. An
 // Orthanc that stops may never return, so it offers its lost groups to the others. It stores them
 // in the metadata of an arbitrary study, the carrier, and marks that study with a label. The first
 // Orthanc that sees the label copies the groups into its own journal and removes the offer.
