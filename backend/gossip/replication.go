@@ -92,6 +92,7 @@ func (g *Gossip) peekPeer(ctx context.Context, m cluster.Member, key string, pur
 	switch {
 	case purpose == peekToAcquire:
 		header.Set(hIntent, "1") // nodes of the released build pass the intent on to others
+		timeout = g.acquirePeekStageTimeout
 	case purpose == peekBeforeRefusal && m.Vouched():
 		timeout = func(cluster.Member) time.Duration { return maxPeekTimeout }
 	}
