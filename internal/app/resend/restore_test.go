@@ -201,8 +201,8 @@ func TestJournal_CostsTheSamePerJobAtTenTimesTheLoad(t *testing.T) {
 		})
 		return writes, bytes
 	}
-	fewWrites, fewBytes := measure(600)
-	writes, bytes := measure(6000)
+	fewWrites, fewBytes := measure(250)
+	writes, bytes := measure(2500) // The suite resend-load measures 20,000 jobs in a real Orthanc.
 	if writes > 2*fewWrites || bytes > 2*fewBytes {
 		t.Errorf("%.1f writes and %.0f bytes per job, up from %.1f and %.0f", writes, bytes, fewWrites, fewBytes)
 	}
