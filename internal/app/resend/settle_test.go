@@ -211,6 +211,24 @@ func TestSettle_ReportsAJobThatOrthancFailsAlthoughAllHasArrived(t *testing.T) {
 	}
 }
 
+// DICOMweb 1.7 does not report a job's server. A job to a server without OAuth can fail while a job
+// to one of our servers succeeds, and its failure must not be reported for our server.
+func TestSettle_DoesNotBlameASuccessfulUploadForAnotherJobsFailure(t *testing.T) {
+	engine := New(Config{})
+	failed, upload := &job{id: "failed", end: endFailed, endedAt: time.Now()}, &jobUploads{to: destination{Server: "pacs"}}
+	s := settlement{Engine: engine, job: failed, evidence: evidence{candidates: []*jobUploads{upload}}}
+
+	engine.jobs["owner"] = &job{id: "owner"}
+	if failure := s.applyUnidentified(); failure != nil || upload.claimed {
+		t.Errorf("while the upload's job is open: %+v", failure)
+	}
+	clear(engine.jobs)
+	engine.recentJobs["owner"] = &job{id: "owner", end: endSucceeded, endedAt: failed.endedAt}
+	if failure := s.applyUnidentified(); failure != nil || upload.claimed {
+		t.Errorf("after the upload's job has succeeded: %+v", failure)
+	}
+}
+
 func TestSettle_ReportsDeletedInstancesAsLostUntilAcknowledged(t *testing.T) {
 	for name, options := range map[string]orthancOptions{"with labels": {workers: 1}, "without": {workers: 1, noLabels: true}} {
 		t.Run(name, func(t *testing.T) {

@@ -14,6 +14,9 @@ func (s *settlement) applyUnidentified() *JobFailure {
 	if len(candidates) == 0 {
 		return nil // The job has probably sent to a server without OAuth.
 	}
+	if j.end == endFailed && s.evidence.failure() == nil && s.hasSimultaneousJob() {
+		return nil // The successful uploads may all belong to other jobs.
+	}
 	// Jobs end in the order of their uploads, give or take half a second.
 	uploads := slices.MinFunc(candidates, func(a, b *jobUploads) int { return a.endedAt.Compare(b.endedAt) })
 	j.uploads, uploads.claimed = uploads, true
@@ -32,4 +35,14 @@ func (s *settlement) applyUnidentified() *JobFailure {
 		failure.Server = uploads.to.Server
 	}
 	return failure
+}
+
+// hasSimultaneousJob reports whether another job is open, or has succeeded at about the same time.
+func (s *settlement) hasSimultaneousJob() bool {
+	for _, other := range s.recentJobs {
+		if other.end == endSucceeded && other.endedAt.After(s.job.endedAt.Add(-jobEndDelay)) {
+			return true
+		}
+	}
+	return len(s.jobs) > 0
 }
