@@ -13,6 +13,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"orthanc-oauth/internal/testkit/freeport"
 )
 
 // recordingProxy sits in front of a node's gossip port. It forwards and records the traffic that
@@ -163,8 +165,10 @@ func TestReplay_OfRecordedGossipHasNoAuthority(t *testing.T) {
 		if i != 0 {
 			return port
 		}
-		p = newRecordingProxy(t, port-15000, port) // below the range of the ports that tests allocate
-		return port - 15000
+		proxyPort, err := freeport.Take()
+		must(t, err)
+		p = newRecordingProxy(t, proxyPort, port)
+		return proxyPort
 	}})
 	tg.warmCaches(t)
 	// Record acquisitions, digests and floors (delete tombstones). They are outdated by the time

@@ -12,6 +12,6 @@ import (
 // openPTY ends the test, because opening a pseudo-terminal is implemented only for Linux.
 func openPTY(t *testing.T) (ours, theirs *os.File) {
 	t.Helper()
-	testenv.Missing(t, "needs the pseudo-terminals of Linux")
+	testenv.SkipOrFail(t, "needs the pseudo-terminals of Linux")
 	return nil, nil
 }
