@@ -115,45 +115,52 @@ func postRequest(route string) instanceRequest[actionResult] {
 	}
 }
 
-// expiryTolerance is the error allowed when comparing expiry times. They are reported in whole
-// seconds, and responses take time to arrive.
-const expiryTolerance = 2 * time.Second
-
 // invalidateRequest returns a request that replaces a server's token on one instance at a time. It
 // skips an instance that already has one of the replacements, so a shared token is replaced only
 // once. Otherwise each instance would replace the token that the previous one had just acquired. The
 // fleet would then use up its token requests, and uploads would fail.
-//
-// A replacement is recognized by its expiry time, which all releases report. A later expiry does not
-// show that a token is newer, because some providers choose each lifetime at random.
 func invalidateRequest(serverRoute string) instanceRequest[actionResult] {
 	var mu sync.Mutex
-	var replacements []time.Time // when each of them expires
+	var replacements []reportedToken
 	return func(c *instanceClient, ctx context.Context, instance string) actionResult {
 		mu.Lock()
 		defer mu.Unlock()
 		if len(replacements) > 0 {
 			current := c.postAction(ctx, instance, serverRoute+"token")
-			isCurrent := func(expiry time.Time) bool { return current.tokenExpiresAt().Sub(expiry).Abs() <= expiryTolerance }
-			if current.OK && slices.ContainsFunc(replacements, isCurrent) {
+			if current.OK && current.Result != nil && slices.ContainsFunc(replacements, tokenOf(current.Result).isSame) {
 				return current
 			}
 		}
 		outcome := c.postAction(ctx, instance, serverRoute+"invalidate")
 		if outcome.OK && outcome.Result != nil {
-			replacements = append(replacements, outcome.tokenExpiresAt())
+			replacements = append(replacements, tokenOf(outcome.Result))
 		}
 		return outcome
 	}
 }
 
-// tokenExpiresAt returns when the reported token expires, or the zero time if the result has no
-// token.
-func (outcome actionResult) tokenExpiresAt() time.Time {
-	if outcome.Result == nil {
-		return time.Time{}
+// reportedToken identifies the token that an instance has reported.
+type reportedToken struct {
+	id        string // empty if the instance runs an older release
+	expiresAt time.Time
+}
+
+func tokenOf(result *admin.TestResult) reportedToken {
+	return reportedToken{id: result.TokenID, expiresAt: time.Now().Add(time.Duration(result.ExpiresIn) * time.Second)}
+}
+
+// expiryTolerance is the error allowed when comparing expiry times. They are reported in whole
+// seconds, and responses take time to arrive.
+const expiryTolerance = 2 * time.Second
+
+// isSame reports whether both are the same token. If an ID is missing, it compares the expiry times.
+// A later expiry does not show that a token is newer, because some providers choose each lifetime
+// at random.
+func (t reportedToken) isSame(other reportedToken) bool {
+	if t.id != "" && other.id != "" {
+		return t.id == other.id
 	}
-	return time.Now().Add(time.Duration(outcome.Result.ExpiresIn) * time.Second)
+	return t.expiresAt.Sub(other.expiresAt).Abs() <= expiryTolerance
 }
 
 // actionResult is the outcome of an action on one instance.

@@ -125,7 +125,8 @@ type TestResult struct {
 	TokenAcquired bool   `json:"token_acquired"`
 	HasToken      bool   `json:"has_token"`
 	Provider      string `json:"provider"`
-	ExpiresIn     int64  `json:"expires_in"` // seconds
+	ExpiresIn     int64  `json:"expires_in"`         // seconds
+	TokenID       string `json:"token_id,omitempty"` // a keyed hash, which is the same on all instances that share the token
 	Note          string `json:"note,omitempty"`
 
 	Summary string             `json:"summary,omitempty"` // covers both the token and the archive

@@ -248,6 +248,7 @@ func (s *serverState) testResult(t tokens.Token) admin.TestResult {
 		HasToken:      t.Valid(),
 		Provider:      s.conf.Provider,
 		ExpiresIn:     int64(time.Until(t.Expiry()) / time.Second),
+		TokenID:       t.ID().String(),
 	}
 }
 
