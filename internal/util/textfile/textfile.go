@@ -68,10 +68,13 @@ func isASCIIText(b byte) bool { return b >= ' ' && b <= '~' || b == '\t' || b ==
 // DecodePEM returns the content of a PEM file as encoding/pem needs it. A bundle is often made by
 // joining files, so its encoding can change, and byte order marks can appear, at any block.
 // encoding/pem would silently skip such blocks. PEM is ASCII, so DecodePEM only has to remove the
-// marks and the zero bytes of UTF-16.
+// marks and the zero bytes of UTF-16. Content without them, such as the system's large CA bundle, is
+// returned without a copy.
 func DecodePEM(content []byte) []byte {
 	for _, unwanted := range []string{bomUTF8, bomUTF16LE, bomUTF16BE, "\x00"} {
-		content = bytes.ReplaceAll(content, []byte(unwanted), nil)
+		if bytes.Contains(content, []byte(unwanted)) {
+			content = bytes.ReplaceAll(content, []byte(unwanted), nil)
+		}
 	}
 	return content
 }

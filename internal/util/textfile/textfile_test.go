@@ -47,3 +47,12 @@ func TestDecodePEM_FindsEveryBlockOfJoinedFiles(t *testing.T) {
 		}
 	})
 }
+
+// Every instance reads the system's CA bundle at its start, and copies of it stay resident until the
+// first garbage collection.
+func TestDecodePEM_DoesNotCopyPlainContent(t *testing.T) {
+	content := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: []byte("content")})
+	if got := DecodePEM(content); len(got) != len(content) || &got[0] != &content[0] {
+		t.Errorf("got a copy: %q", got)
+	}
+}
