@@ -57,6 +57,22 @@ func TestRedis_StatusNamesTheFaultAndWhatToDo(t *testing.T) {
 	w.wantRequests(t, 1)
 }
 
+func TestRedis_InvalidateSaysIfItCannotReachTheOtherInstances(t *testing.T) {
+	t.Parallel()
+	s := redistest.Start(t)
+	w := newTestEnv(t)
+	n, _ := startNode(t, w.configSection(secretFile(t, oldSecret), redisSettings(s, nil)))
+	mustQuery(t, n)
+	name := n.Servers()[0].Name
+	if result, err := n.invalidateToken(t.Context(), name); err != nil || result.Note != "" {
+		t.Errorf("with Redis: %+v, %v", result, err)
+	}
+	s.Kill()
+	if result, err := n.invalidateToken(t.Context(), name); err != nil || !strings.Contains(result.Note, "other instances may still use the old token") {
+		t.Errorf("without Redis: %+v, %v", result, err)
+	}
+}
+
 // A configuration that follows the Python plugin's documentation works, with its spelling of the
 // settings.
 func TestRedis_URLOfTheOldDocuments(t *testing.T) {

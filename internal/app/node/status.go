@@ -234,8 +234,11 @@ func (n *Node) invalidateToken(ctx context.Context, name string) (admin.TestResu
 	}
 	t, repeated, err := s.source.Invalidate(ctx)
 	result := s.testResult(t)
-	if repeated {
+	switch shared, _ := s.sharingStatus(); {
+	case repeated:
 		result.Note = "the identity provider issued the same token again; to get a different token, revoke this one at the identity provider"
+	case shared && n.backend.status().State != "ok":
+		result.Note = "this instance cannot share tokens at the moment, so other instances may still use the old token; invalidate it on each instance"
 	}
 	return result, err
 }
