@@ -31,8 +31,9 @@ The columns are:
               unhealthy, or idle (the plugin is not configured or is turned off)
   BACKEND     how the instance shares tokens: gossip, redis or memory (not at all)
   MEMBERS     the number of instances that it is connected to by gossip, including itself
-  TOKEN       how long the token is valid, "not asked for yet" until the first transfer, or
-              "none" with an error code; "orthanc-oauth servers" explains the error
+  TOKEN       how long the token is valid; "not asked for yet" until the first transfer;
+              "none until next use" if the token has expired or was deleted since the last
+              one; or "none" with an error code, which "orthanc-oauth servers" explains
   SOURCE      where the instance got the token: idp (from the identity provider), peer,
               redis or local (its own cache)
   ARCHIVE     the archive's recent responses: ok, refuses, unreachable or unknown
@@ -122,6 +123,8 @@ func tokenState(s admin.ServerStatus) string {
 		return "valid for " + (time.Duration(s.ExpiresIn) * time.Second).String()
 	case s.LastErrorCode != "":
 		return "none: " + s.LastErrorCode
+	case s.HasCachedToken || s.LastSuccess != "":
+		return "none until next use"
 	}
 	return "not asked for yet"
 }

@@ -77,3 +77,21 @@ func TestStatus_ReportsNoSharingForAnIsolatedInstance(t *testing.T) {
 		t.Errorf("two that share: %q", notes)
 	}
 }
+
+// The troubleshooting guide reads "not asked for yet" as a sign that requests go to another server.
+func TestTokenState_TellsAnUnusedServerFromAnIdleOne(t *testing.T) {
+	for _, c := range []struct {
+		status admin.ServerStatus
+		want   string
+	}{
+		{admin.ServerStatus{}, "not asked for yet"},
+		{admin.ServerStatus{HasCachedToken: true}, "none until next use"},
+		{admin.ServerStatus{LastSuccess: "2026-01-01T00:00:00Z"}, "none until next use"},
+		{admin.ServerStatus{HasCachedToken: true, LastErrorCode: "AUTH-003"}, "none: AUTH-003"},
+		{admin.ServerStatus{HasCachedToken: true, TokenValid: true, ExpiresIn: 90}, "valid for 1m30s"},
+	} {
+		if got := tokenState(c.status); got != c.want {
+			t.Errorf("%+v: got %q, want %q", c.status, got, c.want)
+		}
+	}
+}
