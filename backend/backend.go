@@ -378,7 +378,7 @@ func (r *Refusal) Error() string {
 	}
 	switch {
 	case r.probing:
-		msg += fmt.Sprintf("; retrying at least every %v", maxProbeInterval)
+		msg += "; retrying automatically"
 	case r.RetryAfter > 0:
 		msg += fmt.Sprintf("; next attempt in %v", r.RetryAfter.Round(time.Millisecond))
 	}

@@ -19,7 +19,7 @@ func TestReachability_ErrorNamesTheProbeInterval(t *testing.T) {
 		w := NewWays(group, func(string) {})
 		refused := errors.New("connection refused")
 		w.Ended("key", &Refusal{Code: "NET-002", Reach: Unreachable, Err: refused, Probe: func(context.Context) error { return refused }})
-		if got := w.Lost("key").Error(); !strings.HasSuffix(got, "connection refused; retrying at least every 30s") {
+		if got := w.Lost("key").Error(); !strings.HasSuffix(got, "connection refused; retrying automatically") {
 			t.Error(got)
 		}
 		_ = group.Close(t.Context())
