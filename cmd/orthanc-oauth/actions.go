@@ -32,8 +32,11 @@ nothing in the archive.`, "Test whether an archive accepts the token", "0 if the
 
 func newInvalidateCommand() *cobra.Command {
 	return newServerActionCommand("invalidate", `Invalidate deletes the token of a server and requests a new one. If several instances share
-the token, it is replaced only once. The archive still accepts the old token until it
-expires; to prevent that, revoke it at the identity provider.`, "Replace the token of one server", "0 if every instance has a new token, otherwise 1.")
+the token, it is replaced only once. The old token is deleted even if the request fails, and
+transfers then fail until the identity provider issues a new token.
+
+The archive still accepts the old token until it expires; to prevent that, revoke it at the
+identity provider.`, "Replace the token of one server", "0 if every instance has a new token, otherwise 1.")
 }
 
 // requireServerArg validates the arguments of a command that needs a server name.
