@@ -33,7 +33,7 @@ const (
 	colLimitedMedian   = "Median wait (s)"
 	colLimitedLongest  = "Longest wait (s)"
 	colLimitedFailures = "Failed queries"
-	colLimitedAlarms   = "False reports of a failed Redis or peer"
+	colLimitedAlarms   = "Log lines that wrongly blame Redis or a peer"
 )
 
 const (
@@ -65,8 +65,8 @@ func benchCPULimit(t *testing.T) *reportSection {
 		title:    "Start under a CPU limit",
 		programs: []string{redisVersion(t)},
 		columns:  []string{colLimitedTokens, colLimitedMedian, colLimitedLongest, colLimitedFailures, colLimitedAlarms},
-		about: fmt.Sprintf("Each starting sidecar has %d clients and runs in a cgroup with a CPU limit of 100m. "+
-			"As soon as it listens, it gets one query for each client, in random order. "+
+		about: fmt.Sprintf("Each starting sidecar has %d OAuth2 clients and runs in a cgroup with a CPU limit of 100m. "+
+			"As soon as it listens, it gets one query for each client, in random order. The queries spend nearly all of their wait on the derivation of keys. "+
 			"The instances of a warm fleet have no limit and hold all tokens. The released build `%s` runs at the same time, and each figure is from one run.", limitedClients, limitedRelease),
 	}
 	for _, scenario := range []cpuLimitScenario{

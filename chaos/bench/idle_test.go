@@ -17,7 +17,7 @@ func benchStartup(t *testing.T) *reportSection {
 	usersLine(t) // compute the hash now, so that it is not measured
 	out := &reportSection{
 		title: "Start a sidecar", columns: []string{live},
-		about: "The time runs from the start of the process to the first response of its `live` route. Each configured server has its own client at the identity provider.",
+		about: "The time runs from the start of the process to the first response of its `live` route. Each configured server has its own OAuth2 client. The cache backend is `memory`, which derives no keys.",
 	}
 	for _, n := range []int{1, maxClients} {
 		servers, turns := env.serversWithOwnClients(t, "https://archive.example", n), 0

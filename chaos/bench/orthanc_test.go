@@ -50,7 +50,7 @@ func benchThroughOrthanc(t *testing.T) *reportSection {
 		turn := func(server string) func(*testing.T) measurements {
 			return func(t *testing.T) measurements { return measureOrthancQueries(t, o, server, callers) }
 		}
-		c := &benchComparison{name: pluralize(callers, "client")}
+		c := &benchComparison{name: pluralize(callers, "connection")}
 		c.candidates = []benchCandidate{{kindPlugin, turn("pacs")}, {kindPlainOrthanc, turn("plain")}}
 		c.runRounds(t, roundCount())
 		c.computeRatios(colRequestRate)

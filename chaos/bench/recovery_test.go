@@ -27,7 +27,7 @@ import (
 const (
 	colMedianRecovery  = "Median wait (s)"
 	colLongestRecovery = "Longest wait (s)"
-	colOutageRequests  = "Most token requests for a key in a minute"
+	colOutageRequests  = "Most requests for one token in a minute"
 )
 
 const (
@@ -114,13 +114,15 @@ func benchRecovery(t *testing.T) *reportSection {
 	section := &reportSection{
 		title: "Recovery after an outage of the identity provider", wide: true, programs: []string{redisVersion(t)},
 		columns: []string{colMedianRecovery, colLongestRecovery, colOutageRequests},
-		about: fmt.Sprintf("The time from the end of an outage to the first successful query, for %s whose tokens had expired. "+
+		about: fmt.Sprintf("The wait is the time from the end of an outage to the first successful query. "+
 			"The provider responds with 503, or refuses connections and so sees no requests. "+
-			"Each key is used once a second, on each sidecar of a fleet in turn. "+
+			"Each outage affects %s, which have expired before it begins; the median and the maximum are over these tokens. "+
+			"For each token, the fleet gets one query per second, and its sidecars take turns in receiving it. "+
 			"Gossip and Redis fleets have %d sidecars, and the memory backend has one. "+
-			"x/oauth2 is one client that only requests a token. "+
-			"Released and mixed fleets have %d sidecars and %d keys; half of a mixed fleet runs released builds.",
-			pluralize(plan.keys, "key"), plan.nodes, releasedNodes, releasedKeys),
+			"x/oauth2 is a single program that requests the token once a second. "+
+			"The rows for a release or a mixed fleet are for only %d sidecars and %d tokens. "+
+			"In a mixed fleet, half of the sidecars run the current build, and each earlier release runs on one.",
+			pluralize(plan.keys, "token"), plan.nodes, releasedNodes, releasedKeys),
 	}
 	for i, outage := range plan.outages {
 		comparison := &benchComparison{name: outage.name}

@@ -108,7 +108,7 @@ func benchSmallRequests(t *testing.T) *reportSection {
 		if *sliceFlag && callers != 8 {
 			continue // only the variant with 8 callers has a hard goal
 		}
-		c := &benchComparison{name: pluralize(callers, "client"), goals: []benchGoal{
+		c := &benchComparison{name: pluralize(callers, "connection"), goals: []benchGoal{
 			{candidate: largeBuffersNginx, column: colRatio, atLeast: 0.65},
 			{candidate: product, column: colAllocations, atMost: maxAllocsPerRequest, hard: callers == 8}, // with 64 callers, opening the connections adds allocations
 			{candidate: product, column: colMemory, atMost: 32},

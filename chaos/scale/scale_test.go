@@ -153,7 +153,7 @@ func (m *fleetMeasurement) measurePropagation() {
 		e, err := n.member.Get(context.Background(), source.Key())
 		return err == nil && e.ID == fresh.ID()
 	})
-	m.record("a newer token: all have it after, s", took.Seconds())
+	m.record("a newer token: all have it after, ms", took.Seconds()*1000)
 	m.record("a newer token: sent by a node, bytes", float64(m.sent.totalBytes()-sent)/float64(len(m.nodes)))
 }
 

@@ -82,7 +82,6 @@ var briefRows = []struct{ name, suffix string }{
 	{"Token requests per token lifetime", "acquisitions a token"},
 	{"Requests that waited for a renewal", "uses that waited for a token"},
 	{"Added wait for the first token (ms)", "cold: last served after the provider's 100 ms, ms"},
-	{"Time until all have a replacement token (s)", "a newer token: all have it after, s"},
 	{"Time until all have a replacement token (ms)", "a newer token: all have it after, ms"},
 	{"Traffic per instance (bytes per second)", "later: sent by a node, bytes/s"},
 	{"Traffic per instance while 10% restart (bytes per second)", "a node in ten restarts: sent by a node, bytes/s"},
