@@ -11,7 +11,6 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -28,15 +27,6 @@ func newTestCommand() *cobra.Command {
 	return newServerActionCommand("test", `Test checks that each instance can use a server. The instance requests a token if it has
 none, and uses it to search the archive for a study that does not exist. The test changes
 nothing in the archive.`, "Test whether an archive accepts the token", "0 if the archive accepts the token on every instance, otherwise 1.")
-}
-
-func newInvalidateCommand() *cobra.Command {
-	return newServerActionCommand("invalidate", `Invalidate deletes the token of a server and requests a new one. If several instances share
-the token, it is replaced only once. The old token is deleted even if the request fails, and
-transfers then fail until the identity provider issues a new token.
-
-The archive still accepts the old token until it expires; to prevent that, revoke it at the
-identity provider.`, "Replace the token of one server", "0 if every instance has a new token, otherwise 1.")
 }
 
 // requireServerArg validates the arguments of a command that needs a server name.
@@ -101,7 +91,7 @@ func serverActionRequest(name, action string) instanceRequest[actionResult] {
 	}
 	route := "servers/" + url.PathEscape(name) + "/"
 	if action == "invalidate" {
-		return invalidateRequest(route)
+		return invalidateRequest(name, route)
 	}
 	return postRequest(route + action)
 }
@@ -116,54 +106,6 @@ func postRequest(route string) instanceRequest[actionResult] {
 	return func(c *instanceClient, ctx context.Context, instance string) actionResult {
 		return c.postAction(ctx, instance, route)
 	}
-}
-
-// invalidateRequest returns a request that replaces a server's token on one instance at a time. It
-// skips an instance that already has one of the replacements, so a shared token is replaced only
-// once. Otherwise each instance would replace the token that the previous one had just acquired. The
-// fleet would then use up its token requests, and uploads would fail.
-func invalidateRequest(serverRoute string) instanceRequest[actionResult] {
-	var mu sync.Mutex
-	var replacements []reportedToken
-	return func(c *instanceClient, ctx context.Context, instance string) actionResult {
-		mu.Lock()
-		defer mu.Unlock()
-		if len(replacements) > 0 {
-			current := c.postAction(ctx, instance, serverRoute+"token")
-			if current.OK && current.Result != nil && slices.ContainsFunc(replacements, tokenOf(current.Result).isSame) {
-				return current
-			}
-		}
-		outcome := c.postAction(ctx, instance, serverRoute+"invalidate")
-		if outcome.OK && outcome.Result != nil {
-			replacements = append(replacements, tokenOf(outcome.Result))
-		}
-		return outcome
-	}
-}
-
-// reportedToken identifies the token that an instance has reported.
-type reportedToken struct {
-	id        string // empty if the instance runs an older release
-	expiresAt time.Time
-}
-
-func tokenOf(result *admin.TestResult) reportedToken {
-	return reportedToken{id: result.TokenID, expiresAt: time.Now().Add(time.Duration(result.ExpiresIn) * time.Second)}
-}
-
-// expiryTolerance is the error allowed when comparing expiry times. They are reported in whole
-// seconds, and responses take time to arrive.
-const expiryTolerance = 2 * time.Second
-
-// isSame reports whether both are the same token. If an ID is missing, it compares the expiry times.
-// A later expiry does not show that a token is newer, because some providers choose each lifetime
-// at random.
-func (t reportedToken) isSame(other reportedToken) bool {
-	if t.id != "" && other.id != "" {
-		return t.id == other.id
-	}
-	return t.expiresAt.Sub(other.expiresAt).Abs() <= expiryTolerance
 }
 
 // actionResult is the outcome of an action on one instance.

@@ -238,7 +238,7 @@ func (n *Node) invalidateToken(ctx context.Context, name string) (admin.TestResu
 	case repeated:
 		result.Note = "the identity provider issued the same token again; to get a different token, revoke this one at the identity provider"
 	case shared && n.backend.status().State != "ok":
-		result.Note = "this instance cannot share tokens at the moment, so other instances may still use the old token; invalidate it on each instance"
+		result.Note = "this instance cannot share tokens at the moment, so other instances may still use the old token unless you invalidate it there too"
 	}
 	return result, err
 }
