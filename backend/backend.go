@@ -378,7 +378,7 @@ func (r *Refusal) Error() string {
 	}
 	switch {
 	case r.probing:
-		msg += "; retrying automatically"
+		msg += fmt.Sprintf("; retrying about every %v while requests have no token, otherwise at least every %v", outageRetryInterval.Round(time.Second), maxProbeInterval)
 	case r.RetryAfter > 0:
 		msg += fmt.Sprintf("; next attempt in %v", r.RetryAfter.Round(time.Millisecond))
 	}

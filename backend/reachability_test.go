@@ -19,7 +19,7 @@ func TestReachability_ErrorNamesTheProbeInterval(t *testing.T) {
 		w := NewWays(group, func(string) {})
 		refused := errors.New("connection refused")
 		w.Ended("key", &Refusal{Code: "NET-002", Reach: Unreachable, Err: refused, Probe: func(context.Context) error { return refused }})
-		if got := w.Lost("key").Error(); !strings.HasSuffix(got, "connection refused; retrying automatically") {
+		if got := w.Lost("key").Error(); !strings.HasSuffix(got, "connection refused; retrying about every 5s while requests have no token, otherwise at least every 30s") {
 			t.Error(got)
 		}
 		_ = group.Close(t.Context())
