@@ -32,7 +32,7 @@ func TestInvalidate_ReplacesTheTokenOfEachInstanceThatDoesNotShare(t *testing.T)
 	}
 }
 
-// fakeToken is what a fake instance reports about its token.
+// fakeToken holds the token fields of a fake instance's responses.
 type fakeToken struct {
 	id, keyPrefix string // version 1.0.0 reports no ID
 	generation    uint64
