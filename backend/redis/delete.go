@@ -12,16 +12,18 @@ import (
 )
 
 // Delete implements backend.Backend. It returns an error if the delete did not reach Redis. The
-// floor (delete tombstone) then applies on this node at once, and on all nodes as soon as this node
-// reaches Redis again.
+// delete then applies on this node at once, and on all nodes as soon as this node reaches Redis again.
 func (r *Redis) Delete(ctx context.Context, key string) (existed bool, err error) {
 	if err := r.ensureRunning(ctx); err != nil {
 		return false, err
 	}
-	held := r.local.Delete(key)
+	deletedAt, held := r.clock.Now(), r.local.Delete(key)
 	reply, err := r.runScript(ctx, key, deleteScript, []string{suffixValue, suffixFloor, suffixBackoff},
 		floorText(r.local.Floor(key).Gen), backend.MaxTTL.Milliseconds(), r.channelName(), r.changeMessage(key), genText(r.local.MaxCredible(key)))
 	if err != nil {
+		// The local floor (delete tombstone) may be below the entry in Redis, for example if this
+		// node has restarted during the outage. So the next read deletes that entry by its age.
+		r.pendingDeletes.Store(key, deletedAt)
 		return held, fmt.Errorf("cannot delete the token in Redis: %w", err)
 	}
 	if fields, _ := reply.([]any); len(fields) == 2 {

@@ -164,6 +164,86 @@ func TestDelete_WithoutRedisHoldsHereAndReachesAllOnceItIsBack(t *testing.T) {
 	p.wantCalls(t, 1)
 }
 
+// A has restarted while it cannot reach Redis, so it counts generations from 1 and its floor is below
+// the stored entry. The delete must still cover that entry, or A would prefer it to its own token.
+func TestDelete_WithoutRedisCoversAnEntryThatTheNodeHasNeverSeen(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		acquiresBefore, acquiresAfter bool
+		remove                        func(a *redis.Redis) error
+	}{
+		"delete between two acquisitions": {true, true, deleteKey},
+		"delete before an acquisition":    {false, true, deleteKey},
+		"delete on an idle node":          {false, false, deleteKey},
+		"clear":                           {true, true, func(a *redis.Redis) error { return a.Clear(context.Background()) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, p := redistest.Start(t), &fakeProvider{}
+			b := newMember(t, configFor(s))
+			knownFloor := watchFloor(b)
+			var old backend.Entry
+			for range 4 {
+				old = mustFill(t, b, old.Stamp, p.fill)
+			}
+			time.Sleep(10 * time.Millisecond) // ages are stored in whole milliseconds
+
+			a, wire := newCutOffMember(t, s)
+			if c.acquiresBefore {
+				mustFill(t, a, backend.Stamp{}, p.fill)
+			}
+			if c.remove(a) == nil {
+				t.Fatal("no error without Redis")
+			}
+			if c.acquiresAfter {
+				mustFill(t, a, backend.Stamp{}, p.fill)
+			}
+			wire.reconnect()
+			eventually(t, func() error { return errorUnless(knownFloor() >= old.Gen, "b has not learned of the delete") })
+			replacement := mustFill(t, b, backend.Stamp{}, p.fill)
+			if e := mustFill(t, a, backend.Stamp{}, p.fill); e.ID == old.ID || replacement.ID == old.ID {
+				t.Errorf("a serves %v and b serves %v, after the delete of %v", e.Stamp, replacement.Stamp, old.Stamp)
+			}
+			if ttl, _ := strconv.Atoi(s.Do("TTL", floorKey())); time.Duration(ttl)*time.Second < backend.MaxTTL-time.Hour {
+				t.Errorf("the floor expires in %d s", ttl)
+			}
+		})
+	}
+}
+
+func TestDelete_WithoutRedisKeepsATokenThatWasRequestedLater(t *testing.T) {
+	t.Parallel()
+	s, p := redistest.Start(t), &fakeProvider{}
+	a, wire := newCutOffMember(t, s)
+	if deleteKey(a) == nil {
+		t.Fatal("no error without Redis")
+	}
+	later := mustFill(t, newMember(t, configFor(s)), backend.Stamp{}, p.fill)
+	// The age is derived from the remaining lifetime. With a minute more, the result does not depend
+	// on how long a command takes to reach Redis.
+	s.Do("PEXPIRE", valueKey(), strconv.FormatInt((later.TTL+time.Minute).Milliseconds(), 10))
+	wire.reconnect()
+	eventually(t, func() error {
+		e, err := a.Get(t.Context(), key)
+		return errorUnless(err == nil && e.Stamp == later.Stamp, fmt.Sprintf("a serves %v (%v), want %v", e.Stamp, err, later.Stamp))
+	})
+	p.wantCalls(t, 1)
+}
+
+func deleteKey(m *redis.Redis) error {
+	_, err := m.Delete(context.Background(), key)
+	return err
+}
+
+// newCutOffMember returns a node that has never reached Redis, and its link to Redis.
+func newCutOffMember(t *testing.T, s *redistest.Server) (*redis.Redis, *cuttableLink) {
+	t.Helper()
+	wire, cfg := new(cuttableLink), configFor(s)
+	wire.disconnect()
+	cfg.Options.Dial = wire.dial
+	return newMember(t, cfg), wire
+}
+
 // Redis has lost the entry that is to be cleared. Without a floor, the nodes that hold it would
 // write it back.
 func TestClear_DeletesEntriesThatRedisHasLost(t *testing.T) {

@@ -3,6 +3,7 @@ package redis
 import (
 	"context"
 	"fmt"
+	"strconv"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -52,25 +53,34 @@ type unusableValue struct {
 
 // readAndLock reads the state of key. If nonce is not empty and the stored value is unusable, it
 // also tries to take the lock. It sends this node's floor (delete tombstone) along, in case Redis
-// has lost it.
+// has lost it, and completes a pending delete.
 func (r *Redis) readAndLock(ctx context.Context, key string, unusable unusableValue, nonce string) (keySnapshot, error) {
 	floor, rejection, rejectedID := r.local.Floor(key), backend.Rejection{Accepted: true}, ""
 	if unusable.want.Refused != nil {
 		rejection, rejectedID = *unusable.want.Refused, unusable.want.Stale.ID.String()
 	}
 	cooldownKeys := rejection.PaceKeys()
-	sent := r.clock.Now()
+	deletedAt, deletePending := r.pendingDeletes.Load(key)
+	sent, sinceDelete := r.clock.Now(), ""
+	if deletePending {
+		sinceDelete = strconv.FormatInt((sent - deletedAt.(time.Duration)).Milliseconds(), 10)
+	}
 	reply, err := r.runScript(ctx, key, readAndLockScript,
 		[]string{suffixValue, suffixBackoff, suffixLock, suffixFloor, cooldownSuffix(cooldownKeys[0]), cooldownSuffix(cooldownKeys[len(cooldownKeys)-1])},
 		stampText(unusable.stamp), nonce, lockTTL.Milliseconds(), maxRawSize, unusable.foreignPrefix,
 		floorText(floor.Gen), max(1, floor.TTL.Milliseconds()),
 		rejectedID, rejection.Due, rejection.Confirmed, backend.PaceMargin.Milliseconds(),
-		r.channelName(), r.changeMessage(key), genText(r.local.MaxCredible(key)), unusable.hint)
+		r.channelName(), r.changeMessage(key), genText(r.local.MaxCredible(key)), unusable.hint,
+		sinceDelete, backend.MaxTTL.Milliseconds())
 	if err != nil {
 		return keySnapshot{}, err
 	}
 	fields, _ := reply.([]any)
-	return r.parseSnapshot(key, fields, r.clock.Now()-sent)
+	snapshot, err := r.parseSnapshot(key, fields, r.clock.Now()-sent)
+	if deletePending && err == nil {
+		r.pendingDeletes.CompareAndDelete(key, deletedAt) // The local floor now covers the deleted entry.
+	}
+	return snapshot, err
 }
 
 // parseSnapshot parses the reply of readAndLockScript, and merges its floor and entry into the

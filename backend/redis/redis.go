@@ -50,6 +50,7 @@ type Redis struct {
 	clock            *backend.Clock
 	local            *backend.Store
 	pendingCooldowns *sync.Map                           // key -> pendingCooldown
+	pendingDeletes   *sync.Map                           // key -> time of the last delete that did not reach Redis, until the key is read
 	configuredKeys   atomic.Pointer[map[string]bool]     // keys that this node is configured for
 	creds            atomic.Pointer[backend.Credentials] // nil until Serve
 
@@ -87,7 +88,7 @@ func New(cfg Config) (*Redis, error) {
 	}
 	r := &Redis{
 		health: health, timeout: max(opts.ReadTimeout, opts.DialTimeout), stalls: opts.stalls, prefix: cfg.Prefix, selfID: backend.NewID().String(),
-		clock: cfg.Clock, local: backend.NewStore(cfg.Clock), pendingCooldowns: new(sync.Map),
+		clock: cfg.Clock, local: backend.NewStore(cfg.Clock), pendingCooldowns: new(sync.Map), pendingDeletes: new(sync.Map),
 		flights: backend.NewFlights(), wakeups: new(sync.Map),
 		tasks: taskgroup.New(cfg.Log), readQueue: new(sync.Map), readSignal: make(chan struct{}, 1),
 	}

@@ -42,7 +42,9 @@ func newScript(source string) lazyScript {
 // not the value that the caller found to be foreign. The script is atomic, so the read is also the
 // double check after locking, in one round trip.
 //
-// It raises the stored floor to the caller's and publishes that, because Redis may have lost it.
+// It raises the stored floor to the caller's and publishes that, because Redis may have lost it. If
+// the caller has a pending delete, the floor also covers a value that was requested before that
+// delete, or whose age is unknown.
 //
 // A rejection report does not get the lock during its cooldown (see backend.PaceKey). The cooldown
 // does not apply if no token is stored, or if the rejected token was requested before the last
@@ -68,6 +70,8 @@ func newScript(source string) lazyScript {
 //	13 change message
 //	14 maxGen
 //	15 rejection hint, or ""
+//	16 time since the caller's pending delete, or ""
+//	17 backend.MaxTTL
 //
 // It returns the value and its TTL, the refusal and its TTL (only if the value is not usable), the
 // lock result, the lock error, Redis's time, the floor and its TTL, and the remaining cooldown. The
@@ -80,13 +84,18 @@ func newScript(source string) lazyScript {
 var readAndLockScript = newScript(luaHelpers + `
 local t = redis.call('TIME')
 local now = t[1] * 1000 + math.floor(t[2] / 1000)
-local floor, fttl = floorOf(KEYS[4], ARGV[14])
-if ARGV[6] > floor then
-  floor, fttl = ARGV[6], math.max(fttl, ARGV[7])
-  if not redis.pcall('SET', KEYS[4], floor, 'PX', fttl).err then redis.pcall('PUBLISH', ARGV[12], ARGV[13]) end
-end
 local value, pttl = read(KEYS[1], tonumber(ARGV[4]))
 local ours = string.sub(value, 1, 4) == 'oo1 '
+local callerFloor, callerTTL = ARGV[6], ARGV[7]
+if ours and ARGV[16] ~= '' and (ageOf(value, pttl) or math.huge) > tonumber(ARGV[16]) then
+  local gen = genOf(string.sub(value, 5, 20), ARGV[14])
+  if gen > callerFloor then callerFloor, callerTTL = gen, ARGV[17] end
+end
+local floor, fttl = floorOf(KEYS[4], ARGV[14])
+if callerFloor > floor then
+  floor, fttl = callerFloor, math.max(fttl, callerTTL)
+  if not redis.pcall('SET', KEYS[4], floor, 'PX', fttl).err then redis.pcall('PUBLISH', ARGV[12], ARGV[13]) end
+end
 if ours and string.sub(value, 5, 20) <= floor then
   redis.pcall('DEL', KEYS[1])
   value, pttl, ours = '', 0, false
@@ -97,10 +106,7 @@ local newer = ours and string.sub(value, 5, 53) > ARGV[1] and string.sub(value, 
 if not newer then refusal, rttl = read(KEYS[2], 256) end
 if ARGV[2] ~= '' and ARGV[8] ~= '' and not newer then
   local asked = now
-  if string.sub(value, 5, 53) == ARGV[1] then
-    local px, age = string.match(value, '^[^\n]* px=(%d+)'), string.match(value, '^[^\n]* age=(%d+)')
-    if px and age then asked = now - (age + px - pttl) end
-  end
+  if string.sub(value, 5, 53) == ARGV[1] then asked = now - (ageOf(value, pttl) or 0) end
   for i = 5, 6 do
     local at, pause, gen = paceOf(KEYS[i])
     at = math.min(at, now)
@@ -254,6 +260,11 @@ end
 local function genOf(v, reach)
   if string.len(v) == 16 and string.match(v, '^[0-9a-f]+$') and v <= reach then return v end
   return ''
+end
+local function ageOf(value, pttl)
+  local px, age = string.match(value, '^[^\n]* px=(%d+)'), string.match(value, '^[^\n]* age=(%d+)')
+  if px and age then return age + px - pttl end
+  return nil
 end
 local function floorOf(key, reach)
   local v, pttl = read(key, 16)

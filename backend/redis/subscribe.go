@@ -52,9 +52,13 @@ func (r *Redis) queueReads(keys ...string) {
 	notifyNonBlocking(r.readSignal)
 }
 
-// queueReadsOfSeenKeys schedules a read of every key for which this node has seen a generation.
+// queueReadsOfSeenKeys schedules a read of every key for which this node has seen a generation, or
+// has a pending delete.
 func (r *Redis) queueReadsOfSeenKeys() {
-	r.queueReads(slices.DeleteFunc(r.configuredAndHeldKeys(), func(key string) bool { return r.local.Highest(key) == 0 })...)
+	r.queueReads(slices.DeleteFunc(r.configuredAndHeldKeys(), func(key string) bool {
+		_, deletePending := r.pendingDeletes.Load(key)
+		return r.local.Highest(key) == 0 && !deletePending
+	})...)
 }
 
 // runReader performs the queued reads, which fetch other nodes' changes and write back data that
