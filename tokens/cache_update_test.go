@@ -257,6 +257,34 @@ func TestInvalidate_ReportsARepeatedToken(t *testing.T) {
 	})
 }
 
+// The first attempt deletes the token and fails, so the second has no cached token to compare with.
+func TestInvalidateAndRenew_ReportARepeatedTokenAfterAFailedAttempt(t *testing.T) {
+	for name, replace := range map[string]func(*Source, context.Context) (Token, bool, error){
+		"Invalidate": (*Source).Invalidate,
+		"Renew":      (*Source).Renew,
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				grantSame := func(int) (provider.Response, error) { return grantResponse("same", time.Hour) }
+				p := &fakeProvider{respond: grantSame}
+				peer, proc := newProcessPair(t, p, p)
+				peer.expectToken("same")
+				p.respond = func(int) (provider.Response, error) {
+					return refusalResponse(provider.Error{Code: provider.CodeUnavailable})
+				}
+				if _, _, err := proc.source.Invalidate(t.Context()); err == nil {
+					t.Fatal("no error")
+				}
+				time.Sleep(2 * time.Minute)
+				p.respond = grantSame
+				if tok, repeated, err := replace(proc.source, t.Context()); err != nil || !repeated || tok.Reveal() != "same" {
+					t.Errorf("got %q, repeated %v, %v", tok.Reveal(), repeated, err)
+				}
+			})
+		})
+	}
+}
+
 func TestInvalidate_WithoutATokenIsNoRepetition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		proc := newTestProcess(t, newFakeProvider(time.Hour))

@@ -26,7 +26,7 @@ func (s *Source) Renew(ctx context.Context) (t Token, repeated bool, err error) 
 	g, err := s.obtainToken(ctx, old.g, operatorWant)
 	switch {
 	case err == nil:
-		return Token{g}, g.stamp.ID == old.ID(), nil
+		return Token{g}, g.stamp.ID == old.ID() || g.repeated, nil
 	case ctx.Err() != nil:
 		return Token{}, false, newError(s.name, err)
 	case !s.Held().Valid():

@@ -118,6 +118,9 @@ func (s *Source) Invalidate(ctx context.Context) (t Token, repeated bool, err er
 	// token.
 	m.applyChange(c.key, backend.Change{Floor: before.Gen})
 	requestid.Logger(ctx, m.log).Info("token deleted on request", "event", "token_invalidated", "server", s.name, "key", shortKey(c.key))
-	t, err = s.awaitToken(ctx, operatorWant)
-	return t, err == nil && t.ID() == before.ID, err
+	if t, err = s.awaitToken(ctx, operatorWant); err != nil {
+		return t, false, err
+	}
+	// If an earlier attempt deleted the token and then failed, there is no token to compare with.
+	return t, t.ID() == before.ID || t.g.repeated, nil
 }

@@ -26,6 +26,7 @@ type grantedToken struct {
 	refreshAt   time.Duration // the token is renewed from then on
 	usableUntil time.Duration // the token is not handed out from then on
 	assumed     bool
+	repeated    bool             // the node that requested the token had seen it before
 	acceptance  *acceptanceState // shared by all copies of the same token
 }
 
