@@ -234,12 +234,15 @@ func (n *Node) invalidateToken(ctx context.Context, name string) (admin.TestResu
 	}
 	t, repeated, err := s.source.Invalidate(ctx)
 	result := s.testResult(t)
-	switch shared, _ := s.sharingStatus(); {
-	case repeated:
-		result.Note = "the identity provider issued the same token again; to get a different token, revoke this one at the identity provider"
-	case shared && n.backend.status().State != "ok":
-		result.Note = "this instance cannot share tokens at the moment, so other instances may still use the old token unless you invalidate it there too"
+	var notes []string
+	if repeated {
+		notes = append(notes, "the identity provider issued the same token again; to get a different token, revoke this one at the identity provider")
 	}
+	if shared, _ := s.sharingStatus(); shared && n.backend.status().State != "ok" {
+		notes = append(notes, "this instance cannot share tokens at the moment, so other instances may still use the old token, and it can return to this one; "+
+			"invalidate it on all instances, and again once sharing works")
+	}
+	result.Note = strings.Join(notes, "; ")
 	return result, err
 }
 
