@@ -21,9 +21,12 @@ func (r *Redis) Delete(ctx context.Context, key string) (existed bool, err error
 	reply, err := r.runScript(ctx, key, deleteScript, []string{suffixValue, suffixFloor, suffixBackoff},
 		floorText(r.local.Floor(key).Gen), backend.MaxTTL.Milliseconds(), r.channelName(), r.changeMessage(key), genText(r.local.MaxCredible(key)))
 	if err != nil {
-		// The local floor (delete tombstone) may be below the entry in Redis, for example if this
-		// node has restarted during the outage. So the next read deletes that entry by its age.
-		r.pendingDeletes.Store(key, deletedAt)
+		// A node that has started during the outage counts generations from 1, so its floor (delete
+		// tombstone) may be below the entry in Redis. Its first read then deletes that entry. Other
+		// nodes must not do that, because the entry may already be the replacement.
+		if _, read := r.keysRead.Load(key); !read {
+			r.pendingDeletes.Store(key, deletedAt)
+		}
 		return held, fmt.Errorf("cannot delete the token in Redis: %w", err)
 	}
 	if fields, _ := reply.([]any); len(fields) == 2 {

@@ -186,7 +186,7 @@ func TestDelete_WithoutRedisCoversAnEntryThatTheNodeHasNeverSeen(t *testing.T) {
 			for range 4 {
 				old = mustFill(t, b, old.Stamp, p.fill)
 			}
-			time.Sleep(10 * time.Millisecond) // ages are stored in whole milliseconds
+			time.Sleep(10 * time.Millisecond) // Redis counts whole milliseconds
 
 			a, wire := newCutOffMember(t, s)
 			if c.acquiresBefore {
@@ -211,23 +211,49 @@ func TestDelete_WithoutRedisCoversAnEntryThatTheNodeHasNeverSeen(t *testing.T) {
 	}
 }
 
-func TestDelete_WithoutRedisKeepsATokenThatWasRequestedLater(t *testing.T) {
+// The replacement must survive, because the provider may be down when the node reconnects.
+func TestDelete_WithoutRedisKeepsAReplacementThatIsStoredLater(t *testing.T) {
 	t.Parallel()
-	s, p := redistest.Start(t), &fakeProvider{}
+	s := redistest.Start(t)
 	a, wire := newCutOffMember(t, s)
 	if deleteKey(a) == nil {
 		t.Fatal("no error without Redis")
 	}
-	later := mustFill(t, newMember(t, configFor(s)), backend.Stamp{}, p.fill)
-	// The age is derived from the remaining lifetime. With a minute more, the result does not depend
-	// on how long a command takes to reach Redis.
-	s.Do("PEXPIRE", valueKey(), strconv.FormatInt((later.TTL+time.Minute).Milliseconds(), 10))
+	// Another node writes back a token that it requested before the delete. The time in Redis is px
+	// minus the remaining lifetime. It is negative here, so the result does not depend on timing.
+	replacement := backend.Stamp{Gen: 2, ID: backend.NewID()}
+	s.Do("SET", valueKey(), fmt.Sprintf("oo1 %016x %s px=3540000 age=600000\nsealed", replacement.Gen, replacement.ID), "PX", "3600000")
 	wire.reconnect()
+	awaitServed(t, a, replacement)
+}
+
+// An operator invalidates the token on B, and then on A, which is cut off. A knows the deleted
+// generation, so it has no reason to delete the replacement too.
+func TestDelete_WithoutRedisKeepsTheReplacementOfAKnownEntry(t *testing.T) {
+	t.Parallel()
+	s, p := redistest.Start(t), &fakeProvider{}
+	var wire cuttableLink
+	cfg := configFor(s)
+	cfg.Options.Dial = wire.dial
+	a, b := newMember(t, cfg), newMember(t, configFor(s))
+	awaitServed(t, a, mustFill(t, b, backend.Stamp{}, p.fill).Stamp)
+	wire.disconnect()
+	mustDelete(t, b)
+	replacement := mustFill(t, b, backend.Stamp{}, p.fill)
+	time.Sleep(10 * time.Millisecond) // Redis counts whole milliseconds
+	if deleteKey(a) == nil {
+		t.Fatal("no error without Redis")
+	}
+	wire.reconnect()
+	awaitServed(t, a, replacement.Stamp)
+}
+
+func awaitServed(t *testing.T, m *redis.Redis, want backend.Stamp) {
+	t.Helper()
 	eventually(t, func() error {
-		e, err := a.Get(t.Context(), key)
-		return errorUnless(err == nil && e.Stamp == later.Stamp, fmt.Sprintf("a serves %v (%v), want %v", e.Stamp, err, later.Stamp))
+		e, err := m.Get(t.Context(), key)
+		return errorUnless(err == nil && e.Stamp == want, fmt.Sprintf("serves %v (%v), want %v", e.Stamp, err, want))
 	})
-	p.wantCalls(t, 1)
 }
 
 func deleteKey(m *redis.Redis) error {

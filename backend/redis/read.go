@@ -77,10 +77,16 @@ func (r *Redis) readAndLock(ctx context.Context, key string, unusable unusableVa
 	}
 	fields, _ := reply.([]any)
 	snapshot, err := r.parseSnapshot(key, fields, r.clock.Now()-sent)
-	if deletePending && err == nil {
+	if err != nil {
+		return keySnapshot{}, err
+	}
+	if r.isConfigured(key) {
+		r.keysRead.LoadOrStore(key, true)
+	}
+	if deletePending {
 		r.pendingDeletes.CompareAndDelete(key, deletedAt) // The local floor now covers the deleted entry.
 	}
-	return snapshot, err
+	return snapshot, nil
 }
 
 // parseSnapshot parses the reply of readAndLockScript, and merges its floor and entry into the

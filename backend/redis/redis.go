@@ -50,7 +50,8 @@ type Redis struct {
 	clock            *backend.Clock
 	local            *backend.Store
 	pendingCooldowns *sync.Map                           // key -> pendingCooldown
-	pendingDeletes   *sync.Map                           // key -> time of the last delete that did not reach Redis, until the key is read
+	keysRead         *sync.Map                           // set of configured keys that this node has read from Redis
+	pendingDeletes   *sync.Map                           // key not in keysRead -> time of the last delete that did not reach Redis
 	configuredKeys   atomic.Pointer[map[string]bool]     // keys that this node is configured for
 	creds            atomic.Pointer[backend.Credentials] // nil until Serve
 
@@ -88,7 +89,8 @@ func New(cfg Config) (*Redis, error) {
 	}
 	r := &Redis{
 		health: health, timeout: max(opts.ReadTimeout, opts.DialTimeout), stalls: opts.stalls, prefix: cfg.Prefix, selfID: backend.NewID().String(),
-		clock: cfg.Clock, local: backend.NewStore(cfg.Clock), pendingCooldowns: new(sync.Map), pendingDeletes: new(sync.Map),
+		clock: cfg.Clock, local: backend.NewStore(cfg.Clock), pendingCooldowns: new(sync.Map),
+		keysRead: new(sync.Map), pendingDeletes: new(sync.Map),
 		flights: backend.NewFlights(), wakeups: new(sync.Map),
 		tasks: taskgroup.New(cfg.Log), readQueue: new(sync.Map), readSignal: make(chan struct{}, 1),
 	}

@@ -43,8 +43,8 @@ func newScript(source string) lazyScript {
 // double check after locking, in one round trip.
 //
 // It raises the stored floor to the caller's and publishes that, because Redis may have lost it. If
-// the caller has a pending delete, the floor also covers a value that was requested before that
-// delete, or whose age is unknown.
+// the caller has a pending delete, the floor also covers a value that was stored before that
+// delete, or at an unknown time.
 //
 // A rejection report does not get the lock during its cooldown (see backend.PaceKey). The cooldown
 // does not apply if no token is stored, or if the rejected token was requested before the last
@@ -87,9 +87,10 @@ local now = t[1] * 1000 + math.floor(t[2] / 1000)
 local value, pttl = read(KEYS[1], tonumber(ARGV[4]))
 local ours = string.sub(value, 1, 4) == 'oo1 '
 local callerFloor, callerTTL = ARGV[6], ARGV[7]
-if ours and ARGV[16] ~= '' and (ageOf(value, pttl) or math.huge) > tonumber(ARGV[16]) then
-  local gen = genOf(string.sub(value, 5, 20), ARGV[14])
-  if gen > callerFloor then callerFloor, callerTTL = gen, ARGV[17] end
+if ours and ARGV[16] ~= '' then
+  local gen, px = genOf(string.sub(value, 5, 20), ARGV[14]), string.match(value, '^[^\n]* px=(%d+)')
+  local storedBefore = not px or px - pttl > tonumber(ARGV[16])
+  if storedBefore and gen > callerFloor then callerFloor, callerTTL = gen, ARGV[17] end
 end
 local floor, fttl = floorOf(KEYS[4], ARGV[14])
 if callerFloor > floor then
@@ -106,7 +107,10 @@ local newer = ours and string.sub(value, 5, 53) > ARGV[1] and string.sub(value, 
 if not newer then refusal, rttl = read(KEYS[2], 256) end
 if ARGV[2] ~= '' and ARGV[8] ~= '' and not newer then
   local asked = now
-  if string.sub(value, 5, 53) == ARGV[1] then asked = now - (ageOf(value, pttl) or 0) end
+  if string.sub(value, 5, 53) == ARGV[1] then
+    local px, age = string.match(value, '^[^\n]* px=(%d+)'), string.match(value, '^[^\n]* age=(%d+)')
+    if px and age then asked = now - (age + px - pttl) end
+  end
   for i = 5, 6 do
     local at, pause, gen = paceOf(KEYS[i])
     at = math.min(at, now)
@@ -260,11 +264,6 @@ end
 local function genOf(v, reach)
   if string.len(v) == 16 and string.match(v, '^[0-9a-f]+$') and v <= reach then return v end
   return ''
-end
-local function ageOf(value, pttl)
-  local px, age = string.match(value, '^[^\n]* px=(%d+)'), string.match(value, '^[^\n]* age=(%d+)')
-  if px and age then return age + px - pttl end
-  return nil
 end
 local function floorOf(key, reach)
   local v, pttl = read(key, 16)
