@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -219,4 +220,18 @@ func TestAdmin_WrongMethodIs405WithAllow(t *testing.T) {
 		wantEqual(t, target, w.Header().Get("Allow"), allow)
 	}
 	wantEqual(t, "GET test", serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/servers/my%20pacs/test", "").Code, 405)
+}
+
+// The code's own advice is about the identity provider, which plays no part in clearing the cache.
+func TestAdmin_FailedClearNamesTheCache(t *testing.T) {
+	h := newTestHandler(t, func(cfg *Config) {
+		cfg.ClearCache = func(context.Context) error { return errors.New("connection refused") }
+	})
+	w := serveRequest(t, h, http.MethodPost, "/dicomweb-oauth/cache/clear", "")
+	wantEqual(t, "status", w.Code, http.StatusServiceUnavailable)
+	for _, want := range []string{problem.CodeAcquisition, "may still use the old tokens", "connection refused", "orthanc-oauth clear again"} {
+		if !strings.Contains(w.Body.String(), want) {
+			t.Errorf("no %q in %s", want, w.Body)
+		}
+	}
 }

@@ -89,7 +89,8 @@ func (a *adminHandler) serveConfiguration(w http.ResponseWriter, _ *http.Request
 func (a *adminHandler) serveClearCache(w http.ResponseWriter, r *http.Request) {
 	if err := a.cfg.ClearCache(r.Context()); err != nil {
 		f := tokenProblem(r.Context(), "", err)
-		f.Status = http.StatusServiceUnavailable
+		f.Status, f.Message = http.StatusServiceUnavailable, "the shared cache was not cleared, so other instances may still use the old tokens"
+		f.Hints = []string{"run orthanc-oauth doctor to find the cause, fix it, then run orthanc-oauth clear again"}
 		a.respondWithProblem(w, "", f)
 		return
 	}
