@@ -15,14 +15,15 @@ ORTHANC_PLUGINS_API const char *OrthancPluginGetName(void) {
 
 ORTHANC_PLUGINS_API const char *OrthancPluginGetVersion(void) {
   static char version[64];
-  if (version[0] == '\0') oauthVersion(version, sizeof version);
+  if (version[0] == '\0') CALL_GO(oauthVersion(version, sizeof version));
   return version;
 }
 
 static OrthancPluginErrorCode onRest(OrthancPluginRestOutput *output, const char *url,
                                      const OrthancPluginHttpRequest *request) {
-  oauthMarkOrthancThread();
-  return (OrthancPluginErrorCode)oauthServeAdmin(output, (char *)url, (OrthancPluginHttpRequest *)request);
+  int32_t code;
+  CALL_GO(code = oauthServeAdmin(output, (char *)url, (OrthancPluginHttpRequest *)request));
+  return (OrthancPluginErrorCode)code;
 }
 
 /* The context of the current initialization, for onChange. */
@@ -36,10 +37,9 @@ static OrthancPluginErrorCode onChangeLast(OrthancPluginChangeType change, Ortha
   (void)type;
   (void)id;
   if (change == OrthancPluginChangeType_OrthancStarted) {
-    oauthAllStarted();
+    CALL_GO(oauthAllStarted());
   } else if (change == OrthancPluginChangeType_OrthancStopped) {
-    oauthMarkOrthancThread();
-    oauthStopped();
+    CALL_GO(oauthStopped());
   }
   return OrthancPluginErrorCode_Success;
 }
@@ -49,8 +49,7 @@ static OrthancPluginErrorCode onChangeLast(OrthancPluginChangeType change, Ortha
 static OrthancPluginErrorCode onChange(OrthancPluginChangeType change, OrthancPluginResourceType type,
                                        const char *id) {
   if (change == OrthancPluginChangeType_Deleted && type == OrthancPluginResourceType_Instance) {
-    oauthMarkOrthancThread();
-    oauthInstanceDeleted((char *)id);
+    CALL_GO(oauthInstanceDeleted((char *)id));
     return OrthancPluginErrorCode_Success;
   }
   const char *state = change == OrthancPluginChangeType_JobSubmitted ? "Pending"
@@ -58,13 +57,11 @@ static OrthancPluginErrorCode onChange(OrthancPluginChangeType change, OrthancPl
                       : change == OrthancPluginChangeType_JobFailure ? "Failure"
                                                                      : NULL;
   if (state != NULL) {
-    oauthMarkOrthancThread();
-    oauthJobChanged((char *)id, (char *)state);
+    CALL_GO(oauthJobChanged((char *)id, (char *)state));
     return OrthancPluginErrorCode_Success;
   }
   if (change == OrthancPluginChangeType_OrthancStarted) {
-    oauthMarkOrthancThread();
-    oauthStarted();
+    CALL_GO(oauthStarted());
     OrthancPluginRegisterOnChangeCallback(changeContext, onChangeLast);
   }
   return OrthancPluginErrorCode_Success;
@@ -85,16 +82,12 @@ static int32_t onHttpRequest(OrthancPluginHttpMethod method, const char *uri, co
   (void)argumentsValues;
   static const char jobs[] = "/jobs/";
   if (method == OrthancPluginHttpMethod_Post && strncmp(uri, jobs, sizeof jobs - 1) == 0) {
-    oauthMarkOrthancThread();
-    oauthJobRequested((char *)uri);
+    CALL_GO(oauthJobRequested((char *)uri));
   }
   return 1;
 }
 
-static void onMetrics(void) {
-  oauthMarkOrthancThread();
-  oauthRefreshMetrics();
-}
+static void onMetrics(void) { CALL_GO(oauthRefreshMetrics()); }
 
 static void setDescription(OrthancPluginContext *context) {
   OrthancPluginSetDescription(context, "OAuth2 tokens for remote DICOMweb servers, shared by a fleet.");

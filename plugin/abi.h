@@ -3,6 +3,7 @@
 #ifndef ORTHANC_OAUTH_ABI_H
 #define ORTHANC_OAUTH_ABI_H
 
+#include <signal.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <orthanc/OrthancCPlugin.h>
@@ -34,6 +35,24 @@ void oauthRegisterIdle(OrthancPluginContext *context);
 /* Like OrthancPluginSendHttpStatus, but returns an error if Orthanc does not support the status. */
 OrthancPluginErrorCode oauthSendStatus(OrthancPluginContext *context, OrthancPluginRestOutput *output,
                                        uint16_t status, const char *body, uint32_t size);
+
+/* Defined in signals.c, which explains why Go must not run with Orthanc's signals unblocked. */
+
+/* Blocks the signals that Orthanc handles in the current thread, and returns its previous mask. */
+sigset_t oauthBlockSignals(void);
+
+/* Restores a mask that oauthBlockSignals has returned. */
+void oauthRestoreSignals(const sigset_t *previous);
+
+/* Runs a statement that calls into Go on one of Orthanc's threads. Only Initialize and Finalize do
+   without it, because Orthanc has no signal handlers installed when it calls them. */
+#define CALL_GO(statement)                             \
+  do {                                                 \
+    const sigset_t previousMask = oauthBlockSignals(); \
+    oauthMarkOrthancThread();                          \
+    statement;                                         \
+    oauthRestoreSignals(&previousMask);                \
+  } while (0)
 
 /* Defined in sdk_newer.c. The caller must check that Orthanc's version has the service. */
 

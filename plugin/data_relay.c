@@ -35,8 +35,7 @@ static int32_t filterRequest(OrthancPluginHttpMethod method, const char *uri, co
                              const char *const *getKeys, const char *const *getValues) {
   fromNetwork = strncmp(uri, RELAY_ROOT, strlen(RELAY_ROOT)) == 0;
   if (fromNetwork && method == OrthancPluginHttpMethod_Post && isForm(headersCount, headersKeys, headersValues)) {
-    oauthMarkOrthancThread();
-    oauthFormRefused();
+    CALL_GO(oauthFormRefused());
     return 0;
   }
   return 1;
@@ -46,27 +45,29 @@ static OrthancPluginErrorCode onBufferedRequest(OrthancPluginRestOutput *output,
                                       const OrthancPluginHttpRequest *request) {
   const int network = fromNetwork;
   fromNetwork = 0;
-  oauthMarkOrthancThread();
-  return (OrthancPluginErrorCode)oauthRelay(output, (char *)url, (OrthancPluginHttpRequest *)request, network);
+  int32_t code;
+  CALL_GO(code = oauthRelay(output, (char *)url, (OrthancPluginHttpRequest *)request, network));
+  return (OrthancPluginErrorCode)code;
 }
 
 static OrthancPluginErrorCode onUploadBegin(reader **target, const char *url, const OrthancPluginHttpRequest *request) {
   fromNetwork = 0;
-  oauthMarkOrthancThread();
-  *target = (reader *)oauthUploadBegin((char *)url, (OrthancPluginHttpRequest *)request);
+  CALL_GO(*target = (reader *)oauthUploadBegin((char *)url, (OrthancPluginHttpRequest *)request));
   return *target == NULL ? OrthancPluginErrorCode_Plugin : OrthancPluginErrorCode_Success;
 }
 
 static OrthancPluginErrorCode onUploadChunk(reader *r, const void *data, uint32_t size) {
-  oauthUploadAdd(handleOf(r), (void *)data, size);
+  CALL_GO(oauthUploadAdd(handleOf(r), (void *)data, size));
   return OrthancPluginErrorCode_Success;
 }
 
 static OrthancPluginErrorCode onUploadEnd(reader *r, OrthancPluginRestOutput *output) {
-  return (OrthancPluginErrorCode)oauthUploadEnd(handleOf(r), output);
+  int32_t code;
+  CALL_GO(code = oauthUploadEnd(handleOf(r), output));
+  return (OrthancPluginErrorCode)code;
 }
 
-static void onUploadFree(reader *r) { oauthUploadFree(handleOf(r)); }
+static void onUploadFree(reader *r) { CALL_GO(oauthUploadFree(handleOf(r))); }
 
 /* Orthanc prefers the chunked callback for an HTTP client's POST and PUT. It never uses that
    callback for a script's requests, which need the plain callback. */

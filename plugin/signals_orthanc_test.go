@@ -1,0 +1,167 @@
+//go:build orthanc && cgo
+
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"orthanc-oauth/internal/testkit/proctest"
+)
+
+// orthancSignals is the set of signals that Orthanc handles, in the format of proc(5).
+const orthancSignals uint64 = 1<<(syscall.SIGHUP-1) | 1<<(syscall.SIGINT-1) | 1<<(syscall.SIGQUIT-1) | 1<<(syscall.SIGTERM-1)
+
+// TestLibrarySignals_AreBlockedWhileAThreadRunsGo checks the signal masks, because the crash that
+// they prevent is too rare to provoke in a test. signals.c describes that crash.
+func TestLibrarySignals_AreBlockedWhileAThreadRunsGo(t *testing.T) {
+	library, remote := libraryPath(t), newFakeRemote(t)
+	p := startOrthanc(t, library, dicomWebSettings(oauthSection(remote)))
+	eventually(t, func() error { return p.checkQuery(t) })
+	p.reset(t)
+	eventually(t, func() error { return proctest.CheckSignalHandler(p.Pid, syscall.SIGTERM) })
+
+	unblocked := func(thread int) bool { return blockedSignals(t, p.Pid, thread)&orthancSignals == 0 }
+	orthancThreads := slices.DeleteFunc(listThreads(t, p.Pid), func(thread int) bool { return !unblocked(thread) })
+	if !slices.Contains(orthancThreads, p.Pid) {
+		t.Error("the main thread blocks Orthanc's signals")
+	}
+
+	// One of Orthanc's own threads stays in Go until the archive's connection is closed.
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	go func() { _, _ = p.request(ctx, http.MethodGet, "/oauth-dicom-web/servers/pacs/hang", "") }()
+	select {
+	case <-remote.held:
+	case <-time.After(time.Minute):
+		t.Fatal("the request did not reach the archive")
+	}
+
+	callbackThread := 0
+	eventually(t, func() (err error) {
+		callbackThread = 0
+		for _, thread := range threadsWaitingIn(t, p.Pid, library) {
+			if slices.Contains(orthancThreads, thread) {
+				callbackThread = thread
+			}
+			if blocked := blockedSignals(t, p.Pid, thread); blocked&orthancSignals != orthancSignals {
+				err = errors.Join(err, fmt.Errorf("thread %d runs Go with the signal mask %#x", thread, blocked))
+			}
+		}
+		if callbackThread == 0 {
+			return errors.New("none of Orthanc's threads waits in Go")
+		}
+		return err
+	})
+
+	// Programs that a script starts inherit the mask of Orthanc's thread, so it must be restored.
+	eventually(t, func() error {
+		remote.CloseClientConnections() // This is repeated, because the plugin may send the request again.
+		if !unblocked(callbackThread) {
+			return fmt.Errorf("thread %d still blocks the signals after its callback", callbackThread)
+		}
+		return nil
+	})
+	p.stopCleanly(t)
+}
+
+// TestSignals_EveryCallFromCIntoGoBlocksThem covers the callbacks that the test above does not hold.
+func TestSignals_EveryCallFromCIntoGoBlocksThem(t *testing.T) {
+	exports := regexp.MustCompile(`(?m)^//export (oauth\w+)$`).FindAllStringSubmatch(readSources(t, "*.go"), -1)
+	if len(exports) == 0 {
+		t.Fatal("found no exported function")
+	}
+	sources := readSources(t, "*.c")
+	for _, export := range exports {
+		for line := range strings.Lines(sources) {
+			if strings.Contains(line, export[1]+"(") && !strings.Contains(line, "CALL_GO(") {
+				t.Errorf("%s is called without CALL_GO: %s", export[1], line)
+			}
+		}
+	}
+}
+
+// readSources returns the concatenated contents of the files that match a pattern.
+func readSources(t *testing.T, pattern string) string {
+	t.Helper()
+	paths, err := filepath.Glob(pattern)
+	if err != nil || len(paths) == 0 {
+		t.Fatalf("no files match %s: %v", pattern, err)
+	}
+	var all strings.Builder
+	for _, path := range paths {
+		all.WriteString(readText(t, path))
+	}
+	return all.String()
+}
+
+// threadsWaitingIn returns the threads of a process that wait in a system call made by the code of a
+// library. The Go runtime makes its system calls directly, and not through the C library.
+func threadsWaitingIn(t *testing.T, pid int, library string) (threads []int) {
+	t.Helper()
+	var codeStart, codeEnd uint64
+	for line := range strings.Lines(readText(t, fmt.Sprintf("/proc/%d/maps", pid))) {
+		if strings.Contains(line, " r-xp ") && strings.HasSuffix(line, "/"+filepath.Base(library)+"\n") {
+			if _, err := fmt.Sscanf(line, "%x-%x", &codeStart, &codeEnd); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	for _, thread := range listThreads(t, pid) {
+		// The last field is the program counter. There is none if the thread is running or has ended.
+		call, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/syscall", pid, thread))
+		lastField := string(call[bytes.LastIndexByte(call, ' ')+1:])
+		if counter, err := strconv.ParseUint(strings.TrimSpace(lastField), 0, 64); err == nil && codeStart <= counter && counter < codeEnd {
+			threads = append(threads, thread)
+		}
+	}
+	return threads
+}
+
+func listThreads(t *testing.T, pid int) (threads []int) {
+	t.Helper()
+	entries, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, entry := range entries {
+		thread, _ := strconv.Atoi(entry.Name()) // All entries are numbers.
+		threads = append(threads, thread)
+	}
+	return threads
+}
+
+// blockedSignals returns the signal mask of a thread, or 0 if the thread has ended.
+func blockedSignals(t *testing.T, pid, thread int) (mask uint64) {
+	t.Helper()
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/status", pid, thread))
+	if err != nil {
+		return 0
+	}
+	_, rest, _ := strings.Cut(string(status), "\nSigBlk:")
+	if _, err := fmt.Sscanf(rest, "%x", &mask); err != nil {
+		t.Fatal(err)
+	}
+	return mask
+}
+
+func readText(t *testing.T, path string) string {
+	t.Helper()
+	raw, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(raw)
+}
