@@ -157,6 +157,7 @@ func (fi *faultInjector) replaceContainer(ctx context.Context, n *orthancNode, t
 	if _, err := fi.w.engine.withEnv("ORTHANC_TAG="+tag).runCompose(ctx, "up", "-d", "--no-deps", "--no-build", "--force-recreate", "-t", "10", n.service); err != nil {
 		return err
 	}
+	n.released = tag == previousTag
 	return n.awaitReady(ctx)
 }
 

@@ -91,6 +91,7 @@ type orthancNode struct {
 	number       int
 	world        *testWorld
 	incarnations int
+	released     bool // whether the container has the released plugin
 }
 
 // startTimeout is how long an Orthanc may take to register the archive on a busy machine.
@@ -120,12 +121,21 @@ func (n *orthancNode) awaitReady(ctx context.Context) error {
 
 // checkHandlesSIGTERM returns an error until Orthanc has installed its handler for SIGTERM.
 func (n *orthancNode) checkHandlesSIGTERM() error {
-	_, first := n.addrAndPID()
-	pid, err := strconv.Atoi(first)
+	pid, err := n.processID()
 	if err != nil {
-		return fmt.Errorf("%s has no process: %w", n.service, err)
+		return err
 	}
 	return proctest.CheckSignalHandler(pid, syscall.SIGTERM)
+}
+
+// processID returns the pid of Orthanc, as the host sees it.
+func (n *orthancNode) processID() (int, error) {
+	_, text := n.addrAndPID()
+	pid, err := strconv.Atoi(text)
+	if err != nil {
+		return 0, fmt.Errorf("%s has no process: %w", n.service, err)
+	}
+	return pid, nil
 }
 
 // hostname returns the name by which the other nodes know this node.
@@ -148,12 +158,40 @@ func (n *orthancNode) start(ctx context.Context) error {
 	return n.awaitReady(ctx)
 }
 
-func (n *orthancNode) stop(ctx context.Context) error {
+// stopTimeout is how long an Orthanc may take to stop before it is killed.
+const stopTimeout = 10 * time.Second
+
+func (n *orthancNode) stop(ctx context.Context) (err error) {
 	n.markDown()
-	if err := n.runDocker(ctx, "stop", "-t", "10"); err != nil {
+	if n.released {
+		err = n.stopThroughMainThread(ctx)
+	} else {
+		err = n.runDocker(ctx, "stop", "-t", strconv.Itoa(int(stopTimeout.Seconds())))
+	}
+	if err != nil {
 		return err
 	}
 	return n.world.checkExit(ctx, n)
+}
+
+// stopThroughMainThread is like docker stop, but sends SIGTERM to Orthanc's main thread. The released
+// plugin can crash if another thread receives that signal; see plugin/signals.c. Avoiding that known
+// fault lets the suite treat every other crash of the released plugin as a failure.
+func (n *orthancNode) stopThroughMainThread(ctx context.Context) error {
+	pid, err := n.processID()
+	if err != nil {
+		return err
+	}
+	// If Orthanc has already ended, checkExit reports why.
+	if err := syscall.Tgkill(pid, pid, syscall.SIGTERM); err != nil && !errors.Is(err, syscall.ESRCH) {
+		return fmt.Errorf("cannot stop %s: %w", n.service, err)
+	}
+	waitCtx, cancel := context.WithTimeout(ctx, stopTimeout)
+	defer cancel()
+	if err := n.runDocker(waitCtx, "wait"); waitCtx.Err() == nil {
+		return err
+	}
+	return n.runDocker(ctx, "kill")
 }
 
 // clusterView is a node's view of the fleet.

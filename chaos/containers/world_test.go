@@ -363,9 +363,13 @@ func (w *testWorld) checkExit(ctx context.Context, n *orthancNode) error {
 	if code == killedExitCode {
 		return errors.Join(err, fmt.Errorf("%s was told to stop and had to be killed at %v:\n%s", n.service, w.timeline.Now().Round(time.Millisecond), text))
 	}
+	crashed := bytes.Contains(text, []byte("goroutine "))
+	if crashed {
+		text, err = w.engine.readLogs(ctx, n.id, "--tail", "2000") // The cause precedes the traces of all goroutines.
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !bytes.Contains(text, []byte("goroutine ")) {
+	if !crashed {
 		w.aborts++
 		return err
 	}
