@@ -44,6 +44,14 @@ sigset_t oauthBlockSignals(void);
 /* Restores a mask that oauthBlockSignals has returned. */
 void oauthRestoreSignals(const sigset_t *previous);
 
+/* A plugin context through which Go calls Orthanc. It unblocks the signals during each call. */
+typedef struct {
+  OrthancPluginContext context; /* Must be the first field. */
+  OrthancPluginContext *original;
+} oauthWrappedContext;
+
+oauthWrappedContext oauthWrapContext(OrthancPluginContext *original);
+
 /* Runs a statement that calls into Go on one of Orthanc's threads. Only Initialize and Finalize do
    without it, because Orthanc has no signal handlers installed when it calls them. */
 #define CALL_GO(statement)                             \

@@ -44,7 +44,8 @@ type orthancSDK struct {
 }
 
 func newOrthancSDK(context *C.OrthancPluginContext) *orthancSDK {
-	o := &orthancSDK{context: context}
+	wrapped := C.oauthWrapContext(context)
+	o := &orthancSDK{context: &wrapped.context}
 	o.setsErrorContentType = o.versionAtLeast(1, 12, 2)
 	o.logsThreadNames = o.versionAtLeast(1, 12, 2)
 	o.logsPluginNames = o.versionAtLeast(1, 12, 4)

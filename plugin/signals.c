@@ -9,18 +9,38 @@
    signals are therefore blocked in every thread while it runs Go. Orthanc's main thread still
    receives them. */
 
-sigset_t oauthBlockSignals(void) {
+/* Blocks or unblocks these signals in the current thread, and returns its previous mask. */
+static sigset_t changeMask(int how) {
   sigset_t handled, previous;
   sigemptyset(&handled);
   sigaddset(&handled, SIGHUP);
   sigaddset(&handled, SIGINT);
   sigaddset(&handled, SIGQUIT);
   sigaddset(&handled, SIGTERM);
-  pthread_sigmask(SIG_BLOCK, &handled, &previous);
+  pthread_sigmask(how, &handled, &previous);
   return previous;
 }
 
+sigset_t oauthBlockSignals(void) { return changeMask(SIG_BLOCK); }
+
 void oauthRestoreSignals(const sigset_t *previous) { pthread_sigmask(SIG_SETMASK, previous, NULL); }
+
+/* A call into Orthanc can run a script, and the programs that it starts inherit the signal mask. Go
+   calls C on the thread's own stack, so the signals can be unblocked during the call. */
+static OrthancPluginErrorCode invokeUnblocked(OrthancPluginContext *context, _OrthancPluginService service,
+                                              const void *params) {
+  OrthancPluginContext *original = ((oauthWrappedContext *)context)->original;
+  const sigset_t previous = changeMask(SIG_UNBLOCK);
+  const OrthancPluginErrorCode code = original->InvokeService(original, service, params);
+  oauthRestoreSignals(&previous);
+  return code;
+}
+
+oauthWrappedContext oauthWrapContext(OrthancPluginContext *original) {
+  oauthWrappedContext wrapped = {*original, original};
+  wrapped.context.InvokeService = invokeUnblocked;
+  return wrapped;
+}
 
 /* The Go runtime starts from a constructor of this library, and gives all its threads the signal
    mask that it finds then. The two constructors below enclose it: one with a priority runs before all

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // orthancSignals is the set of signals that Orthanc handles, in the format of proc(5).
@@ -77,7 +78,42 @@ func TestLibrarySignals_AreBlockedWhileAThreadRunsGo(t *testing.T) {
 	p.stopCleanly(t)
 }
 
-// TestSignals_EveryCallFromCIntoGoBlocksThem covers the callbacks that the test above does not hold.
+// pythonMaskRecorder serves a route that the plugin calls, and records the signals that are blocked
+// during the call.
+const pythonMaskRecorder = `
+import orthanc, signal
+def servers(output, uri, **request):
+    orthanc.LogWarning('blocked signals: %s' % sorted(signal.pthread_sigmask(signal.SIG_BLOCK, [])))
+    output.AnswerBuffer('{}', 'application/json')
+orthanc.RegisterRestCallback('/dicom-web/servers', servers)
+`
+
+// TestLibrarySignals_AreUnblockedWhileGoCallsOrthanc protects the programs that a script starts in such
+// a call. They inherit the mask, and would ignore SIGTERM.
+func TestLibrarySignals_AreUnblockedWhileGoCallsOrthanc(t *testing.T) {
+	if _, err := os.Stat(pythonPlugin); err != nil {
+		testenv.SkipOrFail(t, "needs %s; make deps installs it", pythonPlugin)
+	}
+	library, script := libraryPath(t), filepath.Join(t.TempDir(), "script.py")
+	if err := os.WriteFile(script, []byte(pythonMaskRecorder), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	settings := dicomWebSettings(oauthSection(newFakeRemote(t)))
+	settings["PythonScript"], settings["Plugins"] = script, []string{pythonPlugin, library}
+	p := startOrthanc(t, library, settings)
+	var blocked []string
+	eventually(t, func() error {
+		if blocked = regexp.MustCompile(`blocked signals: (\[.*\])`).FindStringSubmatch(p.logText()); blocked == nil {
+			return errors.New("the plugin has not called the script")
+		}
+		return nil
+	})
+	if blocked[1] != "[]" {
+		t.Errorf("the script ran with the blocked signals %s", blocked[1])
+	}
+}
+
+// TestSignals_EveryCallFromCIntoGoBlocksThem covers the callbacks that the tests above do not reach.
 func TestSignals_EveryCallFromCIntoGoBlocksThem(t *testing.T) {
 	exports := regexp.MustCompile(`(?m)^//export (oauth\w+)$`).FindAllStringSubmatch(readSources(t, "*.go"), -1)
 	if len(exports) == 0 {
