@@ -6,8 +6,8 @@
 /* Orthanc handles SIGHUP, SIGINT, SIGQUIT and SIGTERM without SA_ONSTACK, so its handler runs on the
    stack of whichever thread receives the signal. A goroutine's stack can be smaller than the frame
    that the kernel pushes, which then overwrites another goroutine's stack and crashes Orthanc. These
-   signals are therefore blocked in every thread while it runs Go. Orthanc's main thread still
-   receives them. */
+   signals are therefore blocked in every thread while it runs Go. The kernel delivers them to
+   a thread that runs Orthanc's code instead. */
 
 /* Blocks or unblocks these signals in the current thread, and returns its previous mask. */
 static sigset_t changeMask(int how) {

@@ -25,44 +25,56 @@ import (
 // orthancSignals is the set of signals that Orthanc handles, in the format of proc(5).
 const orthancSignals uint64 = 1<<(syscall.SIGHUP-1) | 1<<(syscall.SIGINT-1) | 1<<(syscall.SIGQUIT-1) | 1<<(syscall.SIGTERM-1)
 
+// luaHangingCall writes the ID of its thread, which is one of Orthanc's, to a file. It then calls the
+// plugin, so that the thread stays in Go until the archive's connection is closed.
+const luaHangingCall = `
+local file = io.open(%q, 'w')
+file:write(io.open('/proc/thread-self/stat'):read('*l'):match('^[0-9]+'))
+file:close()
+RestApiGet('/oauth-dicom-web/servers/pacs/hang')
+`
+
 // TestLibrarySignals_AreBlockedWhileAThreadRunsGo checks the signal masks, because the crash that
 // they prevent is too rare to provoke in a test. signals.c describes that crash.
 func TestLibrarySignals_AreBlockedWhileAThreadRunsGo(t *testing.T) {
 	library, remote := libraryPath(t), newFakeRemote(t)
-	p := startOrthanc(t, library, dicomWebSettings(oauthSection(remote)))
+	settings := dicomWebSettings(oauthSection(remote))
+	settings["ExecuteLuaEnabled"] = true
+	p := startOrthanc(t, library, settings)
 	eventually(t, func() error { return p.checkQuery(t) })
 	p.reset(t)
 	eventually(t, func() error { return proctest.CheckSignalHandler(p.Pid, syscall.SIGTERM) })
 
 	unblocked := func(thread int) bool { return blockedSignals(t, p.Pid, thread)&orthancSignals == 0 }
-	orthancThreads := slices.DeleteFunc(listThreads(t, p.Pid), func(thread int) bool { return !unblocked(thread) })
-	if !slices.Contains(orthancThreads, p.Pid) {
+	if !unblocked(p.Pid) {
 		t.Error("the main thread blocks Orthanc's signals")
 	}
 
-	// One of Orthanc's own threads stays in Go until the archive's connection is closed.
+	threadFile := filepath.Join(t.TempDir(), "thread")
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	go func() { _, _ = p.request(ctx, http.MethodGet, "/oauth-dicom-web/servers/pacs/hang", "") }()
+	go func() {
+		_, _ = p.request(ctx, http.MethodPost, "/tools/execute-script", fmt.Sprintf(luaHangingCall, threadFile))
+	}()
 	select {
 	case <-remote.held:
 	case <-time.After(time.Minute):
 		t.Fatal("the request did not reach the archive")
 	}
 
-	callbackThread := 0
-	eventually(t, func() (err error) {
-		callbackThread = 0
-		for _, thread := range threadsWaitingIn(t, p.Pid, library) {
-			if slices.Contains(orthancThreads, thread) {
-				callbackThread = thread
-			}
+	callbackThread, err := strconv.Atoi(readText(t, threadFile))
+	if err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, func() (err error) { // A thread may leave Go before its mask is read.
+		threads := threadsWaitingIn(t, p.Pid, library)
+		if !slices.Contains(threads, callbackThread) {
+			return errors.New("the script's thread does not wait in Go")
+		}
+		for _, thread := range threads {
 			if blocked := blockedSignals(t, p.Pid, thread); blocked&orthancSignals != orthancSignals {
 				err = errors.Join(err, fmt.Errorf("thread %d runs Go with the signal mask %#x", thread, blocked))
 			}
-		}
-		if callbackThread == 0 {
-			return errors.New("none of Orthanc's threads waits in Go")
 		}
 		return err
 	})
