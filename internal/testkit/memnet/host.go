@@ -10,9 +10,11 @@ import (
 	"time"
 )
 
-// The sizes of a host's queues, similar to those of Linux.
+// The sizes of a host's queues, similar to those of Linux. The backlog is Linux's net.core.somaxconn,
+// which Go's listeners use. With a smaller one, a healthy leader of a large fleet would refuse its
+// peers whenever they happen to dial before it is scheduled.
 const (
-	acceptBacklog  = 128  // streams not yet accepted
+	acceptBacklog  = 4096 // streams not yet accepted
 	packetQueueLen = 1024 // packets not yet read
 )
 

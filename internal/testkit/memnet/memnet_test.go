@@ -121,6 +121,24 @@ func TestDial_CutWaitsRefusedFailsKilledResets(t *testing.T) {
 	})
 }
 
+// All members of a fleet, of which there are at most 1,024, can dial their leader at the same instant.
+func TestDial_QueuesAWholeFleetBeforeTheFirstAccept(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := memnet.New(1)
+		client, server := n.Host("10.0.0.1"), n.Host("10.0.0.2")
+		defer server.Kill()
+		to := netip.AddrPortFrom(server.Addr(), port)
+		if _, err := server.Listen(t.Context(), to); err != nil {
+			t.Fatal(err)
+		}
+		for i := range 1024 {
+			if _, err := client.Dial(t.Context(), to); err != nil {
+				t.Fatalf("connection %d: %v", i+1, err)
+			}
+		}
+	})
+}
+
 func TestPacket_LossDelayAndPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(1)
