@@ -40,7 +40,7 @@ func (s *settler) gatherEvidenceLocked(j *job, uids map[string]bool) evidence {
 	}
 	instances := j.instanceSet()
 	var matching, simultaneous []*jobUploads
-	for _, uploads := range s.uploads.byBoundary {
+	for _, uploads := range s.uploads.possiblyOfLocked(j) {
 		endedWithJob := j.ranToEnd() && uploads.active == 0 && j.endedAt.Sub(uploads.endedAt) < jobEndDelay
 		switch {
 		case uploads.claimed, !j.wasOpenAt(uploads.beganAt):

@@ -92,7 +92,7 @@ func (t *jobTable) endLocked(j *job, end jobEnd, at time.Time) {
 	// During the stop, a forgotten job that the engine has cancelled would look like a user's cancel.
 	if len(t.recentOrder) > maxRecentJobs && !t.stopping {
 		if oldest := t.recent[t.recentOrder[0]]; oldest.uploads != nil && t.open[oldest.id] == nil {
-			delete(t.uploads.byBoundary, oldest.uploads.boundary)
+			t.uploads.removeLocked(oldest.uploads.boundary)
 		}
 		delete(t.recent, t.recentOrder[0])
 		t.recentOrder = t.recentOrder[1:]
@@ -124,7 +124,7 @@ func (t *jobTable) releaseLocked(j *job) {
 		// Orthanc cannot resubmit the job, so nothing of it is needed again. Uploads that were only
 		// guessed to be its own may still prove something for another job.
 		if j.uploads != nil && (j.isIdentified() || !t.caps.TracksFailedJobs) {
-			delete(t.uploads.byBoundary, j.uploads.boundary)
+			t.uploads.removeLocked(j.uploads.boundary)
 		}
 		j.jobDetails = jobDetails{To: j.To, SubmittedAt: j.SubmittedAt}
 		j.proofs = nil
@@ -179,13 +179,21 @@ func (t *jobTable) pruneUploads(context.Context) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var started []*job
+	startedByInstance := map[string][]*job{}
 	for _, j := range slices.Concat(slices.Collect(maps.Values(t.open)), t.ended) {
 		if j.isIdentified() && (j.hasRun() || !j.pausedAt.IsZero() || j.uploads != nil) {
 			started = append(started, j)
+			for _, id := range j.Instances {
+				startedByInstance[id] = append(startedByInstance[id], j)
+			}
 		}
 	}
 	t.uploads.pruneLocked(func(uploads *jobUploads) bool {
-		return slices.ContainsFunc(started, func(j *job) bool {
+		candidates := started
+		if first := uploads.certainFirstImage(); first != "" && !uploads.claimed {
+			candidates = startedByInstance[first]
+		}
+		return slices.ContainsFunc(candidates, func(j *job) bool {
 			beganDuringPause := j.Paused && uploads.beganAt.After(j.pausedAt)
 			return !beganDuringPause && j.mayHaveMade(uploads)
 		})

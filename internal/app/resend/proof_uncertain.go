@@ -1,9 +1,6 @@
 package resend
 
-import (
-	"maps"
-	"slices"
-)
+import "slices"
 
 // The proxy cannot derive the id of every image with certainty. This file finds a proof for the others.
 
@@ -53,7 +50,7 @@ func (s *settlement) countDeletedInstances() {
 	isTaken := s.evidence.some(func(uploads *jobUploads) bool { return uploads.guessed && fits(uploads) })
 	candidates := s.evidence.candidates
 	if !s.evidence.matched || isTaken {
-		candidates = slices.Collect(maps.Values(s.uploads.byBoundary))
+		candidates = s.uploads.possiblyOfLocked(j)
 	}
 	candidates = slices.DeleteFunc(slices.Clone(candidates), func(uploads *jobUploads) bool {
 		return uploads.claimed || uploads.guessed || !fits(uploads)

@@ -3,6 +3,7 @@ package resend
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -60,6 +61,14 @@ func (u *jobUploads) record(result upload.Result, requestID string) {
 	}
 }
 
+// certainFirstImage returns Orthanc's id of the first image, or "" if that id is uncertain.
+func (u *jobUploads) certainFirstImage() string {
+	if u.first.Uncertain {
+		return ""
+	}
+	return u.first.ID
+}
+
 // hasOnly reports whether the uploads may have contained nothing but these instances.
 func (u *jobUploads) hasOnly(instances map[string]bool) bool {
 	for id, image := range u.images {
@@ -96,10 +105,13 @@ const (
 type uploadLog struct {
 	*state
 	byBoundary map[string]*jobUploads
+	// byFirstImage holds the same uploads by their certainFirstImage. In an outage, thousands of jobs
+	// can wait to be settled, and each must find its uploads without reading those of the others.
+	byFirstImage map[string]map[*jobUploads]bool
 }
 
 func newUploadLog(s *state) *uploadLog {
-	return &uploadLog{state: s, byBoundary: map[string]*jobUploads{}}
+	return &uploadLog{state: s, byBoundary: map[string]*jobUploads{}, byFirstImage: map[string]map[*jobUploads]bool{}}
 }
 
 // beginLocked records the beginning of an upload.
@@ -115,12 +127,48 @@ func (l *uploadLog) beginLocked(to destination, request upload.Request) *jobUplo
 			images:    map[string]sentImage{},
 			uncertain: map[string]upload.Outcome{},
 		}
-		l.byBoundary[request.Boundary] = uploads
+		l.addLocked(uploads)
 	}
 	uploads.count++
 	uploads.active++
 	uploads.archiveStoredAt = l.archiveLocked(to.Hash).storedAt
 	return uploads
+}
+
+func (l *uploadLog) addLocked(uploads *jobUploads) {
+	first := uploads.certainFirstImage()
+	if l.byFirstImage[first] == nil {
+		l.byFirstImage[first] = map[*jobUploads]bool{}
+	}
+	l.byFirstImage[first][uploads] = true
+	l.byBoundary[uploads.boundary] = uploads
+}
+
+// removeLocked forgets the uploads with this boundary, which may have been forgotten before.
+func (l *uploadLog) removeLocked(boundary string) {
+	uploads := l.byBoundary[boundary]
+	if uploads == nil {
+		return
+	}
+	first := uploads.certainFirstImage()
+	delete(l.byBoundary, boundary)
+	delete(l.byFirstImage[first], uploads)
+	if len(l.byFirstImage[first]) == 0 {
+		delete(l.byFirstImage, first)
+	}
+}
+
+// possiblyOfLocked returns the uploads that may have begun with one of a job's instances. If the
+// instances are not known, that is all uploads.
+func (l *uploadLog) possiblyOfLocked(j *job) []*jobUploads {
+	if !j.isIdentified() {
+		return slices.Collect(maps.Values(l.byBoundary))
+	}
+	found := slices.Collect(maps.Keys(l.byFirstImage[""]))
+	for _, id := range j.Instances {
+		found = slices.AppendSeq(found, maps.Keys(l.byFirstImage[id]))
+	}
+	return found
 }
 
 // pruneLocked forgets old uploads, except those that are still needed.
@@ -138,7 +186,7 @@ func (l *uploadLog) pruneLocked(isNeeded func(*jobUploads) bool) {
 		retained += 1 + len(uploads.images)
 		exceedsMemory := retained > maxRetainedImages && age > time.Minute
 		if age > uploadRetention || exceedsMemory {
-			delete(l.byBoundary, uploads.boundary)
+			l.removeLocked(uploads.boundary)
 		}
 	}
 }
