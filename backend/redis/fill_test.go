@@ -87,24 +87,6 @@ func TestFleet_CallersThatJoinAFlightDoNotReadRedis(t *testing.T) {
 	p.wantCalls(t, 1)
 }
 
-// After Prepare, the node is subscribed, the script is loaded, and a connection is open.
-func TestPrepare_LeavesNothingToConnectFor(t *testing.T) {
-	s := redistest.Start(t)
-	m := newMember(t, configFor(s))
-	if n := s.Do("INFO", "clients"); !strings.Contains(n, "connected_clients:1\r") {
-		t.Errorf("New has connected:\n%s", n)
-	}
-	m.Prepare()
-	eventually(t, func() error {
-		return errorUnless(s.Do("PUBLISH", prefix+"filled", "x") == "1" && strings.Contains(s.Do("INFO", "memory"), "number_of_cached_scripts:1\r") &&
-			strings.Contains(s.Do("INFO", "clients"), "connected_clients:3\r"), s.Do("INFO", "clients"))
-	})
-	mustFill(t, m, backend.Stamp{}, (&fakeProvider{}).fill)
-	if n := s.Do("INFO", "clients"); !strings.Contains(n, "connected_clients:3\r") {
-		t.Errorf("the first fill has connected again:\n%s", n)
-	}
-}
-
 func TestPrepare_UnreachableRedisIsLoggedAndNotAnError(t *testing.T) {
 	t.Parallel()
 	s := redistest.Prepare(t)

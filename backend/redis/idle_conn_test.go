@@ -31,16 +31,11 @@ func TestConnections_AreFewAndCloseWhenIdle(t *testing.T) {
 		}
 	}
 	awaitConnections(t, s, 2)
-	acquire := func(context.Context) (backend.Seal, error) {
-		return func(gen uint64) backend.Entry {
-			return backend.Entry{Stamp: backend.Stamp{Gen: gen, ID: backend.NewID()}, Value: []byte("token"), TTL: time.Hour}
-		}, nil
-	}
 	fill := func(key string) {
 		var callers sync.WaitGroup
 		for range 20 {
 			callers.Go(func() {
-				if _, err := r.Fill(t.Context(), key, backend.Want{}, acquire); err != nil {
+				if _, err := r.Fill(t.Context(), key, backend.Want{}, grantToken); err != nil {
 					t.Error(err)
 				}
 			})
