@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
-	"time"
 
 	goredis "github.com/redis/go-redis/v9"
 
@@ -19,7 +18,7 @@ import (
 )
 
 // withRedisFault reserves Redis and calls f with the primary. In the timeline, Redis is down from
-// then until a primary responds again.
+// then until all Sentinels agree on a working primary again.
 func (fi *faultInjector) withRedisFault(ctx context.Context, f func(primary *serviceContainer) error) error {
 	if !fi.redisMu.TryLock() {
 		return storm.ErrBusy
@@ -46,74 +45,6 @@ func (fi *faultInjector) withRedisFault(ctx context.Context, f func(primary *ser
 	return err
 }
 
-// redisTimeout is how long three Sentinels may take to agree on a primary. It covers the failover
-// itself and the timeout of a failed first attempt.
-const redisTimeout = 60 * time.Second
-
-// findHealthyPrimary returns the Redis that the Sentinels name as primary. It returns an error unless that
-// Redis has this role and the other one replicates it.
-func (w *testWorld) findHealthyPrimary(ctx context.Context) (*serviceContainer, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	sentinel := w.sentinel.sentinelClient()
-	defer func() { _ = sentinel.Close() }()
-	named, err := sentinel.GetMasterAddrByName(ctx, "tokens").Result()
-	if err != nil || len(named) == 0 {
-		return nil, fmt.Errorf("the Sentinels name %v: %w", named, err)
-	}
-	var primary *serviceContainer
-	for _, c := range w.redis {
-		addr, _ := c.addrAndPID()
-		isPrimary := named[0] == c.service || named[0] == addr
-		if err := w.checkRole(ctx, c, isPrimary); err != nil {
-			return nil, err
-		}
-		if isPrimary {
-			primary = c
-		}
-	}
-	if primary == nil {
-		return nil, fmt.Errorf("the Sentinels name %q, which is no known Redis", named[0])
-	}
-	return primary, nil
-}
-
-// checkRole returns an error unless a Redis is the primary or, if primary is false, a replica that
-// has caught up.
-func (w *testWorld) checkRole(ctx context.Context, c *serviceContainer, primary bool) error {
-	role, err := w.redisCommand(ctx, c, "role")
-	if err != nil {
-		return err
-	}
-	reply, _ := role.([]any)
-	if primary && len(reply) > 0 && reply[0] == "master" || !primary && len(reply) > 3 && reply[0] == "slave" && reply[3] == "connected" {
-		return nil
-	}
-	return fmt.Errorf("%s reports the role %v", c.service, reply)
-}
-
-// redisCommand sends one command to a Redis.
-func (w *testWorld) redisCommand(ctx context.Context, c *serviceContainer, args ...any) (any, error) {
-	client := w.redisClient(c)
-	defer func() { _ = client.Close() }()
-	out, err := client.Do(ctx, args...).Result()
-	if err != nil {
-		err = fmt.Errorf("%s: %v: %w", c.service, args[0], err)
-	}
-	return out, err
-}
-
-func (w *testWorld) redisClient(c *serviceContainer) *goredis.Client {
-	addr, _ := c.addrAndPID()
-	return goredis.NewClient(&goredis.Options{Addr: addr + ":6379", Password: w.getSecret("redis.password"), MaxRetries: -1})
-}
-
-// sentinelClient returns a client for the Sentinel in the container.
-func (c *serviceContainer) sentinelClient() *goredis.SentinelClient {
-	addr, _ := c.addrAndPID()
-	return goredis.NewSentinelClient(&goredis.Options{Addr: addr + ":26379", MaxRetries: -1})
-}
-
 func (fi *faultInjector) restartRedis(ctx context.Context, c *serviceContainer) error {
 	return errors.Join(c.runDocker(ctx, "start"), c.refresh(ctx), fi.w.links.Apply(ctx))
 }
@@ -136,7 +67,10 @@ func (fi *faultInjector) killAllRedis(ctx context.Context, p faultPlan) error {
 			}
 		}
 		storm.Pause(ctx, p.duration)
-		return errors.Join(fi.restartRedis(ctx, fi.w.redis[0]), fi.restartRedis(ctx, fi.w.redis[1]))
+		if err := errors.Join(fi.restartRedis(ctx, fi.w.redis[0]), fi.restartRedis(ctx, fi.w.redis[1])); err != nil {
+			return err
+		}
+		return fi.w.correctSentinelConnections(ctx)
 	})
 }
 
@@ -155,9 +89,9 @@ func (fi *faultInjector) forceFailover(ctx context.Context, _ faultPlan) error {
 		// Sentinel refuses a failover shortly after the previous one, so retry. Stop after the
 		// first success, because a second failover would undo it.
 		err := proctest.Eventually(ctx, redisTimeout, func(ctx context.Context) error {
-			sentinel := fi.w.sentinel.sentinelClient()
+			sentinel := fi.w.sentinels[0].sentinelClient()
 			defer func() { _ = sentinel.Close() }()
-			return sentinel.Failover(ctx, "tokens").Err()
+			return sentinel.Failover(ctx, masterName).Err()
 		})
 		if err != nil {
 			return err

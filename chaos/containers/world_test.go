@@ -40,16 +40,16 @@ const redisNode = orthancCount
 
 // testWorld is the fleet and the services around it, with the record of what happened to them.
 type testWorld struct {
-	backend  string
-	engine   *containerEngine
-	timeline *history.Timeline
-	nodes    []*orthancNode
-	idp      *serviceContainer
-	remote   *serviceContainer
-	redis    []*serviceContainer
-	sentinel *serviceContainer
-	port     string // host port of the load balancer
-	metrics  string // host port of Prometheus
+	backend   string
+	engine    *containerEngine
+	timeline  *history.Timeline
+	nodes     []*orthancNode
+	idp       *serviceContainer
+	remote    *serviceContainer
+	redis     []*serviceContainer
+	sentinels []*serviceContainer
+	port      string // host port of the load balancer
+	metrics   string // host port of Prometheus
 
 	mu        sync.Mutex
 	addresses []nodeAddress
@@ -160,8 +160,10 @@ func (w *testWorld) startServices(ctx context.Context) error {
 	}
 	if w.backend == "redis" {
 		w.redis = []*serviceContainer{{service: "redis-primary", engine: w.engine}, {service: "redis-replica", engine: w.engine}}
-		w.sentinel = &serviceContainer{service: "sentinel-1", engine: w.engine}
-		for _, c := range append(slices.Clone(w.redis), w.sentinel) {
+		for _, service := range []string{"sentinel-1", "sentinel-2", "sentinel-3"} {
+			w.sentinels = append(w.sentinels, &serviceContainer{service: service, engine: w.engine})
+		}
+		for _, c := range slices.Concat(w.redis, w.sentinels) {
 			if err := c.refresh(ctx); err != nil {
 				return err
 			}
