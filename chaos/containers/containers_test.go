@@ -39,6 +39,7 @@ func TestContainers_KeepTheirPromisesUnderFaults(t *testing.T) {
 			t.Error(err)
 		}
 	})
+	t.Cleanup(func() { r.keepEvidenceOfFailure(ctx) })
 	r.startFleet(ctx)
 	t.Cleanup(r.load.stop)
 	r.measureQuietPeriod(ctx)
@@ -63,6 +64,7 @@ type suiteRunner struct {
 	rng              *rand.Rand
 	deck             *storm.Deck[faultKind]
 	convergenceTimes []time.Duration // how long the fleet took to converge after each storm
+	ledger           *history.Book   // nil until the run is evaluated
 	failures         []string        // reasons why the test fails
 
 	quietFrom, quietTo time.Duration

@@ -44,7 +44,7 @@ func (w *testWorld) findHealthyPrimary(ctx context.Context) (*serviceContainer, 
 		}
 	}
 	for _, v := range views {
-		if primary == nil || v.primary != primary.service || !maps.Equal(v.runIDs, runIDs) {
+		if primary == nil || v.primary != primary.service || v.flags != "master" || !maps.Equal(v.runIDs, runIDs) {
 			return nil, fmt.Errorf("the servers are %v, but the Sentinels see %+v", runIDs, views)
 		}
 	}
@@ -54,6 +54,7 @@ func (w *testWorld) findHealthyPrimary(ctx context.Context) (*serviceContainer, 
 // sentinelView holds one Sentinel's record of the Redis servers.
 type sentinelView struct {
 	primary string            // the service that it names as primary
+	flags   string            // only "master", unless it considers the primary down or is failing over
 	runIDs  map[string]string // by service, the run ID of the process that last responded under that name
 }
 
@@ -84,7 +85,7 @@ func (c *serviceContainer) readSentinelView(ctx context.Context) (sentinelView, 
 	defer func() { _ = sentinel.Close() }()
 	primary, primaryErr := sentinel.Master(ctx, masterName).Result()
 	replicas, replicasErr := sentinel.Replicas(ctx, masterName).Result()
-	v := sentinelView{primary: primary["ip"], runIDs: map[string]string{}} // The field ip holds the announced host name.
+	v := sentinelView{primary: primary["ip"], flags: primary["flags"], runIDs: map[string]string{}} // The field ip holds the announced host name.
 	for _, server := range append(replicas, primary) {
 		v.runIDs[server["ip"]] = server["runid"]
 	}

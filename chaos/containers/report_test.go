@@ -7,9 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -46,6 +43,7 @@ func (r *suiteRunner) evaluateRun(ctx context.Context) {
 	}
 	ledger, requests, err := r.w.buildLedger(ctx)
 	r.must(err)
+	r.ledger = ledger
 	counts, err := r.w.providerControl().Report(ctx)
 	r.must(err)
 	j := &history.Judge{Time: r.w.timeline, Book: ledger, Faults: r.injector.Faults()}
@@ -88,35 +86,6 @@ func (r *suiteRunner) evaluateRun(ctx context.Context) {
 	for _, reason := range r.failures {
 		r.t.Error(reason)
 	}
-	if r.t.Failed() {
-		r.keepEvidence(ledger)
-	}
-}
-
-// keepEvidence saves the containers' logs, and a list of the faults and acquisitions with their
-// times of day. A replay has other timing, so it often does not show the failure again.
-func (r *suiteRunner) keepEvidence(ledger *history.Book) {
-	r.t.Helper()
-	start := time.Now().UTC().Add(-r.w.timeline.Now())
-	var events []string
-	add := func(at time.Duration, text string) {
-		events = append(events, fmt.Sprintf("%s (%v) %s\n", start.Add(at).Format(time.StampMilli), at.Round(time.Millisecond), text))
-	}
-	for _, f := range r.injector.Faults() {
-		add(f.Begun, "start of "+f.What)
-		add(f.End, "end of "+f.What)
-	}
-	for _, g := range ledger.Grants {
-		add(g.Arrived, fmt.Sprintf("token for node %d", g.Node+1))
-	}
-	slices.Sort(events)
-	files := maps.Clone(r.w.logs)
-	files["events"] = []byte(strings.Join(events, ""))
-	dir := r.t.ArtifactDir()
-	for name, text := range files {
-		r.must(os.WriteFile(filepath.Join(dir, name+".txt"), text, 0o600))
-	}
-	r.t.Logf("the logs are in %s", dir)
 }
 
 // judgeAll judges every request.

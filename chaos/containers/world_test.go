@@ -62,6 +62,7 @@ type testWorld struct {
 
 	links        *storm.Links
 	starting     bool   // the nodes are not running yet, so they get no filters
+	allLogsSaved bool   // see saveRemainingLogs
 	clientSecret string // name of the current client secret in secrets
 }
 
@@ -388,6 +389,23 @@ func (w *testWorld) saveLog(ctx context.Context, name, id string) error {
 	return err
 }
 
+// saveRemainingLogs keeps the logs of all containers at the end of the run. Further calls do nothing.
+func (w *testWorld) saveRemainingLogs(ctx context.Context) error {
+	if w.allLogsSaved {
+		return nil
+	}
+	w.allLogsSaved = true
+	ids, err := w.engine.allContainerIDs(ctx)
+	for _, id := range ids {
+		if err == nil {
+			var name string
+			name, err = w.engine.runDocker(ctx, "inspect", "-f", "{{.Name}}", id)
+			err = errors.Join(err, w.saveLog(ctx, strings.TrimPrefix(name, "/"), id))
+		}
+	}
+	return err
+}
+
 // buildLedger builds the ledger from the records of the provider and the gate after the run. It
 // also returns the number of token requests.
 func (w *testWorld) buildLedger(ctx context.Context) (*history.Book, int, error) {
@@ -433,14 +451,7 @@ func (w *testWorld) findLeaks(ctx context.Context) (found []string, searched int
 	for i, t := range tokens {
 		planted["token "+strconv.Itoa(i)] = t
 	}
-	ids, err := w.engine.allContainerIDs(ctx)
-	for _, id := range ids {
-		if err == nil {
-			var name string
-			name, err = w.engine.runDocker(ctx, "inspect", "-f", "{{.Name}}", id)
-			err = errors.Join(err, w.saveLog(ctx, strings.TrimPrefix(name, "/"), id))
-		}
-	}
+	err = w.saveRemainingLogs(ctx)
 	for _, n := range w.nodes {
 		for _, route := range []string{"metrics", "servers", "cluster", "status"} {
 			if raw, requestErr := n.directClient("8042").Do(ctx, http.MethodGet, "/dicomweb-oauth/"+route, "", nil); requestErr == nil {
