@@ -60,7 +60,7 @@ var reasonTable = []struct {
 		reasonDenied, "an ACL or rename-command in Redis blocks a required command: allow the keys and channels that begin with Redis.Prefix, and the commands eval, evalsha, get, getrange, set, strlen, del, pexpire, pttl, scan, time, ping, publish, subscribe; in a cluster also cluster slots",
 		[]string{"NOPERM", "The user executing the script", "ACL failure in script", unknownCommand}, // the last occurs if a managed service has renamed the command
 	},
-	{reasonReadOnly, "this Redis server is a read-only replica: point Host at the primary, or set Mode to sentinel or cluster", []string{"READONLY"}},
+	{reasonReadOnly, "this Redis server is a read-only replica: point Host at the primary, or set Mode to sentinel or cluster. If Mode is already sentinel, check that every Sentinel names the current primary", []string{"READONLY"}},
 	{reasonOOM, "Redis has reached maxmemory and cannot evict keys: raise maxmemory, or set maxmemory-policy to a volatile-* policy", []string{"OOM"}},
 	{reasonMisconf, "Redis cannot save its snapshot and refuses writes: check its disk and its log", []string{"MISCONF"}},
 	{reasonNoReplicas, "Redis has fewer replicas than min-replicas-to-write and refuses writes: check its replicas", []string{"NOREPLICAS"}},
