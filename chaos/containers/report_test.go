@@ -41,7 +41,7 @@ func (r *suiteRunner) evaluateRun(ctx context.Context) {
 	if err := r.injector.Err(); err != nil {
 		r.addFailure("%v", err)
 	}
-	ledger, requests, err := r.w.buildLedger(ctx)
+	ledger, requests, err := r.w.buildLedger(ctx, r.load.ops)
 	r.must(err)
 	r.ledger = ledger
 	counts, err := r.w.providerControl().Report(ctx)

@@ -4,6 +4,7 @@ package containers
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -408,7 +409,7 @@ func (w *testWorld) saveRemainingLogs(ctx context.Context) error {
 
 // buildLedger builds the ledger from the records of the provider and the gate after the run. It
 // also returns the number of token requests.
-func (w *testWorld) buildLedger(ctx context.Context) (*history.Book, int, error) {
+func (w *testWorld) buildLedger(ctx context.Context, ops []clientOp) (*history.Book, int, error) {
 	requests, err := w.providerControl().Requests(ctx)
 	if err != nil {
 		return nil, 0, err
@@ -431,9 +432,18 @@ func (w *testWorld) buildLedger(ctx context.Context) (*history.Book, int, error)
 	for _, at := range w.revoked {
 		ledger.Revoke(archive, at)
 	}
+	begun := map[string]time.Duration{}
+	for _, o := range ops {
+		if o.mark != "" {
+			begun[o.mark] = o.Begun
+		}
+	}
+	var sequences [orthancCount]tokenSequence
 	for _, u := range uses {
-		if at := w.timeline.When(u.At); w.nodeAt(u.From, at) >= 0 {
-			ledger.Presented(w.nodeAt(u.From, at), archive, u.Token, at)
+		at := w.timeline.When(u.At)
+		node := w.nodeAt(u.From, at)
+		if node >= 0 && sequences[node].add(u.Token, cmp.Or(begun[u.Mark], at), at) {
+			ledger.Presented(node, archive, u.Token, at)
 		}
 	}
 	return ledger, len(requests), nil

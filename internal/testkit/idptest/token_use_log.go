@@ -15,6 +15,7 @@ type TokenUse struct {
 	From  string     `json:"from"`  // address, without the port
 	Token string     `json:"token"` // the token's Fingerprint
 	State TokenState `json:"state"`
+	Mark  string     `json:"mark"` // the request's MarkHeader, if any
 }
 
 // Fingerprint returns a short hash that identifies a token, so that records need not contain the
@@ -40,7 +41,7 @@ func (l *tokenUseLog) record(r *http.Request, token string, state TokenState) {
 	if l.last == nil {
 		l.last = map[string]TokenUse{}
 	}
-	u := TokenUse{At: time.Now(), From: remoteHost(r), Token: Fingerprint(token), State: state}
+	u := TokenUse{At: time.Now(), From: remoteHost(r), Token: Fingerprint(token), State: state, Mark: r.Header.Get(MarkHeader)}
 	if last := l.last[u.From]; last.Token == u.Token && last.State == u.State && u.At.Sub(last.At) < time.Second || len(l.uses) >= maxUses {
 		return
 	}
