@@ -11,8 +11,10 @@ KUBE_ROUTER   := v2.1.0
 EC2_MOCK      := v1.13.0
 APIDIFF       := v0.0.0-20261211212107-2c960c75c82f
 
-BIN     := $(CURDIR)/.cache/bin
-BUILD   := $(CURDIR)/build
+# Paths are relative, because make splits a path at its spaces. A recipe that needs an absolute path
+# takes it from the shell, as "$$PWD/...".
+BIN     := .cache/bin
+BUILD   := build
 PLUGIN  := $(BUILD)/libOrthancDicomWebOAuth.so
 BINARY  := $(BUILD)/orthanc-oauth
 LAB     := $(BUILD)/orthanc-oauth-lab
@@ -53,16 +55,17 @@ release: $(RELEASE_TOOLS) ## Build packages, checksums and SBOMs into dist/. ARC
 	@ARCH=$(ARCH) deploy/release $(RELEASE_TOOLS)
 
 clean: ## Remove build/ and dist/
-	rm -rf $(BUILD) dist
+	rm -rf "$(BUILD)" dist
 
 ##@ Test
 
 .PHONY: test test-real test-all lint promise
-# The product warns about folders that a group can write to, so the tests must not create any.
-test: ## Run the tests. Needs only Go; skips tests that need a missing program, root or much time
-	@umask 022 && go run ./cmd/testreport -- -short -vet=off -timeout 45m ./...
+# The timeout applies to each package. It ends a test that hangs, and is several times what the
+# slowest package needs on a busy machine.
+test: ## Run the tests that need only Go. They are the same on every machine
+	@go run ./cmd/testreport -- -short -vet=off -timeout 5m ./...
 
-test-real: ## Run them with the race detector, Orthanc and Redis, and lint. A skip fails. Needs Debian 12, root
+test-real: ## Run all tests with the race detector, Orthanc and Redis, and lint. A skip fails. Needs Debian 12, root
 	@scripts/test-real
 
 test-all: ## Run every suite in its short form and print one table. Do this before a release
@@ -73,7 +76,7 @@ lint: $(LINTERS) ## Run gofumpt, golangci-lint, and go vet for Linux, Windows an
 	@scripts/lint $(LINTERS)
 
 promise: deps build before orthanc ## Check that what worked with a released build still works. UPDATE=1 lists what is new
-	ORTHANC_OAUTH_REQUIRE_REAL=1 ORTHANC_OAUTH_BINARY=$(BINARY) ORTHANC_OAUTH_PLUGIN=$(PLUGIN) $(if $(UPDATE),PROMISE_UPDATE=1) \
+	ORTHANC_OAUTH_REQUIRE_REAL=1 ORTHANC_OAUTH_BINARY="$$(realpath $(BINARY))" ORTHANC_OAUTH_PLUGIN="$$(realpath $(PLUGIN))" $(if $(UPDATE),PROMISE_UPDATE=1) \
 		go test -count=1 $(if $(UPDATE),-p 1) -run 'Promise|Released' ./internal/... ./cmd/orthanc-oauth/... ./chaos
 
 ##@ Long suites (SHORT=1 runs the short form; docs/design/testing.md has times and requirements)
@@ -105,6 +108,10 @@ vuln: $(BIN)/govulncheck-$(GOVULNCHECK) ## Look for known vulnerabilities (needs
 # The prerequisites of each suite. Variables from make's command line reach scripts/suite through
 # the environment.
 
+# These suites pass paths to tools that split or reinterpret them, such as mount, conda and Wine.
+# The rule comes first, so that they refuse before anything is built.
+$(addprefix suite-,containers foreign windows bench debian first-hour reproducible cluster fleet): plain-paths
+
 suite-processes suite-networks suite-hostile suite-cluster: $(BINARY)
 suite-alone: deps build
 suite-orthanc-versions: deps build before
@@ -126,15 +133,18 @@ SUITES := $(addprefix suite-,faults planted containers processes networks hostil
 	orthanc-versions redis-versions windows bench scale resend-load forward-load debian first-hour reproducible chart cluster fleet)
 .PHONY: $(SUITES) unknown-suite
 $(SUITES): suite-%:
-	@SHORT=$(SHORT) BACKEND=$(BACKEND) BEFORE=$(BEFORE) HELM=$(BIN)/helm-$(HELM) NFPM=$(BIN)/nfpm-$(NFPM) \
-		KUBE_ROUTER=$(BIN)/kube-router-$(KUBE_ROUTER) EC2_MOCK=$(BIN)/ec2-metadata-mock-$(EC2_MOCK) scripts/suite $*
+	@SHORT=$(SHORT) BACKEND=$(BACKEND) BEFORE=$(BEFORE) HELM="$$PWD/$(BIN)/helm-$(HELM)" NFPM="$$PWD/$(BIN)/nfpm-$(NFPM)" \
+		KUBE_ROUTER="$$PWD/$(BIN)/kube-router-$(KUBE_ROUTER)" EC2_MOCK="$$PWD/$(BIN)/ec2-metadata-mock-$(EC2_MOCK)" scripts/suite $*
 
 unknown-suite:
 	@echo 'make $(MAKECMDGOALS) has no SUITE=$(SUITE); "make help" lists the suites' >&2; exit 2
 
 # Steps that the targets above share.
 
-.PHONY: deps demo-deps orthanc before linters chaos-base
+.PHONY: plain-paths deps demo-deps orthanc before linters chaos-base
+plain-paths:
+	@scripts/require-plain-paths
+
 deps:
 	@scripts/install-deps
 
@@ -193,7 +203,7 @@ kubernetes-fleet: suite-fleet
 define tool
 $(BIN)/$(1)-$(2):
 	@echo "building $(1) $(2)"
-	@mkdir -p $(BIN) && tmp=$$$$(mktemp -d) && GOBIN=$$$$tmp GOFLAGS=-trimpath go install $(3)@$(2) && mv $$$$tmp/$(1) $$@ && rmdir $$$$tmp
+	@mkdir -p $(BIN) && tmp=$$$$(mktemp -d) && GOBIN="$$$$tmp" GOFLAGS=-trimpath go install $(3)@$(2) && mv "$$$$tmp/$(1)" $$@ && rmdir "$$$$tmp"
 endef
 $(eval $(call tool,golangci-lint,$(GOLANGCI_LINT),github.com/golangci/golangci-lint/v2/cmd/golangci-lint))
 $(eval $(call tool,gofumpt,$(GOFUMPT),mvdan.cc/gofumpt))

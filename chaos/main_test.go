@@ -3,6 +3,7 @@ package chaos
 import (
 	"cmp"
 	"context"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -12,6 +13,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"orthanc-oauth/internal/testkit/fleettest"
 	"orthanc-oauth/internal/testkit/proctest"
 	"orthanc-oauth/internal/testkit/testenv"
 )
@@ -23,8 +25,10 @@ const (
 )
 
 func TestMain(m *testing.M) {
+	testenv.ClearEnvironment()
+	flag.Parse()
 	dir, err := os.MkdirTemp("", "orthanc-oauth-chaos-")
-	if err == nil {
+	if err == nil && !testing.Short() { // With -short, no test starts the product.
 		err = buildProduct(dir)
 	}
 	if err != nil {
@@ -75,7 +79,7 @@ func goBuild(variable, path, cgo string, args ...string) error {
 // needOrthanc returns the programs needed to run Orthanc, or skips the test.
 func needOrthanc(t *testing.T) proctest.Tools {
 	t.Helper()
-	tools := proctest.FindTools()
+	tools := fleettest.FindTools(t)
 	missing := tools.MissingPackages(false)
 	if os.Getenv(pluginVar) == "" {
 		missing = append(missing, "orthanc-dev", "gcc")
@@ -87,7 +91,7 @@ func needOrthanc(t *testing.T) proctest.Tools {
 // needRedis returns the programs needed to run Redis, or skips the test.
 func needRedis(t *testing.T) proctest.Tools {
 	t.Helper()
-	tools := proctest.FindTools()
+	tools := fleettest.FindTools(t)
 	if tools.Redis == "" {
 		requirePackages(t, []string{"redis-server"})
 	}

@@ -442,6 +442,7 @@ func provokeInvalidConfiguration(t *testing.T, w *testWorld, tools proctest.Tool
 
 // provokeSlowStart puts the secret file on a mount that does not respond.
 func provokeSlowStart(t *testing.T, w *testWorld, tools proctest.Tools) string {
+	testenv.RequireFullRun(t, testenv.Privileges)
 	dir := t.TempDir()
 	end, err := hung.Mount(dir)
 	if err != nil {

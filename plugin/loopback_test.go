@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/chaos/flood"
+	"orthanc-oauth/internal/testkit/testenv"
 	"orthanc-oauth/internal/testkit/waitfor"
 )
 
@@ -23,6 +24,7 @@ import (
 const pluginProcessEnv = "ORTHANC_OAUTH_TEST_AS_ORTHANC"
 
 func TestMain(m *testing.M) {
+	testenv.ClearEnvironment()
 	if conf := os.Getenv(pluginProcessEnv); conf != "" {
 		if err := servePlugin(conf); err != nil {
 			fmt.Fprintln(os.Stderr, err)
@@ -65,6 +67,7 @@ func startPluginProcess(t *testing.T) (pid int, server dicomWebServer) {
 		fmt.Fprint(w, n)
 	}))
 	t.Cleanup(remote.Close)
+	testenv.RequireFullRun(t, testenv.RealProcesses)
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

@@ -18,6 +18,7 @@ func (r idleClosingRunner) Run() int {
 }
 
 func TestMain(m *testing.M) {
+	testenv.ClearEnvironment()
 	testenv.TuneForVirtualTime()
 	goleak.VerifyTestMain(idleClosingRunner{m})
 }

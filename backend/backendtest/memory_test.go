@@ -7,9 +7,13 @@ import (
 
 	"orthanc-oauth/backend"
 	"orthanc-oauth/backend/backendtest"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testenv.ClearEnvironment()
+	goleak.VerifyTestMain(m)
+}
 
 func TestMemory_KeepsTheContract(t *testing.T) {
 	backendtest.Run(t, backendtest.Harness{

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"testing"
 
 	"orthanc-oauth/backend/redis"
 	"orthanc-oauth/internal/testkit/proctest"
@@ -54,11 +55,11 @@ func Example() {
 	// Output: the archive gets Bearer secret-token
 }
 
-// startRedis starts a redis-server. If none is installed, it returns an address on which nothing
-// listens. The program then requests its own token, and the output is the same.
+// startRedis starts a redis-server. With -short, or if none is installed, it returns an address on
+// which nothing listens. The program then requests its own token, and the output is the same.
 func startRedis(ctx context.Context) (addr string, stop func(), err error) {
 	tools := proctest.FindTools()
-	if tools.Redis == "" {
+	if testing.Short() || tools.Redis == "" {
 		return "127.0.0.1:1", func() {}, nil
 	}
 	f, err := proctest.New(ctx, proctest.Options{})

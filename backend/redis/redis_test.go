@@ -15,10 +15,12 @@ import (
 	"orthanc-oauth/backend/backendtest"
 	"orthanc-oauth/backend/redis"
 	"orthanc-oauth/internal/testkit/redistest"
+	"orthanc-oauth/internal/testkit/testenv"
 	"orthanc-oauth/internal/testkit/waitfor"
 )
 
 func TestMain(m *testing.M) {
+	testenv.ClearEnvironment()
 	redis.RedirectDriverLog(slog.New(slog.DiscardHandler))
 	if status, isMember := runAsMemberIfChild(); isMember {
 		os.Exit(status)

@@ -7,6 +7,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	testenv.ClearEnvironment()
 	testenv.TuneForVirtualTime()
 	m.Run()
 }

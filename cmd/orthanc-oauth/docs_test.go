@@ -47,6 +47,7 @@ func requirePOSIXShell(t *testing.T) {
 func runShell(t *testing.T, dir, stdin, commands string) (string, error) {
 	t.Helper()
 	requirePOSIXShell(t)
+	testenv.RequireFullRun(t, testenv.RealProcesses)
 	self, err := os.Executable()
 	must(t, err)
 	bin := t.TempDir()

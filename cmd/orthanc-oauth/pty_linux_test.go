@@ -13,6 +13,7 @@ import (
 // openPTY returns both ends of a pseudo-terminal.
 func openPTY(t *testing.T) (ours, theirs *os.File) {
 	t.Helper()
+	testenv.RequireFullRun(t, "a pseudo-terminal")
 	ours, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {
 		testenv.SkipOrFail(t, "no terminals here: %v", err)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
+	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/setup"
 	"orthanc-oauth/internal/testkit/testenv"
 )
@@ -41,7 +42,7 @@ func TestReadme_SidecarCommandsWork(t *testing.T) {
 	must(t, err)
 	dir := t.TempDir()
 	must(t, os.WriteFile(filepath.Join(dir, "client.secret"), []byte("a-secret-of-more-than-20-characters\n"), 0o600))
-	commands = strings.NewReplacer("/etc/orthanc-oauth", dir, "/usr/share/doc/orthanc-oauth/examples", examples).Replace(commands)
+	commands = strings.NewReplacer("/etc/orthanc-oauth", dir, "/usr/share/doc/orthanc-oauth/examples", terminal.ShellArgs(examples)).Replace(commands)
 
 	out, err := runShell(t, dir, "", commands)
 	if err != nil {

@@ -59,6 +59,7 @@ func TestServe_StopsEvenIfASecretFileIsUnusable(t *testing.T) {
 // linkToHungMount creates a symlink at path to a file on a hung mount.
 func linkToHungMount(t *testing.T, path string) {
 	t.Helper()
+	testenv.RequireFullRun(t, testenv.Privileges)
 	testenv.SkipOnWindows(t, "needs a FUSE file system of Linux that hangs")
 	dir := t.TempDir()
 	end, err := hung.Mount(dir)

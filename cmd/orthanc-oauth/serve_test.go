@@ -25,6 +25,7 @@ import (
 	"orthanc-oauth/internal/netx/netutil"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/logtest"
+	"orthanc-oauth/internal/testkit/testenv"
 	"orthanc-oauth/internal/testkit/waitfor"
 )
 
@@ -33,6 +34,7 @@ import (
 const asProgram = "ORTHANC_OAUTH_TEST_AS_PROGRAM"
 
 func TestMain(m *testing.M) {
+	testenv.ClearEnvironment()
 	if runFakeCloudTool(os.Args, os.Stdout) {
 		return
 	}
@@ -46,10 +48,16 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
+// onlyShortProcessTest names the one test that starts real processes of the product in make test.
+const onlyShortProcessTest = "TestServe_ThreeSidecarsShareATokenByGossipAndUpload"
+
 // programCommand returns a command that runs orthanc-oauth as a subprocess in its own temporary
 // folder.
 func programCommand(t *testing.T, args ...string) *exec.Cmd {
 	t.Helper()
+	if t.Name() != onlyShortProcessTest {
+		testenv.RequireFullRun(t, testenv.RealProcesses)
+	}
 	self, err := os.Executable()
 	must(t, err)
 	cmd := exec.Command(self, args...) //nolint:noctx // attachToTest ends it

@@ -47,7 +47,7 @@ type verifyLab struct {
 
 func startVerifyLab(t *testing.T) *verifyLab {
 	t.Helper()
-	tools := proctest.FindTools()
+	tools := fleettest.FindTools(t)
 	if tools.Orthanc == "" || tools.DicomWeb == "" {
 		testenv.SkipOnWindows(t, "needs Orthanc")
 		testenv.SkipOrFail(t, "needs Orthanc and its DICOMweb plugin")

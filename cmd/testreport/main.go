@@ -30,7 +30,7 @@ func main() {
 func run(args []string, noSkips bool) error {
 	// Most tests spend their time waiting for timers and other processes. It is therefore faster to
 	// run more tests at once than there are cores.
-	cores := runtime.GOMAXPROCS(0)
+	cores := min(runtime.GOMAXPROCS(0), runtime.NumCPU()) // The variable GOMAXPROCS may exceed the cores.
 	args = append([]string{"test", "-json", "-p", strconv.Itoa(2 * cores), "-parallel", strconv.Itoa(4 * cores)}, args...)
 	cmd := exec.CommandContext(context.Background(), "go", args...)
 	cmd.Stderr = os.Stderr

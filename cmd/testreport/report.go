@@ -25,13 +25,14 @@ type testID struct{ pkg, name string }
 type report struct {
 	out     io.Writer
 	running map[testID][]string // the output of each test that has no result yet
+	paused  map[testID]bool     // the parallel tests that wait for their turn
 	passed  int
 	failed  []testID
 	skipped map[string][]testID // by reason
 }
 
 func newReport(out io.Writer) *report {
-	return &report{out: out, running: map[testID][]string{}, skipped: map[string][]testID{}}
+	return &report{out: out, running: map[testID][]string{}, paused: map[testID]bool{}, skipped: map[string][]testID{}}
 }
 
 // readEvents consumes the output of go test -json. Lines that are not JSON are printed as they are.
@@ -60,6 +61,10 @@ func (r *report) recordEvent(e event) {
 		fmt.Fprint(r.out, e.Output)
 	case "run":
 		r.running[id] = nil
+	case "pause":
+		r.paused[id] = true
+	case "cont":
+		delete(r.paused, id)
 	case "output":
 		if !strings.HasPrefix(e.Output, "=== ") {
 			r.running[id] = append(r.running[id], e.Output)
@@ -94,8 +99,9 @@ func (r *report) finishPackage(pkg testID, result string) {
 	switch {
 	case result == "fail":
 		// A timeout or a crash leaves tests without a result, and the stack trace is in their output.
+		// Tests that still waited for their turn are left out, because they would hide the one that hangs.
 		for _, id := range slices.SortedFunc(maps.Keys(r.running), compareIDs) {
-			if id.pkg == pkg.pkg {
+			if id.pkg == pkg.pkg && !r.paused[id] {
 				r.finishTest(id, "fail")
 			}
 		}
@@ -150,6 +156,6 @@ func (r *report) printSummary(noSkips bool) error {
 	if noSkips {
 		return errors.New("a skipped test is a failure in this run")
 	}
-	fmt.Fprintln(r.out, `To run the skipped tests, use "make test-real" (Debian 12, as root).`)
+	fmt.Fprintln(r.out, `"make test-real" (Debian 12, as root) adds the skipped tests, with real processes, Orthanc and Redis, the race detector and the linters.`)
 	return nil
 }

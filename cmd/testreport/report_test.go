@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 )
 
 const sampleTests = `package sample
@@ -14,6 +15,7 @@ const sampleTests = `package sample
 import (
 	"os"
 	"testing"
+	"time"
 )
 
 func TestPasses(t *testing.T) { t.Log("chatter") }
@@ -23,11 +25,14 @@ func TestSkips(t *testing.T) {
 }
 func TestFails(t *testing.T)   { t.Error("wrong result") }
 func TestCrashes(t *testing.T) { println("last words"); os.Exit(3) }
+func TestWaits(t *testing.T)   { t.Parallel() }
+func TestHangs(t *testing.T)   { time.Sleep(time.Hour) }
 `
 
 func TestReport_OfARealRun(t *testing.T) {
 	for _, c := range []struct {
 		name, source, run string
+		timeout           time.Duration
 		noSkips, wantErr  bool
 		want              []string
 	}{
@@ -39,13 +44,16 @@ func TestReport_OfARealRun(t *testing.T) {
 		{name: "failures and crashes show their output", source: sampleTests, run: "Passes|Fails|Crashes", want: []string{
 			"wrong result", "last words", "FAIL sample TestFails\nFAIL sample TestCrashes\n1 tests passed, 2 failed",
 		}},
+		{name: "only the test that hangs is named", source: sampleTests, run: "Waits|Hangs", timeout: 3 * time.Second, want: []string{
+			"test timed out", "\n\nFAIL sample TestHangs\n0 tests passed, 1 failed",
+		}},
 		{name: "compiler errors are shown", source: "package sample\nvar _ = missing", want: []string{"undefined: missing", "0 tests passed, 1 failed"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			var out strings.Builder
 			results := newReport(&out)
-			if err := results.readEvents(bytes.NewReader(runGoTest(t, c.source, c.run))); err != nil {
+			if err := results.readEvents(bytes.NewReader(runGoTest(t, c.source, c.run, c.timeout))); err != nil {
 				t.Fatal(err)
 			}
 			if err := results.printSummary(c.noSkips); (err != nil) != c.wantErr {
@@ -64,8 +72,8 @@ func TestReport_OfARealRun(t *testing.T) {
 }
 
 // runGoTest writes source into a temporary module, runs the tests that match run, and returns the
-// output of go test -json.
-func runGoTest(t *testing.T, source, run string) []byte {
+// output of go test -json. A timeout of 0 means none.
+func runGoTest(t *testing.T, source, run string, timeout time.Duration) []byte {
 	t.Helper()
 	dir := t.TempDir()
 	for name, text := range map[string]string{"go.mod": "module sample\ngo 1.26\n", "sample_test.go": source} {
@@ -73,7 +81,7 @@ func runGoTest(t *testing.T, source, run string) []byte {
 			t.Fatal(err)
 		}
 	}
-	cmd := exec.CommandContext(t.Context(), "go", "test", "-json", "-vet=off", "-run", run)
+	cmd := exec.CommandContext(t.Context(), "go", "test", "-json", "-vet=off", "-run", run, "-timeout", timeout.String())
 	cmd.Dir, cmd.Stderr = dir, t.Output()
 	events, _ := cmd.Output() // Some of the samples are meant to fail.
 	return events

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // idleClosingRunner closes the idle connections of the tests before goleak checks for leaks.
@@ -15,4 +17,7 @@ func (r idleClosingRunner) Run() int {
 	return r.M.Run()
 }
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(idleClosingRunner{m}) }
+func TestMain(m *testing.M) {
+	testenv.ClearEnvironment()
+	goleak.VerifyTestMain(idleClosingRunner{m})
+}

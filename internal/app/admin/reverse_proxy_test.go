@@ -102,7 +102,11 @@ func startSimulatedProxy(t *testing.T, port int, one, two string, as func(*httpu
 			as(r)
 		}}))
 	}
-	for _, host := range []string{"127.0.0.1", "::1"} {
+	hosts := []string{"127.0.0.1"}
+	if testenv.HasIPv6(t) {
+		hosts = append(hosts, "::1")
+	}
+	for _, host := range hosts {
 		l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", net.JoinHostPort(host, strconv.Itoa(port)))
 		must(t, err)
 		s := httptest.NewUnstartedServer(routes)
@@ -174,7 +178,8 @@ func TestBehind_RightfulUsersGetInAndTheirButtonsWork(t *testing.T) {
 			one, routesOne := startInstance(t)
 			two, routesTwo := startInstance(t)
 			start(t, port, one, two)
-			for _, host := range []string{"pacs.example", "[::1]"} {
+			visit := func(t *testing.T, host string) {
+				t.Helper()
 				site := fmt.Sprintf("http://%s:%d", host, port)
 				v := newFakeBrowser(t, site, port)
 				for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
@@ -194,6 +199,11 @@ func TestBehind_RightfulUsersGetInAndTheirButtonsWork(t *testing.T) {
 					v.checkCSRFCases(path + "/dicomweb-oauth/")
 				}
 			}
+			visit(t, "pacs.example")
+			t.Run("over IPv6", func(t *testing.T) {
+				testenv.RequireIPv6(t)
+				visit(t, "[::1]")
+			})
 		})
 	}
 }

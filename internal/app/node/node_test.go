@@ -26,9 +26,11 @@ import (
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/logtest"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 func TestMain(m *testing.M) {
+	testenv.ClearEnvironment()
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).triggerFunc"))
 }
 

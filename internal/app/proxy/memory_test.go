@@ -26,6 +26,7 @@ import (
 const childArchiveEnv = "PROXY_TEST_CHILD_REMOTE"
 
 func TestMain(m *testing.M) {
+	testenv.ClearEnvironment()
 	if remote := os.Getenv(childArchiveEnv); remote != "" {
 		if err := runChildProxy(remote); err != nil {
 			fmt.Fprintln(os.Stderr, err)
@@ -74,6 +75,7 @@ type childProxy struct{ proxyURL, statsURL string }
 
 func startChild(t *testing.T, remote string) childProxy {
 	t.Helper()
+	testenv.RequireFullRun(t, testenv.RealProcesses)
 	cmd := exec.CommandContext(context.WithoutCancel(t.Context()), os.Args[0])
 	cmd.Env = append(os.Environ(), childArchiveEnv+"="+remote)
 	cmd.Stderr = os.Stderr

@@ -34,6 +34,7 @@ func Commits() []string { return strings.Fields(releasedCommits) }
 // missing.
 func Releases(t *testing.T) []Build {
 	t.Helper()
+	testenv.RequireFullRun(t, testenv.GitHistory)
 	var builds []Build
 	for _, commit := range Commits() {
 		dir := filepath.Join(ModuleRoot(t), "build", "before", commit)
@@ -51,6 +52,7 @@ func Releases(t *testing.T) []Build {
 // files there could be out of date.
 func Current(t *testing.T) Build {
 	t.Helper()
+	testenv.RequireFullRun(t, testenv.RealProcesses)
 	binary := os.Getenv("ORTHANC_OAUTH_BINARY")
 	plugin := cmp.Or(os.Getenv("ORTHANC_OAUTH_PLUGIN"), filepath.Join(filepath.Dir(binary), pluginFile))
 	if !fileExists(binary) || !fileExists(plugin) {

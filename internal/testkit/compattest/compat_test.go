@@ -16,6 +16,7 @@ import (
 	"strings"
 	"testing"
 
+	"orthanc-oauth/internal/testkit/fleettest"
 	"orthanc-oauth/internal/testkit/freeport"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/proctest"
@@ -121,7 +122,7 @@ func startServer(t *testing.T, h http.Handler) string {
 
 func startRedis(t *testing.T) (address string, stop func()) {
 	t.Helper()
-	tools := proctest.FindTools()
+	tools := fleettest.FindTools(t)
 	if tools.Redis == "" {
 		testenv.SkipOrFail(t, "no redis-server: make deps installs it")
 	}
@@ -193,6 +194,7 @@ func TestPromise_EventsAndVariables(t *testing.T) {
 // offered.txt must keep every line that it had at a released commit. The first released commit has
 // no such file, so the test uses the commit that added the file instead.
 func TestPromise_NothingIsRemovedFromTheList(t *testing.T) {
+	testenv.RequireFullRun(t, testenv.GitHistory)
 	const firstPath = "internal/lab/promise/offered.txt" // The list has this path up to db827ff.
 	git := func(args ...string) string {
 		cmd := exec.CommandContext(t.Context(), "git", args...)

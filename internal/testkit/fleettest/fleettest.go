@@ -23,9 +23,10 @@ const logTailBytes = 8 << 10
 
 // New returns a fleet that is closed when the test ends. If the test fails, it prints the end of
 // each process's log. The fleet does not use the test's context, because that context is cancelled
-// before the cleanup reads the logs.
+// before the cleanup reads the logs. With -short, New skips the test.
 func New(t testing.TB) *proctest.Fleet {
 	t.Helper()
+	testenv.RequireFullRun(t, testenv.RealProcesses)
 	fleet, err := proctest.New(context.WithoutCancel(t.Context()), proctest.Options{})
 	if err != nil {
 		t.Fatal(err)
@@ -41,11 +42,19 @@ func New(t testing.TB) *proctest.Fleet {
 	return fleet
 }
 
+// FindTools returns the installed programs. With -short, it skips the test instead, so that the
+// tests of make test do not depend on what is installed.
+func FindTools(t testing.TB) proctest.Tools {
+	t.Helper()
+	testenv.RequireFullRun(t, testenv.InstalledPrograms)
+	return proctest.FindTools()
+}
+
 // RequireOrthanc returns the installed programs. It calls testenv.SkipOrFail if Orthanc, its
 // DICOMweb plugin or the sample images are missing.
 func RequireOrthanc(t testing.TB) proctest.Tools {
 	t.Helper()
-	tools := proctest.FindTools()
+	tools := FindTools(t)
 	if missing := tools.MissingPackages(false); len(missing) > 0 {
 		testenv.SkipOrFail(t, "these packages are not installed: %v", missing)
 	}

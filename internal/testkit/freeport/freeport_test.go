@@ -18,6 +18,7 @@ const childEnv = "ORTHANC_OAUTH_TEST_TAKE_PORTS"
 // If childEnv is set, TestMain takes ports, prints them and keeps them until its standard input is
 // closed, instead of running tests.
 func TestMain(m *testing.M) {
+	testenv.ClearEnvironment()
 	if os.Getenv(childEnv) == "" {
 		os.Exit(m.Run())
 	}

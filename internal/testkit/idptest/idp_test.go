@@ -17,9 +17,13 @@ import (
 	"go.uber.org/goleak"
 
 	"orthanc-oauth/internal/netx/netutil"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	testenv.ClearEnvironment()
+	goleak.VerifyTestMain(m)
+}
 
 const (
 	clientID = "orthanc & co"

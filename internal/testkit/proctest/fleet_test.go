@@ -14,10 +14,12 @@ import (
 
 	"go.uber.org/goleak"
 
+	"orthanc-oauth/internal/testkit/testenv"
 	"orthanc-oauth/internal/testkit/waitfor"
 )
 
 func TestMain(m *testing.M) {
+	testenv.ClearEnvironment()
 	if os.Getenv("FLEET_TEST_PARENT") != "" {
 		runParentProcess()
 		return

@@ -17,6 +17,7 @@ import (
 // real servers are required (make test-real).
 func requireTools(t *testing.T) Tools {
 	t.Helper()
+	testenv.RequireFullRun(t, testenv.InstalledPrograms)
 	tools := FindTools()
 	if missing := tools.MissingPackages(true); len(missing) > 0 {
 		testenv.SkipOrFail(t, "packages missing: %v", missing)

@@ -37,6 +37,7 @@ touch ended`
 
 func requireRedisServer(t testing.TB) {
 	t.Helper()
+	testenv.RequireFullRun(t, testenv.InstalledPrograms)
 	if _, err := os.Stat(linuxPrograms + "redis-server"); err != nil {
 		testenv.SkipOrFail(t, "needs the Linux redis-server that scripts/with-wine provides")
 	}

@@ -11,6 +11,7 @@ import (
 // Some kernels allow that to every user, others only with CAP_NET_ADMIN.
 func RequireSocketFilter(t testing.TB) {
 	t.Helper()
+	RequireFullRun(t, Privileges)
 	socket, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		t.Fatal(err)

@@ -10,9 +10,7 @@ import (
 // -short to go test.
 func SkipIfShort(t testing.TB) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("needs much processor time")
-	}
+	RequireFullRun(t, "much processor time")
 }
 
 // TuneForVirtualTime saves processor time in a package whose tests simulate fleets in synctest

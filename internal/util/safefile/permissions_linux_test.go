@@ -91,6 +91,15 @@ func TestAccountDB_RecognisesAPrivateGroup(t *testing.T) {
 	}
 }
 
+// hasPrivateGroup reports whether the group of a file has no member but its owner. For the files
+// of a test, that depends on the account that runs it.
+func hasPrivateGroup(t *testing.T, path string) bool {
+	t.Helper()
+	var stat syscall.Stat_t
+	must(t, syscall.Stat(path, &stat))
+	return readAccounts().isPrivateGroup(fileOwner{int(stat.Uid), int(stat.Gid)})
+}
+
 func TestFindExposures_ChecksParentFolders(t *testing.T) {
 	dir := t.TempDir()
 	must(t, os.MkdirAll(filepath.Join(dir, "up", "near"), 0o755))
@@ -104,7 +113,7 @@ func TestFindExposures_ChecksParentFolders(t *testing.T) {
 			must(t, os.Chmod(path, mode|sticky))
 			got := describeExposures(dir, File{Path: link}, File{Path: file, Secret: true}) // Both paths share one report.
 			want := []string{"every user of this machine can replace files in it: chmod o-w " + folder}
-			if os.Geteuid() != 0 || len(got) > 0 && strings.Contains(got[0], "g-w") {
+			if !hasPrivateGroup(t, path) {
 				want[0] = strings.Replace(want[0], "o-w", "g-w,o-w", 1)
 			}
 			if sticky != 0 {

@@ -60,6 +60,7 @@ func TestRead_NamesTheWorkingDirectoryForARelativePath(t *testing.T) {
 // hungMount mounts a file system that never responds, and unmounts it at the end of the test.
 func hungMount(t *testing.T) string {
 	t.Helper()
+	testenv.RequireFullRun(t, testenv.Privileges)
 	testenv.SkipOnWindows(t, "needs FUSE for a file system that hangs")
 	dir := t.TempDir()
 	end, err := hung.Mount(dir)

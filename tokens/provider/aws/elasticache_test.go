@@ -12,6 +12,7 @@ import (
 
 func TestCache_PasswordIsAsBotocoreSignsIt(t *testing.T) {
 	testenv.SkipOnWindows(t, "needs python3-botocore, which Wine does not have")
+	testenv.RequireFullRun(t, testenv.InstalledPrograms)
 	const python = "/usr/bin/python3"
 	if exec.CommandContext(t.Context(), python, "-c", "import botocore").Run() != nil {
 		testenv.SkipOrFail(t, "python3-botocore is not installed: make deps does it")

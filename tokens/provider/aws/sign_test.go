@@ -135,6 +135,7 @@ func sendSigningCases(t *testing.T, check func(name string, got *http.Request, u
 
 func TestSign_AsBotocoreDoes(t *testing.T) {
 	testenv.SkipOnWindows(t, "needs python3-botocore, which Wine does not have")
+	testenv.RequireFullRun(t, testenv.InstalledPrograms)
 	const python = "/usr/bin/python3" // Debian's Python, which has the botocore package
 	if exec.CommandContext(t.Context(), python, "-c", "import botocore").Run() != nil {
 		testenv.SkipOrFail(t, "python3-botocore is not installed: make deps does it")

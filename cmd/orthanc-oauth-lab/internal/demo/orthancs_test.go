@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"orthanc-oauth/internal/testkit/fleettest"
 	"orthanc-oauth/internal/testkit/proctest"
 	"orthanc-oauth/internal/testkit/testenv"
 )
@@ -12,7 +13,7 @@ import (
 // skipped, or fails if real programs are required (make test-real).
 func requireTools(t *testing.T) proctest.Tools {
 	t.Helper()
-	tools := proctest.FindTools()
+	tools := fleettest.FindTools(t)
 	if missing := tools.MissingPackages(true); len(missing) > 0 {
 		testenv.SkipOrFail(t, "packages missing: %v", missing)
 	}

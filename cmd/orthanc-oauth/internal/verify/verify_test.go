@@ -57,7 +57,7 @@ type lab struct {
 // plugin queries the archives directly, as it queries a sidecar.
 func startLab(t *testing.T, plugin string, archives map[string]*scriptedArchive, settings map[string]any) lab {
 	t.Helper()
-	tools := proctest.FindTools()
+	tools := fleettest.FindTools(t)
 	if tools.Orthanc == "" || tools.DicomWeb == "" {
 		testenv.SkipOnWindows(t, "needs Orthanc")
 		testenv.SkipOrFail(t, "needs Orthanc and its DICOMweb plugin")
@@ -159,6 +159,7 @@ func TestRun_ScriptedArchivesCauseNoWrongResult(t *testing.T) {
 	t.Parallel()
 	t.Run("directly", func(t *testing.T) { testScriptedArchives(t, "") })
 	t.Run("through the plugin", func(t *testing.T) {
+		testenv.RequireFullRun(t, testenv.InstalledPrograms)
 		plugin := os.Getenv("ORTHANC_OAUTH_PLUGIN")
 		if plugin == "" {
 			testenv.SkipOnWindows(t, "needs the plugin")

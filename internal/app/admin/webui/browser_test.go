@@ -60,6 +60,7 @@ var desktop = viewport{width: 1180, height: 860}
 var chromium context.Context
 
 func TestMain(m *testing.M) {
+	testenv.ClearEnvironment()
 	flag.Parse()
 	flags := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath("chromium"), chromedp.NoSandbox,
 		chromedp.Flag("host-resolver-rules", "MAP *.example 127.0.0.1"))

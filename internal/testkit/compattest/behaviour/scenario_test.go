@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/internal/testkit/compattest"
-	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/testkit/fleettest"
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
@@ -68,7 +68,7 @@ func TestPromise_Behaviour(t *testing.T) {
 
 func TestPromise_BehaviourInOrthanc(t *testing.T) {
 	t.Parallel()
-	if tools := proctest.FindTools(); tools.Orthanc == "" || tools.DicomWeb == "" {
+	if tools := fleettest.FindTools(t); tools.Orthanc == "" || tools.DicomWeb == "" {
 		testenv.SkipOrFail(t, "Orthanc or its DICOMweb plugin is missing: make deps installs them")
 	}
 	runScenariosOnAllBuilds(t, pluginScenarios)
