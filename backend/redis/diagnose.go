@@ -94,10 +94,11 @@ func (r *Redis) explainUnknownCommand(ctx context.Context, err error) error {
 
 // Advice is like [Hint], but more precise if this instance cannot connect to an address that the
 // Sentinels or the cluster have announced: it names that address, which is not in the configuration.
+// It also says what exactly is wrong with TLS.
 func (r *Redis) Advice(reason string) string {
 	addrs := r.diagnosis.unreachedAddrs()
 	if addrs == "" || !slices.Contains([]string{reasonUnreachable, reasonTimeout, reasonName}, reason) {
-		return Hint(reason)
+		return r.health.hint(reason)
 	}
 	source, settings := "the cluster", "cluster-announce-ip and cluster-announce-port"
 	if r.diagnosis.opts.Mode == ModeSentinel {

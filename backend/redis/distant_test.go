@@ -52,6 +52,32 @@ func (p socketLikePipe) SetReadDeadline(t time.Time) error {
 	return nil
 }
 
+// handshakeDelay is the server's end of a connection. During the TLS handshake, each response takes a
+// round trip, so a handshake takes two if the server has to ask for another key share.
+type handshakeDelay struct {
+	net.Conn
+	roundTrip time.Duration
+	isOver    bool
+	response  []byte // what the server has written since its last read
+}
+
+func (c *handshakeDelay) Read(b []byte) (int, error) {
+	if response := c.response; response != nil {
+		c.response = nil
+		time.Sleep(c.roundTrip)
+		go func() { _, _ = c.Conn.Write(response) }() // A pipe has no buffer, and the client may be writing too.
+	}
+	return c.Conn.Read(b)
+}
+
+func (c *handshakeDelay) Write(b []byte) (int, error) {
+	if c.isOver {
+		return c.Conn.Write(b)
+	}
+	c.response = append(c.response, b...)
+	return len(b), nil
+}
+
 func (l *virtualLink) relay(conn net.Conn) {
 	breaks := l.breaks.Load()
 	l.open.Add(1)
@@ -62,8 +88,12 @@ func (l *virtualLink) relay(conn net.Conn) {
 		return
 	}
 	defer server.Close()
-	time.Sleep(l.roundTrip) // the TLS handshake
-	client := tls.Server(conn, l.tls)
+	handshake := &handshakeDelay{Conn: conn, roundTrip: l.roundTrip}
+	client := tls.Server(handshake, l.tls)
+	if client.HandshakeContext(context.Background()) != nil {
+		return
+	}
+	handshake.isOver = true
 	commands, replies := bufio.NewReader(client), bufio.NewReader(server)
 	for subscribed := false; ; {
 		command, err := readRESP(commands)
@@ -127,7 +157,10 @@ func withDistantFleet(t *testing.T, roundTrip time.Duration, opts redis.Options,
 		if err != nil {
 			t.Fatal(err)
 		}
-		f := &distantFleet{link: &virtualLink{addr: server.Addr, roundTrip: roundTrip, tls: &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS13}}}
+		// Go sends no key share for P-256 at first, so this server needs the longest handshake. With
+		// X25519 as well, that would depend on the version of Go.
+		serverTLS := &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS13, CurvePreferences: []tls.CurveID{tls.CurveP256}, SessionTicketsDisabled: true}
+		f := &distantFleet{link: &virtualLink{addr: server.Addr, roundTrip: roundTrip, tls: serverTLS}}
 		opts.Dial = f.link.dial
 		opts.TLS = &redis.TLS{CAFile: authority.CA, ServerName: "redis.test"}
 		cfg := redis.Config{Options: opts, Prefix: prefix, Log: f.log.Logger(slog.LevelWarn)}

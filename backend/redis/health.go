@@ -2,6 +2,7 @@ package redis
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"io"
 	"log/slog"
@@ -112,7 +113,10 @@ func classifyError(err error) string {
 		return classifyReply(err.Error())
 	}
 	_, dns := errors.AsType[*net.DNSError](err)
+	_, isTLSFile := errors.AsType[tlsFileError](err)
 	switch {
+	case isTLSFile:
+		return reasonTLS
 	case netutil.IsHostNotFound(err):
 		return reasonName
 	case dns:
@@ -174,6 +178,7 @@ type healthTracker struct {
 	logged      map[string]bool // reasons that have been logged during this outage
 	changedAt   time.Duration
 	readsFailed bool          // the last failure affected reads too, so a successful read ends the outage
+	tlsHint     string        // explains the last failure of TLS
 	failedKey   string        // key of the last failure; in a cluster, perhaps only its master is down
 	recovered   chan struct{} // signals that Redis works again
 }
@@ -237,10 +242,37 @@ func (h *healthTracker) recordFailure(key string, err error, readsWork bool) {
 	h.countError(reason)
 	h.mu.Lock()
 	h.failedKey, h.readsFailed = key, !readsWork
+	if reason == reasonTLS {
+		h.tlsHint = explainTLSError(err)
+	}
 	h.mu.Unlock()
 	if h.setReason(reason) {
-		h.log.Warn("redis unavailable; transfers continue, but this instance requests its own tokens", "reason", reason, "hint", Hint(reason), "error", err)
+		h.log.Warn("redis unavailable; transfers continue, but this instance requests its own tokens", "reason", reason, "hint", h.hint(reason), "error", err)
 	}
+}
+
+// hint is like Hint, but says what exactly is wrong with TLS.
+func (h *healthTracker) hint(reason string) string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if reason == reasonTLS && h.tlsHint != "" {
+		return h.tlsHint
+	}
+	return Hint(reason)
+}
+
+// explainTLSError returns the cause and the fix of a failure of TLS, or "" if it knows none.
+func explainTLSError(err error) string {
+	if fileErr, isFile := errors.AsType[tlsFileError](err); isFile {
+		return fileErr.Error() + "; correct the file, which needs no restart"
+	}
+	if netutil.HasTLSAlert(err, netutil.ClientCertAlerts) {
+		return "Redis requires a client certificate that it trusts; set Redis.CertFile and Redis.KeyFile"
+	}
+	if _, isAboutCertificate := errors.AsType[*tls.CertificateVerificationError](err); isAboutCertificate {
+		return netutil.TLSHint(err, "Redis server", "Redis.Host or Redis.ServerName", "Redis.CAFile")
+	}
+	return ""
 }
 
 // recordResponse records a successful operation, which may have been only a read. It ends an outage

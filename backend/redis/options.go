@@ -226,7 +226,7 @@ func (o Options) dial(ctx context.Context, network, addr string) (net.Conn, erro
 	}
 	cfg, err := o.TLS.clientConfig(addr)
 	if err != nil {
-		return nil, errors.Join(err, conn.Close())
+		return nil, errors.Join(tlsFileError{err}, conn.Close())
 	}
 	if o.usesDefaultTimeouts { // The handshake is a step of its own, because it takes one or two more round trips.
 		step, cancel = o.stalls.WithTimeout(ctx, o.DialTimeout)
@@ -238,6 +238,13 @@ func (o Options) dial(ctx context.Context, network, addr string) (net.Conn, erro
 	}
 	return secure, nil
 }
+
+// tlsFileError means that the CA file or the client certificate cannot be used. Without this type, a
+// missing file would look like an error of the network.
+type tlsFileError struct{ error }
+
+// Unwrap returns the wrapped error.
+func (e tlsFileError) Unwrap() error { return e.error }
 
 func (t *TLS) clientConfig(addr string) (*tls.Config, error) {
 	cfg := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: t.ServerName}

@@ -54,7 +54,7 @@ func (b *gossipBackend) checkMembers(ctx context.Context, n *Node) []doctor.Find
 		if !slices.Equal(m.Fingerprints, st.Fingerprints) {
 			findings = append(findings, doctor.Finding{
 				Name: "secret key", State: doctor.StateNote, Observed: fmt.Sprintf("%s has different gossip secrets, or has them in a different order", m.Name),
-				Fix: "finish rotating the gossip secret; to compare, run orthanc-oauth keyring show with the SecretKeyFile of each instance",
+				Fix: "finish rotating the gossip secret; to compare, run orthanc-oauth keyring show FILE with the SecretKeyFile of each instance",
 			})
 		}
 	}
@@ -139,7 +139,7 @@ func peerFinding(probe *cluster.Look, isUDPTested bool) doctor.Finding {
 	case probe.Err == nil:
 		f.Observed, f.Fix = addr+" responds over TCP but not over UDP", "open this port for UDP in both directions, and check that the peer can reach this instance at Gossip.AdvertiseAddr"
 	case probe.OtherKey:
-		f.Observed, f.Fix = addr+" has a different gossip secret or ClusterName", "use the same Gossip.ClusterName and the same SecretKeyFile on both instances; to compare the files, run orthanc-oauth keyring show"
+		f.Observed, f.Fix = addr+" has a different gossip secret or ClusterName", "use the same Gossip.ClusterName and the same SecretKeyFile on both instances; to compare the files, run orthanc-oauth keyring show FILE"
 	case dnsProblem != "":
 		f.Observed, f.Fix = dnsProblem, dnsFix
 	case !probe.Addr.IsValid():
@@ -162,7 +162,7 @@ func (b *redisBackend) doctorChecks(*Node) []doctor.Check {
 func (b *redisBackend) checkRedis(ctx context.Context) []doctor.Finding {
 	info := b.Inspect(ctx)
 	if !info.Usable {
-		return []doctor.Finding{{Name: "redis", State: doctor.StateFailed, Observed: "Redis cannot be used, so this instance requests its own tokens: " + info.Reason, Fix: b.Advice(info.Reason)}}
+		return []doctor.Finding{unusableRedisFinding(info.Reason, b.Advice(info.Reason))}
 	}
 	findings := []doctor.Finding{{Name: "redis", State: doctor.StateOK, Observed: "reads and writes work" + b.transportSuffix + "; version " + cmp.Or(info.Version, "unknown")}}
 	if info.Hidden {

@@ -187,7 +187,7 @@ var brokenSetUps = []struct {
 	}, "redis", "cannot connect to Redis"},
 	{"the password of Redis is wrong", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
 		return env.configSection(env.secret, redisSettings(redistest.Start(t, "requirepass canary-redis"), map[string]any{"PasswordFile": secretFile(t, "wrong")}))
-	}, "redis", "Redis rejects the user name or password"},
+	}, "redis", "correct Username, Password"},
 	{"Redis evicts keys", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
 		s := redistest.Start(t, "maxmemory 4mb", "maxmemory-policy allkeys-lru")
 		for i := range 64 {

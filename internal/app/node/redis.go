@@ -3,11 +3,13 @@ package node
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"orthanc-oauth/backend/redis"
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/doctor"
 )
 
 // redisBackend adapts the Redis backend to tokenBackend.
@@ -75,4 +77,20 @@ func (b *redisBackend) status() admin.BackendStatus {
 		st.Since = time.Now().Add(-since).UTC().Format(time.RFC3339)
 	}
 	return st
+}
+
+// unusableRedisFinding reports that Redis fails. Most reasons are codes, such as "tls" or "oom", so the
+// cause is taken from the advice instead.
+func unusableRedisFinding(reason, advice string) doctor.Finding {
+	cause := reason
+	isPlainWord := reason == "unreachable" || reason == "timeout"
+	separator := ": "
+	if reason == "tls" && advice != redis.Hint(reason) {
+		separator = "; " // This advice can quote an error, which has colons of its own.
+	}
+	if before, after, isSplit := strings.Cut(advice, separator); isSplit && !isPlainWord {
+		cause = before
+		advice = after
+	}
+	return doctor.Finding{Name: "redis", State: doctor.StateFailed, Observed: "Redis cannot be used, so this instance requests its own tokens: " + cause, Fix: advice}
 }

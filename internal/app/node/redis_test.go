@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"orthanc-oauth/backend"
+	"orthanc-oauth/backend/redis"
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/testkit/redistest"
 )
@@ -242,5 +243,19 @@ func TestRedisOptions_OnlyConfiguredTimeoutsArePassedOn(t *testing.T) {
 		if got := [2]time.Duration{opts.DialTimeout, opts.ReadTimeout}; err != nil || got != want {
 			t.Errorf("%s: timeouts %v (%v), want %v", settings, got, err, want)
 		}
+	}
+}
+
+func TestDoctor_NamesTheCauseOfARedisFailureInWords(t *testing.T) {
+	t.Parallel()
+	for _, reason := range redis.Reasons() {
+		isPlainWord := reason == "unreachable" || reason == "timeout"
+		if f := unusableRedisFinding(reason, redis.Hint(reason)); strings.HasSuffix(f.Observed, ": "+reason) != isPlainWord || f.Fix == "" {
+			t.Errorf("%s: %+v", reason, f)
+		}
+	}
+	f := unusableRedisFinding("tls", "cannot read Redis.CAFile: no such file; correct the file")
+	if !strings.HasSuffix(f.Observed, "tokens: cannot read Redis.CAFile: no such file") || f.Fix != "correct the file" {
+		t.Errorf("%+v", f)
 	}
 }
