@@ -119,9 +119,11 @@ func (l *forwardLab) testWhatIsSent() {
 	l.awaitForwarded("other:2.1", "other:2.2", "pacs:2.1", "pacs:2.2")
 	l.awaitQueued("other", 0)
 
-	const advice = "set ConcurrentJobs to at least 3"
-	if report := l.mustCall(l.t, http.MethodGet, "/dicomweb-oauth/doctor", ""); !strings.Contains(report, advice) {
-		l.t.Errorf("the doctor does not say %q: %s", advice, report)
+	report := l.mustCall(l.t, http.MethodGet, "/dicomweb-oauth/doctor", "")
+	for _, advice := range []string{"set ConcurrentJobs to at least 4", "set JobsHistorySize to at least 100"} {
+		if !strings.Contains(report, advice) {
+			l.t.Errorf("the doctor does not say %q: %s", advice, report)
+		}
 	}
 
 	l.reload("pacs")

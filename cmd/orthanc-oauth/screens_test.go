@@ -201,3 +201,22 @@ func TestScreens_ShowWhatDiffersBetweenRows(t *testing.T) {
 		}
 	}
 }
+
+func TestScreens_CountNoMembersWithRedis(t *testing.T) {
+	t.Parallel()
+	for backend, showsMembers := range map[string]bool{"redis": false, "gossip": true} {
+		s := httptest.NewServer(admin.New(admin.Config{
+			Status: func(context.Context) admin.Status {
+				return admin.Status{Status: admin.Healthy, Backend: admin.BackendStatus{Name: backend, State: "ok"}, Members: 1, Notes: []string{"a note for the operator"}}
+			},
+			Servers: func(context.Context) []admin.ServerStatus { return nil },
+		}))
+		t.Cleanup(s.Close)
+		for width, want := range map[int]bool{80: showsMembers, 0: true} {
+			got := runAtWidth(t, width, "status", s.URL)
+			if got.code != exitOK || strings.Contains(got.out, "MEMBERS") != want || !strings.Contains(got.out, "note for the operator") {
+				t.Errorf("%s at width %d: %+v", backend, width, got)
+			}
+		}
+	}
+}

@@ -19,7 +19,8 @@ The columns are:
   STATUS      healthy, degraded (the lines below say what needs attention),
               unhealthy, or idle (the plugin is not configured or is turned off)
   BACKEND     how the instance shares tokens: gossip, redis or memory (not at all)
-  MEMBERS     the number of instances that it is connected to by gossip, including itself
+  MEMBERS     the number of instances that it is connected to by gossip, including itself;
+              with redis, only a pipe has this column, and it is always 1
   TOKEN       how long the token is valid; "not asked for yet" until the first transfer;
               "none until next use" if the token has expired or was deleted since the last
               one; or "none" with an error code, which "orthanc-oauth servers" explains

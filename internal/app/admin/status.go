@@ -42,6 +42,8 @@ type Status struct {
 
 	Instance string `json:"instance,omitempty"` // the name of this instance
 
+	Notes []string `json:"notes,omitempty"` // what an operator should know, although it does not affect Status
+
 	Backlog             *BacklogStatus     `json:"backlog,omitempty"`              // nil in a sidecar
 	ExpiringCredentials []CredentialExpiry `json:"expiring_credentials,omitempty"` // those that have Soon set
 }
@@ -194,6 +196,9 @@ type ReloadResult struct {
 	Changed []string `json:"changed,omitempty"`
 	Removed []string `json:"removed,omitempty"`
 	Servers int      `json:"servers"` // the number of servers after the reload
+
+	Settings []string `json:"settings,omitempty"` // applied settings for which no server counts as changed
+	Notes    []string `json:"notes,omitempty"`    // as in Status
 }
 
 // String summarizes the changes in one line.
@@ -202,15 +207,15 @@ func (r ReloadResult) String() string {
 	for _, part := range []struct {
 		label string
 		names []string
-	}{{"added", r.Added}, {"changed", r.Changed}, {"removed", r.Removed}} {
+	}{{"added", r.Added}, {"changed", r.Changed}, {"removed", r.Removed}, {"applied", r.Settings}} {
 		if len(part.names) > 0 {
 			parts = append(parts, part.label+": "+AbbreviateNames(part.names))
 		}
 	}
 	if len(parts) == 0 {
-		return "no server has changed"
+		parts = []string{"no server has changed"}
 	}
-	return strings.Join(parts, "; ")
+	return strings.Join(append(parts, r.Notes...), "; ")
 }
 
 // Failures is the data of GET /dicomweb-oauth/failures.

@@ -56,6 +56,7 @@ type Config struct {
 	Sidecar         Sidecar       // set if Options.Sidecar
 	Servers         []Server      // the enabled servers, in the order of the file
 	Disabled        []string      // the names of the disabled servers
+	DisabledForward []string      // the names of those that have Forward
 	LogLevel        slog.Level
 	EnableMetrics   bool
 	Resend          bool // whether failed transfers are resent automatically

@@ -12,7 +12,7 @@ import (
 )
 
 // SecretExpiryKey is the optional setting of a server that says when its client secret expires. The
-// date is only a reminder, so Fingerprint and Compare ignore it.
+// date is only a reminder, so Fingerprint ignores it, and it does not make a server count as changed.
 const SecretExpiryKey = "ClientSecretExpires" //nolint:gosec // the name of a setting
 
 // ExpiryNotice is how long before its expiry a credential is reported to the operator.

@@ -1,5 +1,7 @@
 package config
 
+import "orthanc-oauth/internal/util/sanitize"
+
 // These texts say that Forward has no effect in a sidecar, and what to do instead.
 const (
 	SidecarCannotForward = "new images are not forwarded, because a sidecar cannot see what Orthanc stores"
@@ -15,4 +17,30 @@ func warnForward(c *checker, at keyPath, root map[string]any) {
 	case root["ReadOnly"] == true:
 		c.warn(at, "new images are not forwarded, because this Orthanc is ReadOnly; set Forward on the Orthancs that receive the images")
 	}
+}
+
+// warnDisabledForward warns about a disabled server that has Forward. An operator who disables it for
+// the archive's maintenance expects the images to wait, but they are skipped for good.
+func warnDisabledForward(c *checker, cfg *Config, server keyPath) {
+	if c.opts.Sidecar {
+		return
+	}
+	c.warn(server.child("Enabled"), "%s", DescribeDisabledForward(server.server))
+	cfg.DisabledForward = append(cfg.DisabledForward, server.server)
+}
+
+// DescribeDisabledForward says what it means that a server with Forward is disabled, and what to do.
+func DescribeDisabledForward(server string) string {
+	return "new images are not forwarded, now or later, because the server is disabled; enable it, even during the archive's maintenance. " +
+		"To find the skipped studies, run orthanc-oauth verify " + sanitize.ShellArgOrPlaceholder(server, "server") + " --since 7d, or with a longer period"
+}
+
+// CountForwarding returns the number of enabled servers that have Forward.
+func (c *Config) CountForwarding() (count int) {
+	for _, s := range c.Servers {
+		if s.Forward {
+			count++
+		}
+	}
+	return count
 }

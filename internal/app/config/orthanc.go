@@ -27,6 +27,7 @@ type Orthanc struct {
 	HTTPPort            string
 	Page                string   // scheme and port of Orthanc's web server, such as "https:8042"; "" if it is not remotely accessible
 	TokenNames          []string // the headers and query arguments by which Orthanc's authorization plugin identifies callers
+	Jobs                JobSettings
 }
 
 // readOrthanc reads the relevant settings of Orthanc and its DICOMweb plugin. Validating them is
@@ -46,6 +47,7 @@ func readOrthanc(c *checker, root map[string]any) Orthanc {
 		HTTPPort:            port,
 		Page:                remoteSchemeAndPort(root, port),
 		TokenNames:          authorizationTokenNames(objectAt(root, "Authorization")),
+		Jobs:                readJobSettings(root),
 	}
 }
 
@@ -100,14 +102,23 @@ func dicomWebServerURLs(servers map[string]any) map[string]string {
 // by mistake. Orthanc would send requests to such a server without a token. These servers are
 // recognized by keys that Orthanc's own servers never have.
 func misplacedServerAdvice(root map[string]any) (advice []string) {
-	oauthKeys := []string{"TokenEndpoint", "TenantId", "ClientId", "ClientSecret", "ClientSecretFile"}
 	servers := objectAt(root, "DicomWeb", "Servers")
 	for _, name := range slices.Sorted(maps.Keys(servers)) {
-		if i := slices.IndexFunc(oauthKeys, jsonObject{values: objectAt(servers, name)}.has); i >= 0 {
-			advice = append(advice, fmt.Sprintf("server %q in DicomWeb.Servers has the OAuth setting %q, which has no effect there; move the server to %s.Servers", name, oauthKeys[i], nestedSectionPath))
+		if key := firstOAuthKey(jsonObject{values: objectAt(servers, name)}); key != "" {
+			advice = append(advice, fmt.Sprintf("server %q in DicomWeb.Servers has the OAuth setting %q, which has no effect there; move the server to %s.Servers", name, key, nestedSectionPath))
 		}
 	}
 	return advice
+}
+
+// firstOAuthKey returns a key of an entry of DicomWeb.Servers that only an OAuth server has, or "".
+func firstOAuthKey(entry jsonObject) string {
+	for _, key := range []string{"TokenEndpoint", "TenantId", "ClientId", "ClientSecret", "ClientSecretFile"} {
+		if entry.has(key) {
+			return key
+		}
+	}
+	return ""
 }
 
 // pythonRoute is the path on Orthanc's own port at which the Python plugin accepted requests for

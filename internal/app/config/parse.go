@@ -148,7 +148,11 @@ func readSection(c *checker, cfg *Config, doc *configDocument) {
 	cfg.Redis.TimeoutIsSet = redisTimeoutIsSet
 	warnPeerPorts(c, section.path.child("Gossip").child("Peers"), cfg.Gossip, doc.root)
 	for _, server := range doc.serverObjects() {
-		if server.values["Forward"] == true && server.values["Enabled"] != false {
+		switch {
+		case server.values["Forward"] != true:
+		case server.values["Enabled"] == false:
+			warnDisabledForward(c, cfg, server.path)
+		default:
 			warnForward(c, server.path.child("Forward"), doc.root)
 		}
 	}

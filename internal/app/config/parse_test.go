@@ -339,7 +339,7 @@ func TestParse_HostsAreNames(t *testing.T) {
 
 func TestParse_SidecarRefusesUnprotectedListeners(t *testing.T) {
 	tests := []struct{ keys, want string }{
-		{``, `DicomWeb.OAuth.UsersFile: is missing; set it to the path of a file that lists the users who may send DICOMweb requests (create each line with "orthanc-oauth hash-password")
+		{``, `DicomWeb.OAuth.UsersFile: is missing; set it to the path of a file that lists the users who may send DICOMweb requests (create each line with "orthanc-oauth hash-password NAME")
 DicomWeb.OAuth.AdminTokenFile: is missing; set it to the path of a file that contains the bearer token for the admin routes`},
 		{`"UsersFile": "", "AdminTokenFile": "/nowhere", `, `DicomWeb.OAuth.UsersFile: is empty; enter a value, or check that its ${VAR} is set
 DicomWeb.OAuth.AdminTokenFile: file "/nowhere": no such file or directory`},
@@ -424,6 +424,7 @@ func TestParse_Orthanc(t *testing.T) {
 		TakenOver:       map[string]string{},
 		HTTPProxy:       cfg.Orthanc.HTTPProxy,
 		HTTPPort:        "8042",
+		Jobs:            JobSettings{Workers: 2},
 	}
 	if !reflect.DeepEqual(cfg.Orthanc, want) || cfg.Orthanc.HTTPProxy.Reveal() != "http://u:hush@proxy:3128" {
 		t.Errorf("orthanc %+v", cfg.Orthanc)

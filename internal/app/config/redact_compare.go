@@ -95,6 +95,8 @@ func (c *Config) Fingerprint() string {
 type Change struct {
 	Added, Changed, Removed []string
 	Restart                 []string // changed keys that take effect only after a restart, such as "Gossip.BindPort"
+	// Settings lists the other changes that a reload applies. They leave every server and its token as it is.
+	Settings []string
 }
 
 // Compare returns the changes from c to next. It compares the meaning of settings, so it ignores
@@ -118,6 +120,7 @@ func (c *Config) Compare(next *Config) (d Change) {
 			d.Removed = append(d.Removed, s.Name)
 		}
 	}
+	d.Settings = c.changedSettings(next)
 	if identityServer := c.Redis.IdentityOf; slices.Contains(slices.Concat(d.Changed, d.Removed), identityServer) {
 		d.Restart = append(d.Restart, serverSettingKey(identityServer)) // the Redis connection was opened with this server's identity
 	}
@@ -132,6 +135,22 @@ func (c *Config) Compare(next *Config) (d Change) {
 		}
 	}
 	return d
+}
+
+// changedSettings returns the value of Change.Settings.
+func (c *Config) changedSettings(next *Config) (settings []string) {
+	for _, s := range next.Servers {
+		if serverNamed(c.Servers, s.Name) != nil && !c.secretExpiries[s.Name].Equal(next.secretExpiries[s.Name]) {
+			settings = append(settings, SecretExpiryKey+" of "+s.Name)
+		}
+	}
+	if c.LogLevel != next.LogLevel {
+		settings = append(settings, "LogLevel")
+	}
+	if c.Resend != next.Resend {
+		settings = append(settings, "Resend")
+	}
+	return settings
 }
 
 // IsZero reports whether no server has changed and no restart is needed.

@@ -43,7 +43,9 @@ func TestCompare_ListsChangedServersAndRestartKeys(t *testing.T) {
 		"a server's name":           {[]string{`"b": {`, `"d": {`}, Change{Added: []string{"d"}, Removed: []string{"b"}}},
 		"a timeout for all servers": {[]string{`3600`, `60`}, Change{Changed: []string{"a", "b", "c"}}},
 		"a budget for all":          {[]string{`"RateLimitRequests": 10`, `"RateLimitRequests": 10, "TokenBudget": {"PerDay": 5}`}, Change{Changed: []string{"a", "b", "c"}}},
-		"the log's level":           {[]string{`"info"`, `"debug"`}, Change{}},
+		"the log's level":           {[]string{`"info"`, `"debug"`}, Change{Settings: []string{"LogLevel"}}},
+		"automatic resending":       {[]string{`"LogLevel"`, `"Resend": true, "LogLevel"`}, Change{Settings: []string{"Resend"}}},
+		"an expiry date":            {[]string{`"b": {`, `"b": {"ClientSecretExpires": "2099-03-31", `}, Change{Settings: []string{"ClientSecretExpires of b"}}},
 		"what needs a restart": {
 			[]string{`7946`, `7947`, `"HttpProxy": ""`, `"HttpProxy": "p:1"`, `"RateLimitRequests": 10`, `"RateLimitRequests": 11`},
 			Change{Restart: []string{"Gossip.BindPort", "HttpProxy", "RateLimitRequests"}},

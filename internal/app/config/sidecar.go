@@ -29,7 +29,7 @@ func (t TLSFiles) IsSet() bool { return t != TLSFiles{} }
 func readSidecar(c *checker, section jsonObject) (s Sidecar) {
 	section.decode(&s)
 	normalizeHosts(c, section.path.child("Hosts"), s.Hosts)
-	s.Users = readRequiredFile(c, section, "UsersFile", maxUsersFileBytes, "that lists the users who may send DICOMweb requests (create each line with \"orthanc-oauth hash-password\")")
+	s.Users = readRequiredFile(c, section, "UsersFile", maxUsersFileBytes, "that lists the users who may send DICOMweb requests (create each line with \"orthanc-oauth hash-password NAME\")")
 	s.AdminToken = readRequiredFile(c, section, "AdminTokenFile", maxSecretBytes, "that contains the bearer token for the admin routes")
 	c.warnHiddenWhitespace(s.AdminToken)
 	files := section.takeObject("ListenTLS")

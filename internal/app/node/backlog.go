@@ -39,7 +39,7 @@ func (n *Node) checkBacklog(context.Context) []doctor.Finding {
 	}
 	capabilities := n.cfg.Resend.Capabilities()
 	if len(findings) == 0 && capabilities.TracksFailedJobs {
-		findings = []doctor.Finding{{Name: findingUnsent, State: doctor.StateOK, Observed: "none known; orthanc-oauth verify also finds studies that never got a job"}}
+		findings = []doctor.Finding{{Name: findingUnsent, State: doctor.StateOK, Observed: "none known; orthanc-oauth verify SERVER also finds studies that never got a job"}}
 	}
 	return append(capabilityFindings(capabilities, len(n.forwardStatus()) > 0), findings...)
 }
@@ -102,7 +102,7 @@ func backlogFindings(summary resend.Summary) (findings []doctor.Finding) {
 			"run "+listCommand+" to see why, then run orthanc-oauth unsent resend (or drop) --server SERVER --study STUDY")
 		lostFix := "run " + listCommand + " to see why, send the images again from their source if needed, then run orthanc-oauth unsent acknowledge --study STUDY"
 		if name == "" && server.Lost.Studies == server.Lost.UnknownStudies {
-			lostFix = "run orthanc-oauth verify to find the studies that the archive lacks, send those again, then run orthanc-oauth unsent acknowledge --server unknown --study unknown"
+			lostFix = "run orthanc-oauth verify SERVER to find the studies that the archive lacks, send those again, then run orthanc-oauth unsent acknowledge --server unknown --study unknown"
 		}
 		add(server.Lost.Studies, doctor.StateFailed, admin.DescribeLost(server.Lost)+" and can no longer be resent", lostFix)
 		add(server.Untracked, doctor.StateNote,

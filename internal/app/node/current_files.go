@@ -33,7 +33,7 @@ func (n *Node) applyCurrentFiles(ctx context.Context, name string) (note string,
 	const keepOldSecret = "; until then, the instance uses the previous settings, so do not delete the old secret"
 	switch conf, err := n.previewConfig(); {
 	case isOnlyAboutOtherServers(err, name):
-		note = "the configuration has errors in other servers, so changes to it were not tested; run orthanc-oauth check"
+		note = "the configuration has errors in other servers, so changes to it were not tested; run orthanc-oauth check FILE"
 	case err != nil:
 		return "", problem.CallerError(http.StatusConflict, string(config.InvalidValue), "nothing was tested, because the configuration files cannot be loaded: "+ErrorLine(err),
 			"correct the configuration, run orthanc-oauth reload, and test again"+keepOldSecret)

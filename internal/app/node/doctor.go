@@ -40,6 +40,7 @@ func (n *Node) doctorChecks() []doctor.Check {
 	if len(n.forwardStatus()) > 0 {
 		all = append(all, doctor.Check{Group: findingForward, Name: findingForward, Run: n.checkForwarding})
 	}
+	all = append(all, n.jobSettingChecks()...)
 	if n.cfg.Resend != nil {
 		all = append(all, doctor.Check{Group: groupResend, Name: findingResend, Run: n.checkBacklog})
 	}

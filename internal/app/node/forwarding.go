@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 
@@ -45,29 +44,17 @@ func forwardReasons(servers []admin.ServerStatus) (reasons []string) {
 	return reasons
 }
 
-// checkForwarding reports the queue of each server with Forward, and whether Orthanc has enough job workers.
+// checkForwarding reports the queue of each server with Forward.
 func (n *Node) checkForwarding(context.Context) (findings []doctor.Finding) {
 	all := n.forwardStatus()
-	working := 0
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		status, prefix := all[name], "server "+name+": "
 		if status.Working {
-			working++
 			findings = append(findings, doctor.Finding{Name: findingForward, State: doctor.StateOK, Observed: prefix + status.Text})
 		}
 		if status.Problem != "" {
 			findings = append(findings, doctor.Finding{Name: findingForward, State: doctor.StateFailed, Observed: prefix + status.Problem, Fix: status.Advice})
 		}
-	}
-	if working == 0 {
-		return findings
-	}
-	if caps := n.cfg.Resend.Capabilities(); caps.Known && caps.ConcurrentJobs <= working {
-		findings = append(findings, doctor.Finding{
-			Name: findingForward, State: doctor.StateNote,
-			Observed: fmt.Sprintf("ConcurrentJobs is %d, so forwarding to %s can occupy all of Orthanc's job workers while uploads hang", caps.ConcurrentJobs, admin.Count(working, "server", "servers")),
-			Fix:      fmt.Sprintf("set ConcurrentJobs to at least %d in Orthanc's configuration, and restart Orthanc", working+1),
-		})
 	}
 	return findings
 }

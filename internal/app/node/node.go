@@ -99,6 +99,8 @@ type Node struct {
 	files     *safefile.DebouncedReader // reads all files that are needed at run time
 	doctor    *doctor.Doctor
 
+	jobSettings config.JobSettings // those at the start, because Orthanc does not read them again
+
 	lastComparison atomic.Value // the last result of compareConfigFiles; a change makes the doctor's report stale
 
 	tasks     *taskgroup.Group              // background goroutines
@@ -130,6 +132,7 @@ func New(cfg Config) (*Node, error) {
 	}
 	n := &Node{cfg: cfg, audit: auditLog, files: conf.Files, registry: prometheus.NewRegistry(), tasks: taskgroup.New(cfg.Log)}
 	n.state.Store(&configState{conf: conf})
+	n.jobSettings = conf.Orthanc.Jobs
 	n.doctor = doctor.New(cfg.Log, n.doctorChecks)
 	n.watcher = secretWatcher{log: cfg.Log, files: n.files, onChange: n.doctor.ForgetReport, polls: taskgroup.New(cfg.Log), changeLock: make(chan struct{}, 1)}
 	n.clients = newOAuthClients(conf)

@@ -56,7 +56,7 @@ func (n *Node) Reload(ctx context.Context) (config.Change, error) {
 	n.files.WaitUntilStable(ctx) // include secret files that changed together with the configuration
 	change, err := n.applyConfigFiles()
 	if err != nil {
-		hint := "correct the error and reload; run orthanc-oauth check before the next restart, because an invalid configuration prevents the start"
+		hint := "correct the error and reload; run orthanc-oauth check FILE before the next restart, because an invalid configuration prevents the start"
 		if _, isValid := errors.AsType[*RestartError](err); isValid {
 			hint = "restart this instance to apply all changes, or undo the changes to these settings and reload"
 		}
@@ -120,7 +120,11 @@ func (n *Node) applyConfigFiles() (change config.Change, err error) {
 func (n *Node) reloadForAdmin(ctx context.Context) (admin.ReloadResult, error) {
 	change, err := n.Reload(ctx)
 	if err == nil {
-		return admin.ReloadResult{Added: change.Added, Changed: change.Changed, Removed: change.Removed, Servers: len(n.currentState().servers)}, nil
+		state := n.currentState()
+		return admin.ReloadResult{
+			Added: change.Added, Changed: change.Changed, Removed: change.Removed, Settings: change.Settings,
+			Servers: len(state.servers), Notes: configurationNotes(state.conf),
+		}, nil
 	}
 	f := problem.CallerError(http.StatusConflict, problem.CodeRequest, "the configuration was not applied: "+strings.ReplaceAll(err.Error(), "\n", "; "), "wait a few seconds, then reload again")
 	var restart *RestartError
@@ -136,6 +140,15 @@ func (n *Node) reloadForAdmin(ctx context.Context) (admin.ReloadResult, error) {
 		f.Hints = []string{reloadAdvice(err)}
 	}
 	return admin.ReloadResult{}, f
+}
+
+// configurationNotes describes the settings that skip images. They do not degrade the status, because
+// the operator may want that.
+func configurationNotes(conf *config.Config) (notes []string) {
+	for _, name := range conf.DisabledForward {
+		notes = append(notes, "server "+name+": "+config.DescribeDisabledForward(name))
+	}
+	return notes
 }
 
 func describeReloadError(err error) string {

@@ -11,10 +11,12 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 
+	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/testkit/logtest"
 	"orthanc-oauth/internal/testkit/testenv"
@@ -341,5 +343,37 @@ func TestReload_ClearsTheDoctorsReport(t *testing.T) {
 	c.mustReload(t)
 	if report, err := c.doctor.Diagnose(t.Context()); err != nil || !strings.Contains(fmt.Sprint(report.Groups), "server added") {
 		t.Errorf("the report after the reload lacks the added server: %+v, %v", report, err)
+	}
+}
+
+func TestReload_NamesWhatItHasAppliedAndWhatIsSkipped(t *testing.T) {
+	t.Parallel()
+	n := startReloadableNode(t, newTestEnv(t).configSection(secretFile(t, oldSecret), nil))
+	name := n.currentState().servers[0].conf.Name
+	skipped := "server " + name + ": " + config.DescribeDisabledForward(name)
+	for _, step := range []struct {
+		key     string
+		value   any
+		summary string
+	}{
+		{"ClientSecretExpires", "2099-03-31", "applied: ClientSecretExpires of " + name},
+		{"ClientSecretExpires", "31.03.2099", "no server has changed"},
+		{"Enabled", false, "removed: " + name},
+		{"Forward", true, "no server has changed; " + skipped},
+		{"Enabled", true, "added: " + name},
+		{"Enabled", false, "removed: " + name + "; " + skipped},
+	} {
+		n.editConfig(func(_, servers map[string]any) { servers[name] = withSetting(servers[name], step.key, step.value) })
+		result, err := n.reloadForAdmin(t.Context())
+		if err != nil || result.String() != step.summary {
+			t.Errorf("%s = %v: %q, %v", step.key, step.value, result, err)
+		}
+		isSkipped := strings.HasSuffix(step.summary, skipped)
+		if status := n.status(t.Context()); status.Status != admin.Healthy || slices.Contains(status.Notes, skipped) != isSkipped {
+			t.Errorf("%s = %v: %+v", step.key, step.value, status)
+		}
+	}
+	if log := n.logs.String(); !strings.Contains(log, "not forwarded, now or later") {
+		t.Errorf("the log has no warning:\n%s", log)
 	}
 }

@@ -39,6 +39,7 @@ func (n *Node) statusWithServers(ctx context.Context) (s admin.Status, servers [
 		Backend:           n.backend.status(),
 		Members:           len(n.backend.members()),
 		Unsent:            backlog.Unsent,
+		Notes:             configurationNotes(state.conf),
 		UptimeSeconds:     int64((n.backend.Clock().Now() - time.Duration(n.startedAt.Load())) / time.Second),
 	}
 	if n.cfg.Resend != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strconv"
 	"strings"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
@@ -102,6 +103,15 @@ func sendingStateInWords(state admin.SendingState) string {
 		return "will fail soon"
 	}
 	return string(state)
+}
+
+// membersAtTerminal returns the cell of the column MEMBERS. Instances that share tokens through Redis
+// do not know each other, and a count of 1 would look like a split fleet.
+func membersAtTerminal(s *admin.Status) string {
+	if s.Backend.Name == "redis" {
+		return ""
+	}
+	return strconv.Itoa(s.Members)
 }
 
 func formatRoundTrip(m admin.MemberStatus) string {

@@ -91,7 +91,7 @@ func showStatus(w io.Writer, instances []StatusResult) error {
 			}
 			continue
 		}
-		states.AddRow(string(i.Status.Status), screen.instanceCell(i.URL), i.Status.Backend.Name, strconv.Itoa(i.Status.Members))
+		states.AddRow(string(i.Status.Status), screen.instanceCell(i.URL), i.Status.Backend.Name, membersAtTerminal(i.Status))
 		addStatusNotices(screen, i)
 		for _, s := range i.Servers {
 			servers.AddRow(s.Name, archiveStateAtTerminal(s), tokenState(s), screen.instanceCell(i.URL), s.Source, monthlyUsage(s.TokenUsage))
@@ -255,5 +255,5 @@ func reminders(s *admin.Status) (notes []string) {
 	for _, e := range s.ExpiringCredentials {
 		notes = append(notes, e.Text+"; "+e.Advice)
 	}
-	return notes
+	return append(notes, s.Notes...)
 }

@@ -65,7 +65,11 @@ func (v watchView) render(instances []StatusResult) string {
 		switch {
 		case i.Error == "":
 			v.lastResponseAt[i.URL] = v.now
-			t.AddRow(append([]string{i.URL, string(i.Status.Status), strconv.Itoa(i.Status.Members)}, v.summaryColumns(i)...)...)
+			members := strconv.Itoa(i.Status.Members)
+			if v.width > 0 {
+				members = membersAtTerminal(i.Status)
+			}
+			t.AddRow(append([]string{i.URL, string(i.Status.Status), members}, v.summaryColumns(i)...)...)
 		case hasResponded && !i.IsRefused():
 			t.AddRow(i.URL, "no answer since "+at.Format(time.TimeOnly))
 		default:

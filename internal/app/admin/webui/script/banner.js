@@ -67,6 +67,7 @@ function collectNotices(status, servers, fleet) {
     ...backlogNotices(status, servers),
     ...fleetNotices(fleet),
     ...otherReasons.map((reason) => reasonNotice(reason, status.backend)),
+    ...(status.notes || []).map((note) => reasonNotice(note, status.backend)),
     ...doctorNotices(),
     ...(status.expiring_credentials || []).map((credential) => ({level: 'warning', text: asSentence(credential.text), do: credential.do})),
   ];

@@ -1,0 +1,30 @@
+package node
+
+import (
+	"context"
+
+	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/doctor"
+)
+
+// jobSettingChecks returns the check of Orthanc's settings for jobs, if this Orthanc forwards. Its
+// findings are only notes, because forwarding loses nothing with lower values.
+func (n *Node) jobSettingChecks() []doctor.Check {
+	conf := n.currentState().conf
+	servers := conf.CountForwarding()
+	if servers == 0 || conf.Sidecar.Listen != "" || n.jobSettings == (config.JobSettings{}) {
+		return nil
+	}
+	var findings []doctor.Finding
+	addNote := func(r config.Recommendation, isNeeded bool) {
+		if isNeeded {
+			findings = append(findings, doctor.Finding{Name: findingForward, State: doctor.StateNote, Observed: r.Reason, Fix: r.Change})
+		}
+	}
+	addNote(n.jobSettings.RecommendWorkers(servers))
+	addNote(n.jobSettings.RecommendHistorySize())
+	if len(findings) == 0 {
+		return nil
+	}
+	return []doctor.Check{{Group: findingForward, Name: "job settings", Run: func(context.Context) []doctor.Finding { return findings }}}
+}
