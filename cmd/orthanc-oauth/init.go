@@ -38,9 +38,11 @@ token, uses it to search the archive for a study that does not exist, and prints
 and the next steps.
 
 To add another archive, run init again with a new --name. To correct an archive, run init
-with its name, all of its values and --update; init names each setting that it removes because
-you have left out its flag. In both cases, comments, other servers and settings that init has
-no flag for are kept, and so are Forward and Resend. --force replaces the whole file.
+with its name and --update. If init has to ask for anything, it offers the present values, and
+asks before it removes a setting. A script must pass all of the archive's values; init then
+names each setting that it removes because its flag is missing. Comments, other servers and
+settings that init has no flag for are kept, and so are Forward and Resend. --force replaces
+the whole file.
 
 With --forward, Orthanc sends every new image to this archive, and retries failed uploads.
 With --resend, it only retries failed uploads, to all archives. Both need the plugin.

@@ -194,8 +194,27 @@ func TestInit_WritesAnExpiryDateOnlyIfGiven(t *testing.T) {
 		t.Errorf("without a date:\n%s", got.out)
 	}
 	got := n.runInit("", n.genericArgs("--update", "--client-secret-expires", "31.03.2028")...)
-	if !strings.Contains(n.readFile("oauth.json"), `"ClientSecretExpires": "2028-03-31"`) || !strings.Contains(got.out, "warning: older versions") {
+	if !strings.Contains(n.readFile("oauth.json"), `"ClientSecretExpires": "2028-03-31"`) || got.code != exitOK {
 		t.Errorf("%s%s", got.out, got.errOut)
+	}
+}
+
+func TestInit_WarnsAboutOlderVersionsOnlyInAFleet(t *testing.T) {
+	t.Parallel()
+	n := newInitEnv(t)
+	const date = "--client-secret-expires=2099-03-31"
+	for _, step := range []struct {
+		args  []string
+		warns bool
+	}{
+		{n.genericArgs(date), false},
+		{[]string{"--update", date}, false},
+		{n.genericArgs("--update", date, "--peers", "a,b"), true},
+		{[]string{"--update", date}, true},
+	} {
+		if got := n.runInit(initSecret, step.args...); got.code != exitOK || strings.Contains(got.out, "older versions") != step.warns {
+			t.Errorf("%v: %s%s", step.args, got.out, got.errOut)
+		}
 	}
 }
 

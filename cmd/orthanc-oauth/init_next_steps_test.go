@@ -72,3 +72,27 @@ func TestInit_EndsWithTheDoctor(t *testing.T) {
 		}
 	}
 }
+
+func TestInitForward_RecommendsWorkersUnlessOrthancHasEnough(t *testing.T) {
+	t.Parallel()
+	if machine.IsWindows {
+		t.Skip("the only next step for the plugin is to copy the files to Linux")
+	}
+	n := newInitEnv(t)
+	for _, step := range []struct {
+		orthanc    string
+		args       []string
+		recommends bool
+	}{
+		{`{}`, n.genericArgs("--forward"), true},
+		{`{"ConcurrentJobs": 3}`, []string{"--update", "--forward"}, true},
+		{`{"ConcurrentJobs": 4}`, []string{"--update", "--forward"}, false},
+		{`{}`, []string{"--update", "--forward=false"}, false},
+	} {
+		n.writeFile("orthanc.json", step.orthanc)
+		got := n.runInit(initSecret, step.args...)
+		if got.code != exitOK || strings.Contains(got.out, "ConcurrentJobs to at least 4") != step.recommends {
+			t.Errorf("%s, %v: %s%s", step.orthanc, step.args, got.out, got.errOut)
+		}
+	}
+}

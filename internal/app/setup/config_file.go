@@ -166,9 +166,11 @@ func (f *ConfigFile) replaceText(text string) {
 
 func (f *ConfigFile) updateServer(name string, m AuthMethod, settings settingsMap) {
 	for _, key := range slices.Sorted(maps.Keys(mergeSettings(m.Settings, settings))) {
-		if value, ok := settings[key]; ok {
+		switch value, isSet := settings[key]; {
+		case slices.Contains(m.keptKeys, key):
+		case isSet:
 			f.replaceText(setMember(f.text, f.server(name), key, value))
-		} else {
+		default:
 			f.replaceText(deleteMember(f.text, f.server(name), key))
 		}
 	}

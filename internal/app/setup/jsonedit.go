@@ -11,7 +11,7 @@ import (
 
 // This file edits JSON text in place, so that comments, order and layout survive.
 
-var errMalformedJSON = errors.New("the file is not a valid JSON object (\"orthanc-oauth check\" shows where the mistake is)")
+var errMalformedJSON = errors.New("the file is not a valid JSON object (\"orthanc-oauth check FILE\" shows where the mistake is)")
 
 // jsonValue is a value and its position in the text.
 type jsonValue struct {

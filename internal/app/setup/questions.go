@@ -69,7 +69,7 @@ var (
 // the endpoint is derived from other answers and the user is not prompted.
 func tokenEndpointQuestion(urlTemplate string) Question {
 	return Question{
-		Name: "token-endpoint", Kind: URL, FlagOnly: urlTemplate != "", Default: urlTemplate,
+		Name: TokenEndpointFlag, Kind: URL, FlagOnly: urlTemplate != "", Default: urlTemplate,
 		Prompt: "URL of the identity provider's token endpoint", Example: "https://login.example.com/oauth2/token",
 	}
 }

@@ -41,6 +41,8 @@ type AuthMethod struct {
 	Questions  []Question
 	Settings   map[string]any // template of the server's settings
 	GrantSteps []Step         // templates of the steps to take at the provider
+
+	keptKeys []string // see Keeping
 }
 
 // Question is answered at a terminal, or by the flag of the same name.

@@ -59,15 +59,12 @@ func (f ConfigFile) DescribeLostSettings(name string, m AuthMethod, a Answers) (
 	settings := m.serverSettings(a)
 	for _, key := range slices.Sorted(maps.Keys(m.Settings)) {
 		old := f.server(name).member(key)
-		if old == nil {
+		if old == nil || slices.Contains(m.keptKeys, key) {
 			continue
 		}
 		oldText := stringAt(f.text, old)
-		setting := key
+		setting := f.describeSetting(key, "was", old)
 		isPrintable := slices.Contains(printableKeys, key)
-		if isPrintable {
-			setting += " (it was " + f.text[old.start:old.end] + ")"
-		}
 		q, hasFlag := m.questionFor(key)
 		restore := "add it to the file again"
 		if hasFlag && oldText != "" { // No flag writes a value such as false.
@@ -83,6 +80,14 @@ func (f ConfigFile) DescribeLostSettings(name string, m AuthMethod, a Answers) (
 		}
 	}
 	return messages
+}
+
+// describeSetting names a setting, with its value if a message may show that. The verb is "is" or "was".
+func (f ConfigFile) describeSetting(key, verb string, value *jsonValue) string {
+	if !slices.Contains(printableKeys, key) {
+		return key
+	}
+	return key + " (it " + verb + " " + f.text[value.start:value.end] + ")"
 }
 
 // questionFor returns the question whose answer is the value of a setting.

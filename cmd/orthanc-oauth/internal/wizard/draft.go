@@ -34,6 +34,7 @@ type configDraft struct {
 	answers     setup.Answers
 	prompter    *terminal.Prompter // nil without a terminal
 	askOptional bool               // also ask questions that are optional or have a default
+	dialog      *updateDialog      // nil unless a person is asked for the values of an existing server
 	newFiles    []pendingFile
 	newKey      bool             // a key was generated, which the provider does not know yet
 	isPartial   bool             // only single settings change; see isPartialUpdate
@@ -81,6 +82,7 @@ func (d *configDraft) collectAnswers(given []string) (err error) {
 			return err
 		}
 		defer d.prompter.Restore()
+		d.startUpdateDialog()
 		err = d.chooseMethod(given)
 	} else {
 		err = errors.Join(missingErrs...)
@@ -95,9 +97,11 @@ func (d *configDraft) collectAnswers(given []string) (err error) {
 	}
 	d.prepareGossipSecret()
 	if i := slices.IndexFunc(d.method.Questions, func(q setup.Question) bool { return q.Kind == setup.Key }); i >= 0 {
-		return d.preparePublicKey(d.method.Questions[i])
+		if err := d.preparePublicKey(d.method.Questions[i]); err != nil {
+			return err
+		}
 	}
-	return nil
+	return d.confirmRemovals()
 }
 
 func (d *configDraft) isAnswered(q setup.Question) bool {
@@ -114,8 +118,12 @@ func (d *configDraft) chooseMethod(given []string) error {
 	for _, m := range matching {
 		d.prompter.PrintLine(m.String())
 	}
+	offered := matching[0]
+	if d.dialog != nil {
+		offered = d.dialog.previous.PresentMethod(d.Server, d.provider, matching)
+	}
 	for {
-		name, err := d.prompter.PromptLine("Choose a method", matching[0].Name)
+		name, err := d.prompter.PromptLine("Choose a method", offered.Name)
 		if err != nil {
 			return err
 		}
@@ -128,6 +136,9 @@ func (d *configDraft) chooseMethod(given []string) error {
 
 // resolveAnswer gets an answer that no flag has given, from a prompt or from the default.
 func (d *configDraft) resolveAnswer(q setup.Question) error {
+	if isResolved, err := d.resolveWithPresentAnswer(q); isResolved {
+		return err
+	}
 	defaultAnswer := d.answers.Expand(q.Default)
 	switch {
 	case q.Kind == setup.Secret:
@@ -143,13 +154,18 @@ func (d *configDraft) resolveAnswer(q setup.Question) error {
 	if q.Optional {
 		hint += " (press Enter to skip)"
 	}
+	return d.promptUntilValid(admin.Capitalize(q.Prompt)+hint, defaultAnswer, func(text string) error { return d.answers.Add(q, text) })
+}
+
+// promptUntilValid repeats a prompt until accept returns no error for the answer.
+func (d *configDraft) promptUntilValid(prompt, defaultAnswer string, accept func(text string) error) error {
 	d.prompter.PrintLine("")
 	for {
-		text, err := d.prompter.PromptLine(admin.Capitalize(q.Prompt)+hint, defaultAnswer)
+		text, err := d.prompter.PromptLine(prompt, defaultAnswer)
 		if err != nil {
 			return err
 		}
-		if err = d.answers.Add(q, text); err == nil {
+		if err = accept(text); err == nil {
 			return nil
 		}
 		d.prompter.PrintLine(err.Error())
@@ -160,17 +176,20 @@ func (d *configDraft) resolveAnswer(q setup.Question) error {
 // If none is entered, it keeps the file of an earlier run.
 func (d *configDraft) resolveSecret(q setup.Question, defaultFile string) (err error) {
 	file := d.currentFile(defaultFile)
-	d.answers[q.Name] = file
 	_, statErr := os.Lstat(file)
+	keptPlace, keptAnswers := d.secretToKeep(q, file)
+	if d.DryRun && keptPlace != "" {
+		maps.Copy(d.answers, keptAnswers)
+		return nil
+	}
 	if d.DryRun {
-		if statErr != nil {
-			d.missing = append(d.missing, q)
-		}
+		d.answers[q.Name] = file
+		d.missing = append(d.missing, q)
 		return nil
 	}
 	var text string
 	if d.prompter != nil {
-		text, err = promptSecret(d.prompter, q, file, statErr == nil)
+		text, err = promptSecret(d.prompter, q, keptPlace)
 	} else {
 		text, err = terminal.ReadFirstLine(d.cmd.InOrStdin())
 	}
@@ -178,11 +197,13 @@ func (d *configDraft) resolveSecret(q setup.Question, defaultFile string) (err e
 	switch {
 	case err != nil:
 		return err
-	case text == "" && statErr != nil:
+	case text == "" && keptPlace == "":
 		return fmt.Errorf("--%s is missing: give a file that contains the %s, or pipe the secret to standard input", q.Name, q.Prompt)
-	case text != "" && statErr == nil && d.prompter == nil && !d.Force && !d.Update:
+	case text == "":
+		maps.Copy(d.answers, keptAnswers)
+	case statErr == nil && d.prompter == nil && !d.Force && !d.Update:
 		return fmt.Errorf("%s already exists; to keep the secret in it, add --%s %s; to replace the secret, add --update", file, q.Name, terminal.ShellArg(file, "file"))
-	case text != "":
+	default:
 		target := d.fileForContent(defaultFile, text+"\n")
 		d.answers[q.Name] = target
 		isNew := statErr != nil || target != file
@@ -300,11 +321,18 @@ func (d *configDraft) saveExpiryDate(p *terminal.Prompter) error {
 			p.PrintLine("warning: " + warning.String())
 		}
 	}
-	p.PrintLine("warning: " + expiryWarning)
+	if d.hasOtherInstances() {
+		p.PrintLine("warning: " + expiryWarning)
+	}
 	return nil
 }
 
-// expiryWarning is shown whenever init writes an expiry date.
+// hasOtherInstances reports whether the configuration shares tokens, and so is copied to other instances.
+func (d *configDraft) hasOtherInstances() bool {
+	return d.answers["peers"] != "" || d.conf != nil && d.conf.Backend != "" && d.conf.Backend != config.BackendMemory
+}
+
+// expiryWarning is shown if init writes an expiry date for a fleet.
 const expiryWarning = "older versions of orthanc-oauth reject the setting " + config.SecretExpiryKey +
 	", and then do not start; upgrade every instance before you copy this file to it"
 
@@ -337,17 +365,17 @@ func (d *configDraft) validateDryRun() error {
 	return err
 }
 
-// promptSecret prompts for a secret without echoing it. It accepts empty input only if the secret's
-// file already exists.
-func promptSecret(p *terminal.Prompter, q setup.Question, file string, fileExists bool) (string, error) {
+// promptSecret prompts for a secret without echoing it. It accepts empty input only if there is a
+// place with a secret to keep.
+func promptSecret(p *terminal.Prompter, q setup.Question, keptPlace string) (string, error) {
 	prompt := admin.Capitalize(q.Prompt) + " (not shown): "
-	if fileExists {
-		prompt = admin.Capitalize(q.Prompt) + " (not shown; press Enter to keep the secret in " + sanitize.Line(file) + "): "
+	if keptPlace != "" {
+		prompt = admin.Capitalize(q.Prompt) + " (not shown; press Enter to keep the secret in " + sanitize.Line(keptPlace) + "): "
 	}
 	p.PrintLine("")
 	for {
 		text, err := p.PromptHidden(prompt)
-		if err != nil || fileExists || strings.TrimSpace(text) != "" {
+		if err != nil || keptPlace != "" || strings.TrimSpace(text) != "" {
 			return text, err
 		}
 	}

@@ -203,7 +203,7 @@ func (d *configDraft) existingTextWithServer() (string, error) {
 	if err := d.existing.CheckMethodChange(d.Server, d.provider, d.method); err != nil {
 		return "", err
 	}
-	edited, err := d.existing.WithServer(d.Server, d.method, d.answersForConfig(), d.Update)
+	edited, err := d.existing.WithServer(d.Server, d.methodForUpdate(), d.answersForConfig(), d.Update)
 	if err == nil {
 		edited, err = edited.WithSettings(d.sidecarSettings)
 	}

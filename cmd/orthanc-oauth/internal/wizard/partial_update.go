@@ -139,7 +139,7 @@ func (d *configDraft) partialUpdateSteps() []setup.Step {
 	case d.Sidecar:
 		return slices.Concat(d.sidecarFleetSteps(), d.sidecarStartSteps())
 	}
-	return d.deploymentSteps()
+	return slices.Concat(d.workerSteps(), d.deploymentSteps())
 }
 
 // printPartialUpdate prints what has changed, and the next steps.

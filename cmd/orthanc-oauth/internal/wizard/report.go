@@ -68,7 +68,7 @@ func (d *configDraft) newReport() *Report {
 		}
 	}
 	r.Warnings = append(r.Warnings, d.warnings...)
-	if d.answers["client-secret-expires"] != "" {
+	if d.answers["client-secret-expires"] != "" && d.hasOtherInstances() {
 		r.Warnings = append(r.Warnings, expiryWarning)
 	}
 	return r

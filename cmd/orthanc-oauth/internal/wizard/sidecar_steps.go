@@ -81,7 +81,7 @@ func (r *sidecarReport) printEntry(w io.Writer, server string) error {
 	fmt.Fprintln(w)
 	terminal.PrintWrapped(w, "", fmt.Sprintf(`Entry for Orthanc's configuration. If Orthanc already has a "DicomWeb" section, add only %q to its "Servers".`, server))
 	if r.PasswordFile == "" {
-		terminal.PrintWrapped(w, "", `Init does not know the passwords in the sidecar's UsersFile. Fill in Username and Password of one of its users, or add a user with "orthanc-oauth hash-password".`)
+		terminal.PrintWrapped(w, "", `Init does not know the passwords in the sidecar's UsersFile. Fill in Username and Password of one of its users, or add a user with "orthanc-oauth hash-password NAME".`)
 	} else {
 		terminal.PrintWrapped(w, "", "Keep the password secret: it gives access to the archive. It is also saved in "+r.PasswordFile)
 	}
