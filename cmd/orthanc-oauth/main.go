@@ -4,6 +4,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -41,6 +42,13 @@ const (
 	exitInconclusive = 3
 )
 
+// These words may be meant as the value of the flag before them. The synonyms could also be the name
+// of a server or a file, so they only explain a command line that is invalid anyway.
+var (
+	booleans        = map[string]bool{"true": true, "false": false}
+	booleanSynonyms = map[string]bool{"yes": true, "on": true, "1": true, "no": false, "off": false, "0": false}
+)
+
 // run executes one command line and returns the exit code. Commands use the given streams instead
 // of the process's own.
 func run(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
@@ -50,7 +58,11 @@ func run(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	root.SetIn(stdin)
 	root.SetOut(sanitize.Writer{To: stdout})
 	root.SetErr(sanitize.Writer{To: stderr})
-	cmd, err := root.ExecuteContextC(context.Background())
+	cmd, _, _ := root.Find(args) // ExecuteContextC reports an unknown command.
+	err := terminal.ExplainDetachedValue(cmd, args, booleans)
+	if err == nil {
+		cmd, err = root.ExecuteContextC(context.Background())
+	}
 	switch {
 	case err == nil:
 		return exitOK
@@ -59,6 +71,7 @@ func run(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	case errors.Is(err, errInconclusive):
 		return exitInconclusive
 	case !*started:
+		err = cmp.Or(terminal.ExplainDetachedValue(cmd, args, booleanSynonyms), err)
 		root.PrintErrf("error: %v\nSee: %s --help\n", err, cmd.CommandPath())
 		return exitUsage
 	}

@@ -77,6 +77,27 @@ func ExplainFlagError(_ *cobra.Command, err error) error {
 	return fmt.Errorf("--%s %q is not valid; expected: %s", invalid.GetFlag().Name, invalid.GetValue(), expected)
 }
 
+// ExplainDetachedValue returns an error if a flag that takes no value is followed by one of the given
+// words, as in --forward false. The parser would turn the flag on, and take the word for an argument.
+// The map says for each word whether it means "on".
+func ExplainDetachedValue(cmd *cobra.Command, args []string, words map[string]bool) error {
+	for i := 0; i+1 < len(args) && args[i] != "--"; i++ {
+		name, isFlag := strings.CutPrefix(args[i], "--")
+		flag := cmd.Flag(name)
+		if !isFlag || flag == nil {
+			continue
+		}
+		if flag.Value.Type() != "bool" {
+			i++ // The next word is this flag's value.
+			continue
+		}
+		if isOn, isValue := words[strings.ToLower(args[i+1])]; isValue {
+			return fmt.Errorf("--%s takes its value after an equals sign; write --%[1]s=%t", name, isOn)
+		}
+	}
+	return nil
+}
+
 // RequireSubcommand rejects a misspelled subcommand, which would otherwise print the help and
 // succeed. The noun says what the subcommands are to a user.
 func RequireSubcommand(noun string) cobra.PositionalArgs {
