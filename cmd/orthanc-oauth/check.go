@@ -30,8 +30,8 @@ filled in and secrets hidden.
 the secret files and Orthanc's Lua scripts, and tests whether the paths in Plugins exist and
 whether another program uses the gossip port.
 It sends nothing over the network, so it cannot tell whether a secret is right; use
-"orthanc-oauth doctor --pre" for that. It replaces ${VAR} with the value from this shell's environment, which
-may differ from ` + environmentOwner + `.
+"orthanc-oauth doctor --pre FILE" for that. It replaces ${VAR} with the value from this shell's
+environment, which may differ from ` + environmentOwner + `.
 
 If the configuration has no settings for orthanc-oauth, or sets "Enabled" to false, check
 reports that the plugin stays idle, which means that it does nothing. With --sidecar, that is an error.

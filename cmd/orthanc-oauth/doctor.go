@@ -45,7 +45,7 @@ changed, you get the same report.
 With --pre, doctor checks a configuration that is not in use yet. It runs a temporary
 instance for up to 15 s, which requests tokens but does not join the fleet. Run it on
 the instance's machine, as administrator or as Orthanc's user.
-It tests the files in the same way as "orthanc-oauth check".
+It tests the files in the same way as "orthanc-oauth check FILE".
 
 With --bundle, doctor also writes a file for support, with this report, the status, the
 configuration, versions and metrics. The file contains host names, file names and client

@@ -29,10 +29,10 @@ each step on all instances before you start the next. After each step, check tha
 	}
 	cmd.PersistentFlags().String("cluster-name", "default", "your Gossip.ClusterName, if you have set one; the fingerprints depend on it")
 	cmd.AddCommand(
-		newKeyringSubcommand("show FILE", "show gossip.key", "List the fingerprints of the secrets, starting with the one in use", func(r *keyring.Ring, _ []string) error { return nil }),
-		newKeyringSubcommand("add FILE NEWKEYFILE", "add gossip.key new.key", "Add a secret, so that instances accept it", (*keyring.Ring).Add),
-		newKeyringSubcommand("use FILE FINGERPRINT", "use gossip.key 5f0c3a1e", "Make instances encrypt their messages with this secret", (*keyring.Ring).MoveToFront),
-		newKeyringSubcommand("remove FILE FINGERPRINT", "remove gossip.key 90b1d2c4", "Remove a secret, so that instances stop accepting it", (*keyring.Ring).Remove),
+		newKeyringSubcommand("show FILE", "  orthanc-oauth keyring show gossip.key", "List the fingerprints of the secrets, starting with the one in use", func(r *keyring.Ring, _ []string) error { return nil }),
+		newKeyringSubcommand("add FILE NEWKEYFILE", "  orthanc-oauth keyring add gossip.key new.key", "Add a secret, so that instances accept it", (*keyring.Ring).Add),
+		newKeyringSubcommand("use FILE FINGERPRINT", "  orthanc-oauth keyring use gossip.key 5f0c3a1e", "Make instances encrypt their messages with this secret", (*keyring.Ring).MoveToFront),
+		newKeyringSubcommand("remove FILE FINGERPRINT", "  orthanc-oauth keyring remove gossip.key 90b1d2c4", "Remove a secret, so that instances stop accepting it", (*keyring.Ring).Remove),
 	)
 	return cmd
 }
@@ -44,7 +44,7 @@ func newKeyringSubcommand(use, example, short string, change func(r *keyring.Rin
 	cmd := &cobra.Command{
 		Use:     use,
 		Short:   short,
-		Example: "  orthanc-oauth keyring " + example,
+		Example: example,
 		Args:    terminal.RequireArgsFromUsage,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r, err := keyring.Read(args[0], cmd.Flag("cluster-name").Value.String())

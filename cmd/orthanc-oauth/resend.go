@@ -27,7 +27,8 @@ func newResendCommand() *cobra.Command {
 		Long: `Resend retries the failed uploads to SERVER, or to all servers, that are still unsent.
 Use it after an outage, because Orthanc itself does not retry. It sends waiting studies and
 studies that the archive has rejected. It never sends cancelled jobs. To list the studies, run
-orthanc-oauth unsent. To send single studies or other held ones, run orthanc-oauth unsent resend.
+orthanc-oauth unsent. To send single studies or other held ones, see
+"orthanc-oauth unsent resend --help".
 
 ` + waitHelp + `
 

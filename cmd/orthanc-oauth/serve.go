@@ -17,7 +17,7 @@ const (
 	serveIntroduction = `Serve runs a sidecar: an instance of the fleet outside Orthanc. The sidecar is a DICOMweb
 proxy at http://LISTEN/{server}/ that adds the token to each request. Its admin API has a
 second address, AdminListen. You must set credentials for both: UsersFile for the proxy (see
-"orthanc-oauth hash-password") and AdminTokenFile for the admin API.
+"orthanc-oauth hash-password NAME") and AdminTokenFile for the admin API.
 The default FILE is the one that "orthanc-oauth init --sidecar" writes.
 
 Clients must address the sidecar by IP address, as localhost, or by a host name from Listen,

@@ -42,7 +42,7 @@ arrived, and AGE is the time since the first failure. With --details, the comman
 study's accession number and date from Orthanc, with your credentials.
 
 An empty list means that no failed job is known. It does not cover a study that never got a job.
-To compare Orthanc with the archive, run orthanc-oauth verify.`,
+To compare Orthanc with the archive, run orthanc-oauth verify SERVER.`,
 		Example: `  orthanc-oauth unsent
   orthanc-oauth unsent --details
   orthanc-oauth unsent --server archive --state held --json

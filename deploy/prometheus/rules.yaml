@@ -155,7 +155,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the instances of {{ $labels.job }} have {{ $value }} different configurations"
-          description: "Compare the output of orthanc-oauth check --wide on each instance. Secrets and an instance's own name and addresses may differ."
+          description: "Compare the output of orthanc-oauth check --wide FILE on each instance. Secrets and an instance's own name and addresses may differ."
 
       # This alert covers the remaining problems: Redis is unreachable, a changed configuration or
       # secret is unusable, the security log cannot be written, or the token budget is nearly used up.

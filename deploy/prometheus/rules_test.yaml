@@ -180,7 +180,7 @@ tests:
           - exp_labels: {severity: warning, job: o}
             exp_annotations:
               summary: "the instances of o have 2 different configurations"
-              description: "Compare the output of orthanc-oauth check --wide on each instance. Secrets and an instance's own name and addresses may differ."
+              description: "Compare the output of orthanc-oauth check --wide FILE on each instance. Secrets and an instance's own name and addresses may differ."
 
   - name: different fingerprints of different versions are no alert
     interval: 1m
@@ -210,7 +210,7 @@ tests:
           - exp_labels: {severity: warning, job: o}
             exp_annotations:
               summary: "the instances of o have 2 different configurations"
-              description: "Compare the output of orthanc-oauth check --wide on each instance. Secrets and an instance's own name and addresses may differ."
+              description: "Compare the output of orthanc-oauth check --wide FILE on each instance. Secrets and an instance's own name and addresses may differ."
 
   - name: a study waits, and the general alert leaves it to the specific one
     interval: 1m

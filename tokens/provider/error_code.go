@@ -105,7 +105,7 @@ func (c Code) Advice() []string {
 	case CodeUnavailable:
 		return []string{"see the identity provider's response in the log; token requests resume automatically"}
 	case CodeConfigMissing, CodeConfigInvalid:
-		return []string{"run orthanc-oauth check on the configuration file to see which setting is wrong"}
+		return []string{"run orthanc-oauth check FILE on the configuration to see which setting is wrong"}
 	}
 	return []string{"report this as a bug, and include the error from the log"}
 }

@@ -108,7 +108,7 @@ func (e *Endpoint) newHTTPRequest(ctx context.Context, r Request) (*http.Request
 }
 
 // hintInvalidRequest is the hint for a request that could not be created.
-const hintInvalidRequest = "the token request could not be created; run orthanc-oauth check, and correct the identity provider's URL in this server's settings"
+const hintInvalidRequest = "the token request could not be created; run orthanc-oauth check FILE, and correct the identity provider's URL in this server's settings"
 
 // annotateError adds the provider's message and a hint to an error, and scrubs the request's
 // secrets from its text. parsed is nil if there was no complete response.

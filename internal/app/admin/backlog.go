@@ -273,7 +273,7 @@ var adviceByHold = map[resend.Hold]string{
 	resend.HoldPaused:        "the job was paused; resend the study if it should still be sent, otherwise drop it",
 	resend.HoldCancelled:     "a job that may have been cancelled on purpose is not repeated automatically; resend the study if it should still be sent, otherwise drop it",
 	resend.HoldMigrated:      "version 1.0.0 did not record whether this job was cancelled or rejected; resend the study if it should still be sent, otherwise drop it",
-	resend.HoldFailover:      "check with orthanc-oauth verify whether the archive has the study; resend it if it should still be sent, otherwise drop it",
+	resend.HoldFailover:      "check with orthanc-oauth verify SERVER whether the archive has the study; resend it if it should still be sent, otherwise drop it",
 	resend.HoldURLChanged:    "resend the study if it should go to the new Url; otherwise restore the previous Url, or drop the study",
 	resend.HoldServerRemoved: "add the server to the configuration again with the same name and Url, or drop the study",
 }
@@ -281,7 +281,7 @@ var adviceByHold = map[resend.Hold]string{
 func adviceFor(e resend.Entry) string {
 	switch {
 	case e.State == resend.StateLost && e.Study == "" && e.UnknownJobs > 0:
-		return "run orthanc-oauth verify to find the studies that the archive lacks, and send those again; then acknowledge this entry"
+		return "run orthanc-oauth verify SERVER to find the studies that the archive lacks, and send those again; then acknowledge this entry"
 	case e.State == resend.StateLost:
 		return "check whether the archive has these images; if not, send them again from their source (or send the new study, if it was modified in Orthanc); then acknowledge the loss"
 	case e.State == resend.StateHeld:

@@ -147,7 +147,7 @@ func (l *labelSync) refresh(ctx context.Context) error {
 	rewound := rewinds != l.handledRewinds
 	if rewound {
 		l.log.Warn("the database went back to an earlier state; the list of unsent studies is written again",
-			"hint", "run orthanc-oauth unsent to see the studies that are held because of this, and orthanc-oauth verify to check the archive")
+			"hint", "run orthanc-oauth unsent to see the studies that are held because of this, and orthanc-oauth verify SERVER to check the archive")
 	}
 	l.handledRewinds = rewinds
 	l.refreshedAt = startedAt

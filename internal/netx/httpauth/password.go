@@ -101,15 +101,15 @@ func parseBcrypt(text string) (passwordHash, error) {
 func parsePBKDF2(text string, parts []string) (passwordHash, error) {
 	iterations, err := strconv.Atoi(parts[2])
 	if err != nil || iterations < minIterations || iterations > maxIterations {
-		return passwordHash{}, fmt.Errorf("the password hash must have %d to %d iterations; create it again with orthanc-oauth hash-password", minIterations, maxIterations)
+		return passwordHash{}, fmt.Errorf("the password hash must have %d to %d iterations; create it again with orthanc-oauth hash-password NAME", minIterations, maxIterations)
 	}
 	salt, err := decodePasslibBase64(parts[3])
 	if err != nil || len(salt) < 8 {
-		return passwordHash{}, errors.New("the salt of the password hash must be at least 8 bytes in base64; create the hash again with orthanc-oauth hash-password")
+		return passwordHash{}, errors.New("the salt of the password hash must be at least 8 bytes in base64; create the hash again with orthanc-oauth hash-password NAME")
 	}
 	sum, err := decodePasslibBase64(parts[4])
 	if err != nil || len(sum) != sha256.Size {
-		return passwordHash{}, errors.New("the password hash must end with 32 bytes in base64; create it again with orthanc-oauth hash-password")
+		return passwordHash{}, errors.New("the password hash must end with 32 bytes in base64; create it again with orthanc-oauth hash-password NAME")
 	}
 	return passwordHash{text: text, work: iterations, iterations: iterations, salt: salt, sum: sum}, nil
 }

@@ -102,7 +102,7 @@ func (u *Users) Load(file []byte) error {
 		return fmt.Errorf("users file: %w", err)
 	}
 	if len(t.hashes) == 0 {
-		return errors.New("users file: it contains no users; create a line for each with orthanc-oauth hash-password")
+		return errors.New("users file: it contains no users; create a line for each with orthanc-oauth hash-password NAME")
 	}
 	if old := u.table.Load(); old != nil {
 		t.inheritVerified(old)
@@ -114,7 +114,7 @@ func (u *Users) Load(file []byte) error {
 func (t *userTable) addLine(line string) error {
 	name, text, ok := strings.Cut(line, ":")
 	if !ok || name == "" {
-		return errors.New("expected name:hash; create the line with orthanc-oauth hash-password")
+		return errors.New("expected name:hash; create the line with orthanc-oauth hash-password NAME")
 	}
 	h, err := parseHash(text)
 	switch {

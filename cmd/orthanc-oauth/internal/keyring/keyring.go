@@ -62,7 +62,7 @@ func Read(file, clusterName string) (*Ring, error) {
 func (r *Ring) indexOf(fingerprint string) (int, error) {
 	i := slices.IndexFunc(r.Lines, func(line string) bool { return r.fingerprints[line] == fingerprint })
 	if i < 0 {
-		return i, fmt.Errorf("the file has no secret with the fingerprint %s; \"orthanc-oauth keyring show\" lists the fingerprints", terminal.QuoteUnlessSecret(fingerprint))
+		return i, fmt.Errorf("the file has no secret with the fingerprint %s; \"orthanc-oauth keyring show FILE\" lists the fingerprints", terminal.QuoteUnlessSecret(fingerprint))
 	}
 	return i, nil
 }
@@ -79,7 +79,7 @@ func (r *Ring) Add(args []string) error {
 		}
 	}
 	if len(r.Lines) > maxRingKeys {
-		return fmt.Errorf("the file would contain %d secrets, but the limit is %d; remove an old one first with \"orthanc-oauth keyring remove\"", len(r.Lines), maxRingKeys)
+		return fmt.Errorf("the file would contain %d secrets, but the limit is %d; remove an old one first with \"orthanc-oauth keyring remove FILE FINGERPRINT\"", len(r.Lines), maxRingKeys)
 	}
 	return nil
 }
@@ -100,7 +100,7 @@ func (r *Ring) Remove(args []string) error {
 	case err != nil:
 		return err
 	case i == 0:
-		return errors.New("this secret is in use; first switch to another one with \"orthanc-oauth keyring use\"")
+		return errors.New("this secret is in use; first switch to another one with \"orthanc-oauth keyring use FILE FINGERPRINT\"")
 	}
 	r.Lines = slices.Delete(r.Lines, i, i+1)
 	return nil

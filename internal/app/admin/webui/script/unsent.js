@@ -26,7 +26,7 @@ const jobsBeingRead = (n) => plural(n, 'failed job is', 'failed jobs are') + ' s
 
 // describeEmptyList says what it means that no study is listed. A sidecar has no backlog.
 function describeEmptyList(backlog) {
-  const verify = ' To compare Orthanc with the archive, run orthanc-oauth verify.';
+  const verify = ' To compare Orthanc with the archive, run orthanc-oauth verify SERVER.';
   if (!backlog || backlog.tracks_failed_jobs === false) return 'This instance has no list of unsent studies.' + verify;
   if (backlog.jobs_being_read > 0) return jobsBeingRead(backlog.jobs_being_read) + ' The studies will appear here.';
   return 'No study is listed as unsent.' + verify;
@@ -46,7 +46,7 @@ function backlogNotices({backlog, uptime_seconds: uptime}, servers) {
   if (lost.studies > 0) {
     notices.push({
       level: 'bad', text: lostStudiesAre(lost) + ' lost and can no longer be resent.',
-      do: (lost.unknown_studies > 0 ? 'run orthanc-oauth verify, and ' : '') + 'check whether the archive has the images. If not, send them again from their source. Then choose Acknowledge below',
+      do: (lost.unknown_studies > 0 ? 'run orthanc-oauth verify SERVER, and ' : '') + 'check whether the archive has the images. If not, send them again from their source. Then choose Acknowledge below',
     });
   }
   if (held.studies > 0) {
