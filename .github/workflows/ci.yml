@@ -17,6 +17,7 @@ jobs:
           fetch-depth: 0 # The tests build the released commits.
           persist-credentials: false
       - name: Run .ci/run
+        # The image sets GOTOOLCHAIN=local, which would ignore the toolchain in go.mod.
         run: >-
-          docker run --rm --init --privileged --volume "$PWD:/src" --workdir /src golang:1.26-bookworm
+          docker run --rm --init --privileged --env GOTOOLCHAIN=auto --volume "$PWD:/src" --workdir /src golang:1.26-bookworm
           sh -c 'git config --system safe.directory "*" && .ci/run'

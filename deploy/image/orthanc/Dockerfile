@@ -11,6 +11,10 @@ ARG BUILDER=golang:1.26-bookworm
 
 FROM ${BUILDER} AS build
 USER root
+# The official Go image sets GOTOOLCHAIN=local, and would build with its own Go even if go.mod names
+# one with newer security fixes. TOOLCHAIN=local restores that, for a build that cannot download Go.
+ARG TOOLCHAIN=auto
+ENV GOTOOLCHAIN=${TOOLCHAIN}
 COPY . /source
 RUN bash /source/deploy/image/compile orthanc-oauth libOrthancDicomWebOAuth.so \
  && install -m 644 /source/deploy/image/orthanc/env-var-non-standards-oauth.json /source/deploy/lua/forward.lua /files/ \

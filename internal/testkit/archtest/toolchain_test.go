@@ -1,0 +1,32 @@
+package archtest
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// The official Go image ignores the toolchain in go.mod, so a cached image would build without the
+// current security fixes.
+func TestBuilds_InTheGoImageUseTheToolchainOfGoMod(t *testing.T) {
+	for pattern, setting := range map[string]*regexp.Regexp{
+		"deploy/image/*/Dockerfile": regexp.MustCompile(`(?s)AS build\n.*\nARG TOOLCHAIN=auto\nENV GOTOOLCHAIN=\$\{TOOLCHAIN\}\n.*/compile `),
+		".github/workflows/*.yml":   regexp.MustCompile(`docker run .*--env GOTOOLCHAIN=auto .* golang:`),
+	} {
+		files, err := filepath.Glob(filepath.Join(moduleRoot(t), pattern))
+		if err != nil || len(files) == 0 {
+			t.Fatalf("%s matches no file: %v", pattern, err)
+		}
+		for _, file := range files {
+			text, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if strings.Contains(string(text), "golang:") && !setting.Match(text) {
+				t.Errorf("%s uses the Go image without setting GOTOOLCHAIN to auto", file)
+			}
+		}
+	}
+}
