@@ -10,17 +10,28 @@
 // installed, or fail if ORTHANC_OAUTH_REQUIRE_REAL is set. ORTHANC_OAUTH_ORTHANC selects an Orthanc
 // other than the installed one, such as one from scripts/orthanc-chroot.
 //
-// The long suites are in subfolders and need the build tag chaos:
+// The subfolders hold the long suites, most of which need the build tag chaos, and what they share:
 //
-//   - sim: many overlapping faults, in virtual time
-//   - processes: many overlapping faults, on real processes in network namespaces
-//   - containers: many overlapping faults, on Orthancs under docker-compose
-//   - hostile: attacks on the gossip port
-//   - alone: the data path, compared with Orthanc without the product
-//   - outages: long outages of the archive, the provider or the network
-//   - foreign: third-party identity providers and proxies
-//   - bench and scale: the measurements in docs/figures.md
-//
-// The other subfolders are libraries for these suites. Among them, history checks the record of a
-// run against the promises.
+//	folder      kind     content
+//	alone       suite    the data path, compared with Orthanc without the product
+//	bench       suite    the speed in docs/figures.md, compared with alternatives
+//	containers  suite    many overlapping faults, on Orthancs under docker-compose
+//	foreign     suite    third-party identity providers and proxies
+//	forward     suite    the setting Forward, forward.lua and verify, on real Orthancs
+//	hostile     suite    attacks on the gossip port
+//	outages     suite    long outages of the archive, the provider or the network
+//	processes   suite    many overlapping faults, on real processes in network namespaces
+//	recovery    suite    how soon a fleet has a token again after an outage of the provider
+//	resend      suite    that resending neither loses nor misdirects images, on real Orthancs
+//	scale       suite    how the cost of a fleet grows with its size, in virtual time
+//	sim         suite    many overlapping faults, in virtual time
+//	windows     suite    the Windows service, under Wine
+//	canary      library  searches logs, responses and stores for planted secrets
+//	flood       library  holds connections to a listener open without logging in
+//	history     library  checks the record of a run against the promises
+//	hung        library  mounts a file system that never responds
+//	report      library  writes results into docs/figures.md
+//	storm       library  schedules the faults of a run
+//	config      files    the configurations of docker-compose.yml
+//	images      files    its Dockerfiles
 package chaos

@@ -60,17 +60,18 @@ func renewClientSecret(t *testing.T, fleet sidecarFleet, blocks []string) {
 	const old, next = "canary-client-word-of-length", "canary-second-word-of-length"
 	fleet[0].idp.SetSecrets("radiology", old, next)
 	before := fleet[0].grantedTokens() // the first instance with the new secret may request a token on its own
+	saveSecret := shellBlocksByHeading(t, "secrets.md")["Replace a client secret"][0]
 	for _, p := range fleet {
-		fleet.mustRunBlock(t, p, next+"\n", blocks[0])
+		fleet.mustRunBlock(t, p, next+"\n", saveSecret)
 	}
 	// The test command waits only 5 s for a new secret, in which a slow machine cannot derive its keys.
 	fleet.waitForLog(t, "the new secret is in use", 1)
-	fleet.mustRunBlock(t, fleet[0], "", blocks[1])
+	fleet.mustRunBlock(t, fleet[0], "", blocks[0])
 	if n := fleet[0].grantedTokens() - before; n != 1 {
 		t.Errorf("a new client secret costs %d token requests", n)
 	}
 	fleet[0].idp.SetSecrets("radiology", next)
-	fleet.mustRunBlock(t, fleet[0], "", blocks[2])
+	fleet.mustRunBlock(t, fleet[0], "", blocks[1])
 	if n := fleet[0].idp.Counts().ByAnswer["invalid_client"]; n != 0 {
 		t.Errorf("the provider refused %d requests", n)
 	}

@@ -1,6 +1,7 @@
 -- Sends each stable study to one DICOMweb server, and catches up after a restart of Orthanc.
 -- It is meant for a sidecar and for Debian 12; otherwise use the plugin's setting "Forward".
--- Copy this file, edit the two settings, and add this to Orthanc's configuration:
+-- Copy this file, and edit the two settings. Then set these in Orthanc's configuration, each in the
+-- file that has it already, if there is one:
 --
 --   "LuaScripts": ["/etc/orthanc/forward.lua"],
 --   "LuaHeartBeatPeriod": 1

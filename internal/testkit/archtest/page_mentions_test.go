@@ -92,9 +92,9 @@ func TestBrokenMentions_FindsMissingPagesAndAnchors(t *testing.T) {
 	}
 }
 
-// pagesThatNameCommits are written for people who upgrade or contribute. All other pages
-// describe only the current version.
-var pagesThatNameCommits = regexp.MustCompile(`^(CONTRIBUTING\.md|docs/(install/upgrading.*\.md|design/.*))$`)
+// versionsPage ends with the one table that gives the commit of each version. Readers know versions by
+// their numbers, so all other text uses those.
+const versionsPage = "docs/install/upgrading.md"
 
 func TestDocs_ManualNamesNoReleasedCommit(t *testing.T) {
 	list, err := os.ReadFile(filepath.Join(moduleRoot(t), "internal/testkit/compattest/released.txt"))
@@ -107,14 +107,16 @@ func TestDocs_ManualNamesNoReleasedCommit(t *testing.T) {
 	}
 	walkFiles(t, ".md", func(name string, text []byte) {
 		page := string(text)
-		if name == "docs/design/protocol.md" {
-			page, _, _ = strings.Cut(page, "\n## Versions\n")
-		} else if pagesThatNameCommits.MatchString(name) {
-			return
+		var table string
+		if name == versionsPage {
+			page, table, _ = strings.Cut(page, "\n## Versions\n")
 		}
 		for _, commit := range commits {
 			if strings.Contains(page, commit) {
-				t.Errorf("%s names the commit %s; move that note to docs/install/upgrading.md", name, commit)
+				t.Errorf("%s names the commit %s; name its version instead", name, commit)
+			}
+			if name == versionsPage && !strings.Contains(table, commit) {
+				t.Errorf("the table of versions in %s lacks the released commit %s", name, commit)
 			}
 		}
 	})
