@@ -86,10 +86,10 @@ func (d *configDraft) resolveWithPresentAnswer(q setup.Question) (isResolved boo
 	}
 	shown := config.HideQuery(present)
 	return true, d.promptUntilValid(prompt, shown, func(text string) error {
-		switch {
-		case text == shown:
+		switch text {
+		case shown:
 			text = present
-		case text == removeAnswer:
+		case removeAnswer:
 			text = ""
 		}
 		return d.answers.Add(q, text)

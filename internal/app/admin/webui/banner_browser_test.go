@@ -29,6 +29,7 @@ func TestBanner_IsGreenOnlyIfNothingNeedsAttention(t *testing.T) {
 		"untracked jobs": {func(s *nodeScene) { s.backlog.untracked = 2 }, "warning", "2 upload jobs failed and cannot be resent from here."},
 		"job being read": {func(s *nodeScene) { s.backlog.jobsBeingRead = 1 }, "warning", "1 failed job is still being read."},
 		"offline peer":   {func(s *nodeScene) { s.takeLastMemberOffline(time.Hour) }, "warning", "orthanc-3 has been offline since "},
+		"note":           {func(s *nodeScene) { s.status.Notes = []string{"server pacs: new images are not forwarded; enable it"} }, "warning", "Server pacs: new images are not forwarded."},
 		"failing peer":   {func(s *nodeScene) { s.cluster.Members[1].Sending = admin.SendingStopped }, "warning", "orthanc-2 has a problem with sending."},
 		"expiring":       {(*nodeScene).expireSecretSoon, "warning", "The client secret of server azure expires in 12 days"},
 		"other reason":   {func(s *nodeScene) { s.status.OtherReasons = []string{"audit.log is full; free space"} }, "warning", "audit.log is full."},
