@@ -281,7 +281,7 @@ func TestDistant_DiscoveredServersAreReachedAtTheFirstAttempt(t *testing.T) {
 			return redistest.StartSentinel(t, "sentinel monitor main "+strings.Replace(redistest.Start(t).Addr, ":", " ", 1)+" 1")
 		},
 		redis.ModeCluster: func(t *testing.T) *redistest.Server {
-			return redistest.StartCluster(t, 1, 0, "cluster-announce-ip 127.0.0.1")[0]
+			return redistest.StartCluster(t, 1, 0)[0]
 		},
 	} {
 		t.Run(mode, func(t *testing.T) {

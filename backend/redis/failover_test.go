@@ -113,7 +113,7 @@ func TestFailover_SentinelUnderLoad(t *testing.T) {
 
 func TestFailover_ClusterMasterUnderLoad(t *testing.T) {
 	t.Parallel()
-	nodes := redistest.StartCluster(t, 3, 1)
+	nodes := redistest.StartCluster(t, 3, 1, redistest.QuickFailover)
 	cfg := withGenerousTimeouts(clusterConfigFor(nodes))
 	l := startLoad(t, cfg, 5)
 	slot, err := strconv.Atoi(nodes[0].Do("CLUSTER", "KEYSLOT", valueKey()))

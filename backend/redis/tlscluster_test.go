@@ -12,7 +12,7 @@ import (
 // TLS has to pick the TLS port, or every command after the discovery of the nodes fails.
 func TestCluster_NodesAreReachedAtTheirTLSPorts(t *testing.T) {
 	authority := redistest.NewAuthority(t)
-	nodes := redistest.StartCluster(t, 1, 0, "tls-cluster yes", "cluster-announce-ip 127.0.0.1",
+	nodes := redistest.StartCluster(t, 1, 0, "tls-cluster yes",
 		"tls-cert-file "+authority.Cert, "tls-key-file "+authority.Key, "tls-ca-cert-file "+authority.CA)
 	exerciseAllOperations(t, newMember(t, withGenerousTimeouts(redis.Config{Prefix: prefix, Options: redis.Options{
 		Mode:  redis.ModeCluster,

@@ -10,13 +10,22 @@ import (
 	"time"
 )
 
+// QuickFailover is a directive for a cluster whose test kills a node and waits for its replacement.
+const QuickFailover = "cluster-node-timeout 1000"
+
 // StartCluster starts a Redis Cluster with the given number of masters and of replicas per master.
 // In the result the masters come first, and the replicas are assigned to them round-robin. It
 // returns once all nodes agree and the replicas are in sync. If directives include "tls-cluster
-// yes", each node also has a TLS port.
+// yes", each node also has a TLS port. The nodes do not declare a slow node failed, unless
+// directives include [QuickFailover].
 func StartCluster(t testing.TB, masters, replicas int, directives ...string) []*Server {
 	t.Helper()
-	directives = append([]string{"cluster-enabled yes", "cluster-node-timeout 1000", "cluster-replica-validity-factor 0"}, directives...)
+	directives = append([]string{
+		"cluster-enabled yes", "cluster-node-timeout 60000", "cluster-replica-validity-factor 0",
+		// Without an announced address, Redis 7.0 asks the socket for the sender of an introduction. If
+		// the sender has given up and closed the connection by then, Redis crashes with a failed assertion.
+		"cluster-announce-ip 127.0.0.1",
+	}, directives...)
 	var nodes []*Server
 	for range masters + masters*replicas {
 		// By default the cluster bus listens on port+10000, which may be out of range.

@@ -67,7 +67,10 @@ func Prepare(t testing.TB, directives ...string) *Server {
 	}
 	s.password = s.Directive("requirepass")
 	t.Cleanup(func() {
-		s.Kill()
+		// A server that has crashed only closes its connections. The reason is in its output.
+		if output := s.kill(); t.Failed() {
+			t.Logf("output of the Redis at %s:\n%.8000s", s.Addr, output)
+		}
 		_ = os.RemoveAll(dir)
 	})
 	return s
