@@ -84,7 +84,23 @@ func (c *Cluster) probeAddr(ctx context.Context, l *Look) {
 	if l.Self = id == c.Self().ID; l.Self {
 		return
 	}
-	if list := c.currentMemberlist(); list != nil {
-		_, l.Packets = list.Ping(id, net.UDPAddrFromAddrPort(l.Addr))
+	l.Packets = c.pingOverUDP(ctx, id, l.Addr)
+}
+
+// udpPingAttempts is how many pings must stay unanswered before UDP counts as blocked. memberlist
+// waits only half a second for each, so one lost packet or a busy machine can fail a single ping.
+const udpPingAttempts = 5
+
+// pingOverUDP pings an instance until it responds. It returns nil if the cluster is not started.
+func (c *Cluster) pingOverUDP(ctx context.Context, id string, addr netip.AddrPort) (err error) {
+	list := c.currentMemberlist()
+	if list == nil {
+		return nil
 	}
+	for range udpPingAttempts {
+		if _, err = list.Ping(id, net.UDPAddrFromAddrPort(addr)); err == nil || ctx.Err() != nil {
+			break
+		}
+	}
+	return err
 }
