@@ -47,13 +47,8 @@ func startReloadableNode(t *testing.T, section map[string]any) *reloadableNode {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
-		defer cancel()
-		if err := c.Close(ctx); err != nil {
-			t.Errorf("close: %v", err)
-		}
-	})
+	c.clients.deriveRoot = deriveQuickly
+	t.Cleanup(func() { closeNode(t, c.Node) })
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
 	}
