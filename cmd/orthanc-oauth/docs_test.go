@@ -77,6 +77,8 @@ func startSidecarFleet(t *testing.T, n int) (all sidecarFleet) {
 		p := newProcess(t, more)
 		p.writeFile("gossip.key", key)
 		p.start()
+		// On a busy machine, deriving the keys can take longer than a request waits for a token.
+		eventually(t, func() error { return p.getAdmin(t.Context(), "/dicomweb-oauth/live?ready") })
 		all = append(all, p)
 	}
 	return all

@@ -9,9 +9,7 @@ import (
 func TestServe_ThreeSidecarsShareATokenByGossipAndUpload(t *testing.T) {
 	t.Parallel()
 	fleet := startSidecarFleet(t, 3)
-	for _, sidecar := range fleet {
-		eventually(t, func() error { return sidecar.getAdmin(t.Context(), "/dicomweb-oauth/live?ready") })
-	}
+	fleet.waitForLog(t, "event=member_joined", 2)
 	for _, sidecar := range fleet {
 		must(t, sidecar.requestStudies(t.Context(), http.MethodPost, strings.NewReader("an image")))
 	}

@@ -107,7 +107,7 @@ var brokenSetUps = []struct {
 	fault   envFault
 	section func(t *testing.T, env *doctorEnv) map[string]any
 	finding string
-	wantFix string // substring of the finding's Fix
+	wantFix string // substring of the finding's Fix; SECRET-FILE stands for the path of the client secret
 }{
 	{"the client secret is wrong", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
 		writeFile(t, env.secret, newSecret)
@@ -115,7 +115,7 @@ var brokenSetUps = []struct {
 	}, "token", "check ClientId, the client secret"},
 	{"the client secret has expired (Entra ID)", envFault{}, func(_ *testing.T, env *doctorEnv) map[string]any {
 		return env.sectionWithRefusal(http.StatusUnauthorized, "invalid_client", "AADSTS7000222: The provided client secret keys for app 'radiology' are expired.")
-	}, "token", "its Value in " + os.TempDir()},
+	}, "token", "its Value in SECRET-FILE"},
 	{"the tenant in `TokenEndpoint` is wrong (Entra ID)", envFault{}, func(_ *testing.T, env *doctorEnv) map[string]any {
 		return env.sectionWithRefusal(http.StatusBadRequest, "invalid_request", "AADSTS90002: Tenant 'hospital.example.com' not found.")
 	}, "token", "check TenantId"},
@@ -251,8 +251,9 @@ func TestDoctor_FindsWhatIsBroken(t *testing.T) {
 			t.Parallel()
 			env := newDoctorEnv(t, c.fault)
 			n, _ := startNode(t, c.section(t, env))
-			if f := waitForFailedFinding(t, n, c.finding); !strings.Contains(f.Fix, c.wantFix) {
-				t.Errorf("want %q in what to do, got %q about %q", c.wantFix, f.Fix, f.Observed)
+			wantFix := strings.ReplaceAll(c.wantFix, "SECRET-FILE", env.secret)
+			if f := waitForFailedFinding(t, n, c.finding); !strings.Contains(f.Fix, wantFix) {
+				t.Errorf("want %q in what to do, got %q about %q", wantFix, f.Fix, f.Observed)
 			}
 		})
 	}

@@ -30,12 +30,12 @@ var exemptChange = regexp.MustCompile(`: value changed from |^\./(backend/backen
 func TestPromise_GoAPI(t *testing.T) {
 	t.Parallel()
 	top, releases := ModuleRoot(t), Releases(t)
-	tools, _ := filepath.Glob(filepath.Join(top, ".cache", "bin", "apidiff-*"))
+	tools, _ := fs.Glob(os.DirFS(top), ".cache/bin/apidiff-*")
 	if len(tools) == 0 {
 		testenv.SkipOrFail(t, "apidiff is missing: make before builds it")
 	}
 	apidiff := func(args ...string) string {
-		cmd := exec.CommandContext(t.Context(), slices.Max(tools), args...)
+		cmd := exec.CommandContext(t.Context(), filepath.Join(top, slices.Max(tools)), args...)
 		cmd.Dir = top
 		// With these settings, apidiff reuses the packages that were compiled for the binary.
 		cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS="+os.Getenv("GOFLAGS")+" -trimpath")
