@@ -18,7 +18,7 @@ const (
 	replacementWaitTimeout = backend.FlightBudget
 	// fallbackWindow is how long a server may reject a new token before a replacement is requested.
 	// The server's clock may be a few seconds behind the provider's, or it may fetch the signing
-	// keys late.
+	// keys late. If the rejection shows how far the server's clock is behind, that time is added.
 	fallbackWindow = 10 * time.Second
 )
 
@@ -191,14 +191,16 @@ func (s *Source) Accepted(t Token) {
 }
 
 // startFallback returns the previous token, to be sent after the server has rejected a new one. It
-// returns nil if there is no usable previous token. The first rejection starts the fallbackWindow.
-func (s *Source) startFallback(rejected *grantedToken) *grantedToken {
+// returns nil if there is no usable previous token. The first rejection starts the fallbackWindow,
+// extended by clockLag, the time that the server's clock needs to reach the new token's issue time.
+// A replacement would not help before then, because its issue time would be later still.
+func (s *Source) startFallback(rejected *grantedToken, clockLag time.Duration) *grantedToken {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.manager.now()
 	fallback := rejected.acceptance.usableFallback(now)
 	if fallback != nil && rejected.acceptance.fallback.until == 0 {
-		rejected.acceptance.fallback.until = now + fallbackWindow
+		rejected.acceptance.fallback.until = now + clockLag + fallbackWindow
 		s.manager.log.Info("archive does not accept the new token yet, using the previous token; no action is needed", "server", s.name, "key", shortKey(rejected.cred.key))
 	}
 	return fallback

@@ -1,7 +1,9 @@
 package tokens
 
 import (
+	"encoding/base64"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"strings"
@@ -138,6 +140,34 @@ func TestFallback_NewTokenIsReplacedIfStillRejectedAfterTheWindow(t *testing.T) 
 			t.Errorf("%d acquisitions", n)
 		}
 	})
+}
+
+func TestFallback_LastsUntilTheServersClockReachesTheIssueTime(t *testing.T) {
+	for _, lag := range []time.Duration{25 * time.Second, 3 * time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newFakeProvider(time.Hour)
+			proc := newTestProcess(t, p)
+			x := proc.addServer("x")
+			x.warmUp("tok-1")
+			issuedAt := time.Now()
+			jwt := "h." + base64.RawURLEncoding.EncodeToString(fmt.Appendf(nil, `{"nbf": %d}`, issuedAt.Unix())) + ".s"
+			p.respond = func(int) (provider.Response, error) { return grantResponse(jwt, time.Hour) }
+			if _, _, err := x.Renew(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			x.header = func(_ int, h http.Header) { h.Set("Date", time.Now().Add(-lag).UTC().Format(http.TimeFormat)) }
+			x.acceptOnly("tok-1")
+			for ; time.Since(issuedAt) < lag; time.Sleep(time.Second) {
+				x.checkSent(x.get(), jwt+" tok-1")
+				x.checkSent(x.upload(), "tok-1")
+			}
+			x.acceptOnly("tok-1", jwt)
+			x.checkSent(x.get(), jwt)
+			if n := p.requestCount(); n != 2 {
+				t.Errorf("%d acquisitions", n)
+			}
+		})
+	}
 }
 
 // The server has accepted tok-1. Each case then makes tok-1 unfit as a fallback, and it must never

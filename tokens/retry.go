@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"orthanc-oauth/backend"
+	"orthanc-oauth/internal/util/jwtclock"
 	"orthanc-oauth/internal/util/taskgroup"
 	"orthanc-oauth/tokens/provider"
 )
@@ -171,7 +172,7 @@ func (e *exchangeState) handleRejection(class responseClass, resp *http.Response
 	}
 	rejected, class := e.attributeRejection(class)
 	canReplay := e.Replays < MaxReplays && e.isSafeToReplay(resp) && e.attempts.Rewind()
-	g := e.chooseRetryToken(rejected, class, canReplay)
+	g := e.chooseRetryToken(rejected, class, resp, canReplay)
 	switch {
 	case e.Cause != nil, g == nil:
 		return Token{}, false
@@ -204,12 +205,13 @@ func (e *exchangeState) attributeRejection(class responseClass) (*grantedToken, 
 // chooseRetryToken returns the token to send after a rejection, which may be the same token again.
 // If there is no token to try, it sets e.Cause. The exception is that a replacement has already
 // been tried and rejected: then it returns nil and leaves e.Cause unset.
-func (e *exchangeState) chooseRetryToken(rejected *grantedToken, class responseClass, canReplay bool) (g *grantedToken) {
+func (e *exchangeState) chooseRetryToken(rejected *grantedToken, class responseClass, resp *http.Response, canReplay bool) (g *grantedToken) {
 	s, now, ambiguous := e.source, e.source.manager.now(), class != classUnauthorized
 	isNew := !e.retriedSameToken && (now-rejected.requestedAt < newTokenAge || rejected.cred.history.deservesRetry(rejected.stamp))
 	g = s.cached.Load()
 	if !ambiguous {
-		if fallback := s.startFallback(rejected); fallback != nil {
+		clockLag := jwtclock.Lag(Token{rejected}.Reveal(), resp.Header)
+		if fallback := s.startFallback(rejected, clockLag); fallback != nil {
 			e.rejectedNewer = rejected
 			return fallback
 		}

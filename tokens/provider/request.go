@@ -97,7 +97,7 @@ func (e *Endpoint) newHTTPRequest(ctx context.Context, r Request) (*http.Request
 	}
 	req.Close = true
 	req.Header.Set("Accept", "application/json")
-	req.Header.Set("User-Agent", "orthanc-oauth")
+	req.Header.Set("User-Agent", netutil.UserAgent)
 	if contentType != "" {
 		req.Header.Set("Content-Type", contentType)
 	}

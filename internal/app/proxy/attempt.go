@@ -20,6 +20,7 @@ type upstreamRequest struct {
 	transfer *transfer
 
 	attempts int           // made since the last wait for a busy archive
+	token    tokens.Token  // the token of the current attempt
 	nextBody io.ReadCloser // the body for the next attempt
 	conn     net.Conn      // the connection of the current attempt; nil until it has one
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/resend/upload"
+	"orthanc-oauth/internal/netx/netutil"
 )
 
 // forwardedHeader returns the caller's header fields that the archive may see. The value slices are
@@ -23,8 +24,8 @@ func (c *Config) forwardedHeader(r *http.Request) http.Header {
 		}
 	}
 	dropConnectionHeaders(h, from)
-	if _, given := h["User-Agent"]; !given {
-		h["User-Agent"] = nil // This suppresses the default of net/http.
+	if h.Get("User-Agent") == "" { // Orthanc sends none.
+		h.Set("User-Agent", netutil.UserAgent)
 	}
 	return h
 }

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"net/http"
@@ -11,6 +12,7 @@ import (
 
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/netx/netutil"
+	"orthanc-oauth/internal/util/jwtclock"
 	"orthanc-oauth/tokens/provider"
 )
 
@@ -21,10 +23,23 @@ const (
 	errorBodyTimeout  = 2 * time.Second
 )
 
-// readErrorResponse consumes a response that is not forwarded, and returns its parsed error with
-// tokens and configured header values redacted.
-func (u *upstreamRequest) readErrorResponse(resp *http.Response) provider.Words {
-	return provider.WordsOf(resp.Header, readErrorBody(resp), provider.NewScrubber(u.transfer.credentials.secrets()...))
+// isHTMLPage reports whether an error response is an HTML page. The Content-Type decides only if the
+// body is compressed, because several web frameworks label every text response as HTML.
+func isHTMLPage(h http.Header, body []byte) bool {
+	isLabelledHTML := strings.Contains(strings.ToLower(h.Get("Content-Type")), "html")
+	if isCompressed(h) {
+		return isLabelledHTML
+	}
+	body = bytes.TrimLeft(body, "\uFEFF \t\r\n")
+	if isLabelledHTML {
+		return bytes.HasPrefix(body, []byte("<"))
+	}
+	return strings.HasPrefix(http.DetectContentType(body), "text/html")
+}
+
+func isCompressed(h http.Header) bool {
+	encoding := h.Get("Content-Encoding")
+	return encoding != "" && encoding != "identity"
 }
 
 // The error codes for bearer tokens (RFC 6750, 3.1), and keywords for what an archive may find
@@ -54,7 +69,7 @@ func safeSummary(w provider.Words) string {
 // compressed body.
 func readErrorBody(resp *http.Response) []byte {
 	defer resp.Body.Close()
-	if e := resp.Header.Get("Content-Encoding"); e != "" && e != "identity" {
+	if isCompressed(resp.Header) {
 		return nil
 	}
 	cutoff := time.AfterFunc(errorBodyTimeout, func() { resp.Body.Close() })
@@ -96,6 +111,7 @@ func identifiersIn(target *url.URL) (parts []string) {
 const (
 	hintTrust      = "check that the archive trusts this identity provider, and that Scope, Audience and Resource have the values that the archive expects"
 	hintLoginProxy = "let the login proxy in front of the archive accept bearer tokens (oauth2-proxy: --skip-jwt-bearer-tokens), or set Url to the DICOMweb service behind it"
+	hintRole       = "assign the role to the client (Azure: DICOM Data Owner or DICOM Data Reader; Google: Healthcare DICOM Editor or Viewer), and wait a few minutes"
 )
 
 // causeLogin is the cause if a login proxy, which expects people with browsers, intercepts the
@@ -138,7 +154,8 @@ func (u *upstreamRequest) rejectionProblem(resp *http.Response) *problem.Problem
 
 // explainRejection derives the cause of a rejection from its status and its body.
 func (u *upstreamRequest) explainRejection(resp *http.Response) *problem.Problem {
-	remoteErr := u.readErrorResponse(resp)
+	body := readErrorBody(resp)
+	remoteErr := provider.WordsOf(resp.Header, body, provider.NewScrubber(u.transfer.credentials.secrets()...))
 	f := &problem.Problem{
 		Code: problem.CodeCredentials, Side: problem.SideArchive, RemoteError: remoteErr, SafeSummary: safeSummary(remoteErr),
 		Status: http.StatusBadGateway, RemoteStatus: resp.StatusCode, Result: problem.ResultRefused,
@@ -159,12 +176,20 @@ func (u *upstreamRequest) explainRejection(resp *http.Response) *problem.Problem
 	case remoteErr.Code == "insufficient_scope": // RFC 6750, 3.1
 		f.Code = problem.CodeScope
 		f.SetCause("the token lacks a scope that the archive requires", "set Scope to the value that the archive requires, and grant that scope to the client at the identity provider")
+	case resp.StatusCode == http.StatusUnauthorized && jwtclock.Lag(u.token.Reveal(), resp.Header) > 0:
+		f.SetCause("the archive's clock is behind the identity provider's, so a new token is not valid at the archive yet",
+			"enable time synchronization (NTP) on the archive and on the identity provider, or let the archive allow for clock skew when it checks tokens",
+			"if the archive already allows for that, "+hintTrust)
 	case resp.StatusCode == http.StatusUnauthorized:
 		f.SetCause("the archive does not accept the token", hintTrust)
+	case isHTMLPage(resp.Header, body):
+		f.Code = problem.CodeScope
+		f.SetCause("the response is an HTML page, so a firewall or a login proxy in front of the archive has probably blocked the request",
+			"ask the archive's operator which firewall rule has blocked the request, for example one for the IP address, the User-Agent or the size of uploads",
+			"if it is a login page, "+hintLoginProxy, "if the page comes from the archive itself, "+hintRole)
 	default:
 		f.Code = problem.CodeScope
-		f.SetCause("the client lacks a permission at the archive, usually a role",
-			"assign the role to the client (Azure: DICOM Data Owner or DICOM Data Reader; Google: Healthcare DICOM Editor or Viewer), and wait a few minutes", "if the client already has the role, check the server's Scope")
+		f.SetCause("the client lacks a permission at the archive, usually a role", hintRole, "if the client already has the role, check the server's Scope")
 	}
 	f.ApplyHint(u.transfer.exceededLimit(u.req))
 	text := strings.ToLower(remoteErr.Description + remoteErr.Body)

@@ -432,3 +432,49 @@ func TestCanary_ProxyThatRefusesIsNotQuoted(t *testing.T) {
 		t.Errorf("%s", text)
 	}
 }
+
+func TestRejection_NamesAFirewallFirstForAnHTMLPage(t *testing.T) {
+	const page = "<html><body><h1>403 Forbidden</h1></body></html>"
+	for name, c := range map[string]struct {
+		archive    http.HandlerFunc
+		isFirewall bool
+	}{
+		"a page":                  {respondWithError(403, "", "text/html", page), true},
+		"a page with a BOM":       {respondWithError(403, "", "text/html; charset=utf-8", "\uFEFF\n"+page), true},
+		"a page labelled wrongly": {respondWithError(403, "", "text/plain", page), true},
+		"a compressed page": {func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Content-Encoding", "br")
+			respondWithError(403, "", "text/html", "\x1b\x2f")(w, r)
+		}, true},
+		"JSON labelled as HTML": {respondWithError(403, "", "text/html", `{"message": "no role"}`), false},
+		"XML":                   {respondWithError(403, "", "application/xml", `<?xml version="1.0"?><Error/>`), false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, body := newFixture(t, c.archive).get("/pacs/studies")
+			f := parseErrorBody(t, body)
+			wantEqual(t, "code", f.ErrorCode, "AUTH-002")
+			if strings.Contains(f.Troubleshooting[0], "firewall") != c.isFirewall || !strings.Contains(body, "assign the role") {
+				t.Errorf("advice %q", f.Troubleshooting)
+			}
+		})
+	}
+}
+
+func TestRejection_NamesTheClockIfTheTokenIsNewerThanTheResponse(t *testing.T) {
+	issuedAt := time.Now()
+	jwtPrefix := "h." + base64.RawURLEncoding.EncodeToString(fmt.Appendf(nil, `{"nbf": %d}`, issuedAt.Unix())) + ".s"
+	for lag, wantClock := range map[time.Duration]bool{25 * time.Second: true, 2 * time.Second: true, 0: false, -time.Minute: false} {
+		t.Run(lag.String(), func(t *testing.T) {
+			r := newFixtureOn(t, fixtureEnv{tokenPrefix: jwtPrefix}, func(w http.ResponseWriter, _ *http.Request) {
+				w.Header().Set("Date", issuedAt.Add(-lag).UTC().Format(http.TimeFormat))
+				w.WriteHeader(http.StatusUnauthorized)
+			}, nil)
+			_, body := r.get("/pacs/studies")
+			f := parseErrorBody(t, body)
+			wantEqual(t, "code", f.ErrorCode, "AUTH-001")
+			if strings.Contains(f.Troubleshooting[0], "clock is behind") != wantClock || !strings.Contains(body, "trusts this identity provider") {
+				t.Errorf("advice %q", f.Troubleshooting)
+			}
+		})
+	}
+}

@@ -162,6 +162,7 @@ func (u *upstreamRequest) handleRejection(ctx context.Context, resp *http.Respon
 func (u *upstreamRequest) Send(token tokens.Token) (*http.Response, error) {
 	defer u.watchTokenWait()
 	u.attempts++
+	u.token = token
 	u.transfer.credentials.addToken(token.Reveal())
 	return u.sendAttempt(token, u.nextBody)
 }

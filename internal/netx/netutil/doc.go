@@ -9,6 +9,7 @@
 //     for which Windows has other error numbers (errno.go).
 //   - HTTP proxies: finding a URL's proxy the way libcurl does (proxy.go), and falling back to
 //     another route if the proxy variables are ambiguous (proxy_ambiguity.go, proxy_selector.go).
+//   - The User-Agent of outgoing requests (user_agent.go).
 //
 // It imports only the standard library, golang.org/x/sys and package oscmd, so that every package may use it.
 package netutil

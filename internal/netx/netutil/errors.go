@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"io"
 	"net"
 	"net/http"
 	"os"
@@ -91,6 +92,15 @@ func TLSHint(err error, remoteName, urlSetting, caSetting string) string {
 		return certificate + "does not follow the standard (RFC 5280); renew it"
 	}
 	return ""
+}
+
+// CheckMTU is the advice if TCP connects but the TLS handshake does not finish. The handshake has the
+// first large packets of a connection.
+const CheckMTU = "check the MTU of the network path, because a VPN or a tunnel may drop large packets"
+
+// IsHangUp reports whether err means that the remote host has closed or reset the connection.
+func IsHangUp(err error) bool {
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || IsConnReset(err)
 }
 
 // IsTimeout reports whether err is a timeout: an expired context, an expired I/O deadline, an
