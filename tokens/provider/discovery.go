@@ -151,12 +151,12 @@ func (d *Discovery) logChange(metadata *Metadata, pollErr *Error) {
 	}
 }
 
-// hintFor returns the advice for a failed poll, in terms of the discovery setting.
+// hintFor returns the advice for a failed poll, whose error has passed toDiscoveryError.
 func (d *Discovery) hintFor(pollErr *Error) string {
 	if pollErr.Hint == "" {
 		return "check that " + d.source.setting + " is correct, and that this machine can reach the URL"
 	}
-	return strings.ReplaceAll(pollErr.Hint, phrase.EndpointSetting, d.source.setting)
+	return pollErr.Hint
 }
 
 // fetchMetadata requests and parses the discovery document.
@@ -178,8 +178,8 @@ func (d *Discovery) fetchMetadata(ctx context.Context, endpoint *Endpoint) (meta
 
 // toDiscoveryError converts the error of a failed poll to the error that token requests return
 // while no endpoint is known. Its Reach is Unreachable, because no token request was sent and
-// another node may know the endpoint. Its hint names the discovery setting instead of
-// TokenEndpoint.
+// another node may know the endpoint. Its hint is about the discovery setting, because
+// TokenEndpoint is not set.
 func (d *Discovery) toDiscoveryError(e *Error) *Error {
 	where := "discovery from " + d.source.url.String()
 	if e.Err != nil {
@@ -190,7 +190,16 @@ func (d *Discovery) toDiscoveryError(e *Error) *Error {
 	if e.Status >= 300 {
 		e.Code = CodeResponse // the status says nothing about the client
 	}
-	e.Hint = strings.ReplaceAll(e.Hint, phrase.EndpointSetting, d.source.setting)
+	isRefused := e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden
+	switch {
+	case hintOfCause(e.Err) != "": // The hint was written for discovery.
+	case e.Hint == hintNoEndpoint:
+		e.Hint = "there is no discovery document at this address; check the path of " + d.source.setting + ", or replace that setting with " + phrase.EndpointSetting
+	case isRefused && !e.rule.specific: // No credentials were sent, so they cannot be wrong.
+		e.Hint = "a firewall or gateway has probably refused the request for the discovery document; ask the identity provider's operator to allow it without credentials or an API key, or replace " + d.source.setting + " with " + phrase.EndpointSetting
+	default:
+		e.Hint = strings.ReplaceAll(e.Hint, phrase.EndpointSetting, d.source.setting)
+	}
 	e.Reach, e.RetryAfter, e.Retryable = Unreachable, 0, false
 	return e
 }

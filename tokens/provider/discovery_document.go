@@ -79,11 +79,10 @@ func newMetadataSource(issuer, fhirBase string) (metadataSource, error) {
 	return s, err
 }
 
-// These are the hints for a discovery document that cannot be used. They do not contain the word
-// TokenEndpoint, which toDiscoveryError would replace with the name of the discovery setting.
+// These are the hints for a discovery document that cannot be used.
 const (
-	hintOtherIssuer        = "the setting Issuer differs from the identity provider's own name; if this is the right provider, set Issuer to the name by which it calls itself in the error"
-	hintDiscoveredEndpoint = "the identity provider's discovery document names no usable token endpoint; correct the provider's public https URL, or configure the token endpoint directly instead of Issuer, FhirBase or SmartConfiguration"
+	hintOtherIssuer        = "the setting Issuer differs from the identity provider's own name; if this is the right provider, replace Issuer with TokenEndpoint, and copy the token_endpoint from the discovery document. Or set Issuer to the name in the error, which works only if that address has a discovery document too (not with Azure AD B2C)"
+	hintDiscoveredEndpoint = "the identity provider's discovery document names no usable token endpoint; correct the provider's public https URL, or set TokenEndpoint instead of Issuer, FhirBase or SmartConfiguration"
 	hintAuthMethod         = "the identity provider does not accept a plain client secret; use one of the methods in the error: for private_key_jwt, set PrivateKeyFile instead of the secret, and for others, set AuthStyle"
 )
 

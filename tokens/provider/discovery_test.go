@@ -190,6 +190,10 @@ func TestDiscovery_RefusesWhatItCannotTrust(t *testing.T) {
 		{"a page", `<html>Sign in</html>`, 200, "not a JSON object", "HTML page"},
 		{"oversized document", `{"issuer":"` + strings.Repeat("x", maxBody), 200, "exceeds", ""},
 		{"document not found", ``, 404, "status 404", "check the path of Issuer"},
+		{"an issuer without a document, as in Azure AD B2C", `{"issuer":"https://idp.example/tenant-id/","token_endpoint":"https://idp.example/t"}`, 200, "calls itself", "replace Issuer with TokenEndpoint"},
+		{"no document at the issuer's own name", ``, 404, "status 404", "replace that setting with TokenEndpoint"},
+		{"a firewall", ``, 403, "status 403", "refused the request for the discovery document"},
+		{"a gateway", `{"message":"No API key found in request"}`, 401, "status 401", "without credentials or an API key"},
 		{"elsewhere", ``, 302, "status 302", "Issuer redirects"},
 	} {
 		synctest.Test(t, func(t *testing.T) {

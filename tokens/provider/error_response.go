@@ -266,6 +266,13 @@ func (r *errorResponse) isFromOAuthServer() bool {
 	return r.hasOAuthDetails && isIdentifier(r.code)
 }
 
+// mayBeFromGateway reports whether the response lacks an error code of an OAuth server or a cloud
+// API. A gateway's "error" field holds a sentence or repeats the status.
+func (r *errorResponse) mayBeFromGateway() bool {
+	repeatsStatus := strings.EqualFold(r.code, "forbidden") || strings.EqualFold(r.code, "unauthorized")
+	return !r.isFromOAuthServer() && (repeatsStatus || !isIdentifier(r.code))
+}
+
 // hasNoReason reports whether the response gives no reason beyond its status.
 func (r *errorResponse) hasNoReason() bool {
 	parsed := lowerAlphanumeric(r.code + r.description + r.challengeDescription + r.body)

@@ -128,6 +128,15 @@ var refusalCases = []struct {
 	{"throttled, with a code that says less", "", 429, oauthErrorBody("temporarily_unavailable", ""), CodeUnavailable, Answered, "is throttling"},
 	{"a wrong secret, no reason given", "", 403, ``, CodeCredentials, Unanswered, "often means a wrong secret"},
 	{"a wrong secret, only the status text", "", 403, `Forbidden`, CodeCredentials, Unanswered, "check ClientId and the client secret"},
+	{"authentik, wrong secret", "", 400, oauthErrorBody("invalid_grant", "The provided authorization grant is invalid"), CodeAcquisition, Answered, "check the client secret"},
+	{"a gateway that repeats the status", "", 403, `{"error":"Forbidden"}`, CodeScope, Unanswered, "a firewall or gateway in front of the identity provider has probably blocked it"},
+	{"a gateway with a message", "", 403, `{"message":"Your IP address is not allowed"}`, CodeScope, Unanswered, "public IP address"},
+	{"Kong, no API key", "", 401, `{"message":"No API key found in request"}`, CodeCredentials, Unanswered, "headers in token requests are not supported"},
+	{"no API key, with status 403", "", 403, `{"error":"Missing x-api-key header"}`, CodeScope, Unanswered, "requires an API key, and"},
+	{"no API key, labelled unauthorized", "", 401, `{"error":"unauthorized","message":"apikey is missing"}`, CodeCredentials, Unanswered, "requires an API key, and"},
+	{"a provider that calls its clients API keys", "", 401, oauthErrorBody("invalid_client", "Invalid API key"), CodeCredentials, Answered, "does not accept this client"},
+	{"the quota of an API key", "", 429, `{"message":"API key rate limit exceeded"}`, CodeUnavailable, Answered, "is throttling"},
+	{"status 401 without an OAuth error", "", 401, ``, CodeCredentials, Unanswered, "requires a header of its own"},
 	{"a page", "", 403, htmlPage, CodeScope, Unanswered, "HTML page"},
 	{"not found", "", 404, `not found`, CodeAcquisition, Unanswered, "no token endpoint"},
 	{"not found, HTML page", "", 404, htmlPage, CodeAcquisition, Unanswered, "no token endpoint"},
@@ -178,6 +187,23 @@ func TestFetch_GivesTheOperatorAHint(t *testing.T) {
 				t.Errorf("%d characters for a log", n)
 			}
 		})
+	}
+}
+
+// The response is that of Cloudflare's firewall to a client that is not a browser.
+func TestFetch_NamesAFirewallForARefusalInPlainText(t *testing.T) {
+	refusal := fixedResponder(http.StatusForbidden, http.Header{"Content-Type": {"text/plain"}}, "error code: 1020")
+	e := mustFailFetch(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example/token", Transport: refusal}))
+	if cause, _, _ := strings.Cut(e.Hint, "; "); !strings.Contains(cause, "firewall") || e.Code != CodeScope {
+		t.Errorf("%s, hint %q", e.Code, e.Hint)
+	}
+}
+
+func TestFetch_DoesNotBlameAFirewallForTheRefusalOfACloudAPI(t *testing.T) {
+	refusal := fixedResponder(http.StatusForbidden, nil, `{"error":{"code":403,"message":"The caller does not have permission","status":"PERMISSION_DENIED"}}`)
+	e := mustFailFetch(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example/token", AuthStyle: AuthPost, Transport: refusal}))
+	if strings.Contains(e.Hint, "firewall") {
+		t.Errorf("hint %q", e.Hint)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -21,14 +22,16 @@ import (
 // hint, and the code from the first that has a code. docs/reference/messages.md shows the rules to
 // operators, and a test keeps that page in sync.
 type hintRule struct {
-	code          string   // values of "error", separated by spaces; one must match
-	aadsts        string   // Entra ID codes, separated by spaces; one must match
-	phrases       []string // in lower case; all must occur in the code, description, challenge or body
-	hostSuffix    string   // suffix of the endpoint's host
-	pathSuffix    string   // suffix of the endpoint's path
-	status        int      // the HTTP status or, if below 10, its first digit
-	needsHTML     bool     // the body is HTML
-	needsNoReason bool     // the response gives no reason beyond the status text
+	code          string         // values of "error", separated by spaces; one must match
+	aadsts        string         // Entra ID codes, separated by spaces; one must match
+	phrases       []string       // in lower case; all must occur in the code, description, challenge or body
+	pattern       *regexp.Regexp // must match one of these texts in lower case
+	hostSuffix    string         // suffix of the endpoint's host
+	pathSuffix    string         // suffix of the endpoint's path
+	status        int            // the HTTP status or, if below 10, its first digit
+	needsHTML     bool           // the body is HTML
+	needsNoReason bool           // the response gives no reason beyond the status text
+	needsGateway  bool           // the response has no error code of an identity provider or a cloud API
 
 	clue                string // identifies the hint to other instances, including older builds; it must never change
 	hint                string // the cause, a semicolon, and what to do
@@ -123,8 +126,10 @@ var hintRules = []hintRule{
 	{code: "invalid_request", phrases: []string{"resource"}, specific: true, clientAuthenticated: true, errorCode: CodeScope, clue: "GSCR36C", hint: "the identity provider requires a Resource, or does not know the configured one; check Resource"},
 	{phrases: []string{"secret", "expired"}, specific: true, clue: "B3GRZIU", hint: "the client secret has expired; create a new secret at the identity provider, and save it in " + phrase.SecretLocation},
 
-	// The standard OAuth error codes. A 429 comes first, because it overrides all of them.
+	// The standard OAuth error codes. A 429 comes first, because it overrides all of them. So does a
+	// demand for an API key, which a gateway may label "unauthorized".
 	{status: http.StatusTooManyRequests, errorCode: CodeUnavailable, fleetWide: true, clue: "PBPPN4L", hint: hintThrottled},
+	{status: 4, needsGateway: true, pattern: apiKeyPattern, clue: "K4YGATE", hint: "a gateway in front of the identity provider requires an API key, and additional headers in token requests are not supported; ask the gateway's operator to exempt token requests, or set " + phrase.EndpointSetting + " to the identity provider itself"},
 	{code: "invalid_client", errorCode: CodeCredentials, clue: "WXPHK35", hint: "the identity provider does not accept this client; check ClientId, the client secret and its expiry date, and AuthStyle"},
 	{code: "unauthorized_client", errorCode: CodeCredentials, clue: "EK234UO", hint: "this client may not use the client credentials grant; allow the grant at the identity provider"},
 	{code: "unsupported_grant_type", clue: "MB3GUNL", hint: "this endpoint does not support the client credentials grant; check " + phrase.EndpointSetting + ", or enable the grant at the identity provider"},
@@ -134,7 +139,7 @@ var hintRules = []hintRule{
 	{code: "access_denied", errorCode: CodeScope, clue: "5UKMIIF", hint: "the identity provider denied this client access; check Audience and Scope, and the client's permissions at the provider"},
 	{code: "unauthorized", errorCode: CodeCredentials, clue: "E3YKTZH", hint: hintNotAccepted},
 	{code: "invalid_request", clue: "VNQ2GAE", hint: "a parameter of the token request is missing or not accepted; check Scope, Audience, Resource, EndpointParams and AuthStyle"},
-	{code: "invalid_grant", clue: "PFB4DIM", hint: "the identity provider does not accept this grant; check ClientId and " + phrase.EndpointSetting},
+	{code: "invalid_grant", clue: "PFB4DIM", hint: "the identity provider does not accept this grant; some providers say this for a wrong secret, so check the client secret, ClientId and " + phrase.EndpointSetting},
 	{code: "server_error temporarily_unavailable", errorCode: CodeUnavailable, retryable: true, clue: "RVCLRK2", hint: "the identity provider has an internal error; check its status page or its log"},
 	{code: "slow_down too_many_requests", errorCode: CodeUnavailable, clue: "PBPPN4L", hint: hintThrottled},
 
@@ -148,10 +153,15 @@ var hintRules = []hintRule{
 	{status: 5, errorCode: CodeUnavailable, retryable: true, clue: "LZOELL2", hint: "the identity provider, or a gateway in front of it, has an internal error; check its status page or its log"},
 	{status: http.StatusRequestTimeout, errorCode: CodeTimeout, retryable: true},
 	{needsHTML: true, clue: "VZT4FXP", hint: hintWebPage},
-	{status: http.StatusForbidden, needsNoReason: true, errorCode: CodeCredentials, clue: "7AE6GKS", hint: "the identity provider refused the token request without a reason, which often means a wrong secret; check ClientId and the client secret, then Scope and any gateway in front of the provider"},
+	{status: http.StatusForbidden, needsNoReason: true, errorCode: CodeCredentials, clue: "7AE6GKS", hint: "the identity provider refused the token request without a reason, which often means a wrong secret; check ClientId and the client secret, then Scope and any firewall or gateway in front of the provider"},
+	{status: http.StatusForbidden, needsGateway: true, clue: "W4FD3NY", hint: "the token request was refused without an OAuth error, so a firewall or gateway in front of the identity provider has probably blocked it; ask the provider's operator to allow this machine's public IP address and the User-Agent " + netutil.UserAgent + ". A gateway that requires an API key is not supported. If the provider itself has refused, check the client's permissions and Scope"},
+	{status: http.StatusUnauthorized, needsGateway: true, clue: "N7OAUTH", hint: "the token request was refused without an OAuth error; check ClientId, the client secret and AuthStyle. If a gateway in front of the identity provider requires a header of its own, that is not supported, so ask the gateway's operator to exempt token requests"},
 	{status: http.StatusForbidden, errorCode: CodeScope},
 	{status: http.StatusUnauthorized, errorCode: CodeCredentials},
 }
+
+// apiKeyPattern matches the ways in which gateways spell "API key".
+var apiKeyPattern = regexp.MustCompile(`api[ _-]?key`)
 
 const (
 	hintEntraCertificate = "Entra ID: the certificate has expired; renew it, and upload the new one to the application"
@@ -215,7 +225,7 @@ func matchHintRule(e *Error, parsed *errorResponse, endpoint *url.URL) (found hi
 	var codeRule hintRule
 	fleetWide := false
 	for _, rule := range hintRules {
-		if !rule.matches(e, codes, text, endpoint) || rule.needsHTML && !parsed.html || rule.needsNoReason && !parsed.hasNoReason() {
+		if !rule.matches(e, codes, text, endpoint) || !rule.matchesForm(parsed) {
 			continue
 		}
 		if found.hint == "" {
@@ -230,6 +240,13 @@ func matchHintRule(e *Error, parsed *errorResponse, endpoint *url.URL) (found hi
 	return found
 }
 
+// matchesForm reports whether a response is of the kind that the rule needs.
+func (r *hintRule) matchesForm(parsed *errorResponse) bool {
+	return (!r.needsHTML || parsed.html) &&
+		(!r.needsNoReason || parsed.hasNoReason()) &&
+		(!r.needsGateway || parsed.mayBeFromGateway())
+}
+
 func (r *hintRule) matches(e *Error, aadsts []string, text string, endpoint *url.URL) bool {
 	for _, phrase := range r.phrases {
 		if !strings.Contains(text, phrase) {
@@ -238,6 +255,7 @@ func (r *hintRule) matches(e *Error, aadsts []string, text string, endpoint *url
 	}
 	return (r.code == "" || e.OAuthError != "" && slices.Contains(strings.Fields(r.code), e.OAuthError)) &&
 		(r.aadsts == "" || slices.ContainsFunc(strings.Fields(r.aadsts), func(code string) bool { return slices.Contains(aadsts, code) })) &&
+		(r.pattern == nil || r.pattern.MatchString(text)) &&
 		(r.hostSuffix == "" || strings.HasSuffix("."+strings.ToLower(endpoint.Hostname()), r.hostSuffix)) &&
 		strings.HasSuffix(endpoint.Path, r.pathSuffix) &&
 		(r.status == 0 || r.status == e.Status || r.status == e.Status/100)
