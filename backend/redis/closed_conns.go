@@ -2,8 +2,6 @@ package redis
 
 import (
 	"context"
-	"errors"
-	"io"
 	"net"
 	"runtime"
 
@@ -30,11 +28,10 @@ func (r *Redis) repeatIfConnWasClosed(ctx context.Context, op func(ctx context.C
 	for repeats, withDial := 0, 0; ; repeats++ {
 		dials := r.dialCount.Load()
 		err := r.repeatIfPoolWaitStalled(ctx, op)
-		wasClosed := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || netutil.IsConnReset(err)
 		if r.dialCount.Load() != dials {
 			withDial++
 		}
-		if !wasClosed || withDial == maxAttemptsWithDial || repeats >= defaultPoolSize() || ctx.Err() != nil {
+		if !netutil.IsHangUp(err) || withDial == maxAttemptsWithDial || repeats >= defaultPoolSize() || ctx.Err() != nil {
 			return err
 		}
 	}

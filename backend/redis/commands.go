@@ -107,7 +107,7 @@ func (r *Redis) runOperation(ctx context.Context, key string, op func(ctx contex
 			// taken over its slots. ReloadState starts that check, at most five times a second.
 			cluster.ReloadState(ctx)
 		}
-		return r.explainUnknownCommand(bounded, err)
+		return r.explainHangUp(bounded, r.explainUnknownCommand(bounded, err))
 	})
 }
 

@@ -9,10 +9,13 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	goredis "github.com/redis/go-redis/v9"
 
 	"orthanc-oauth/backend"
 	"orthanc-oauth/backend/redis"
@@ -27,8 +30,24 @@ var minimalACL = []string{
 	"+scan", "+getrange", "+publish", "+subscribe", "+ping",
 }
 
-// clusterACL is the additional permission for a cluster, to find out which node has which slots.
-var clusterACL = []string{"+cluster|slots"}
+// clusterACL holds the additional permissions for a cluster: to find out which node has which slots,
+// and to follow a key while its slot moves.
+var clusterACL = []string{"+cluster|shards", "+cluster|slots", "+asking"}
+
+// wantNothingDenied checks that the server's ACL LOG is empty. go-redis hides some denials by using
+// another command, but they still fill that log and raise alerts.
+func wantNothingDenied(t *testing.T, s *redistest.Server) {
+	t.Helper()
+	admin := goredis.NewClient(&goredis.Options{Addr: s.Addr, Password: s.Directive("requirepass"), ReadTimeout: time.Minute})
+	defer admin.Close()
+	denials, err := admin.ACLLog(t.Context(), 10).Result()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, denial := range denials {
+		t.Errorf("%s has denied the %s %s", s.Addr, denial.Reason, denial.Object)
+	}
+}
 
 // exerciseAllOperations uses each operation of the backend once.
 func exerciseAllOperations(t *testing.T, m *redis.Redis) {
@@ -66,13 +85,24 @@ func exerciseAllOperations(t *testing.T, m *redis.Redis) {
 }
 
 func TestDeployment_LeastACLIsEnough(t *testing.T) {
-	s := redistest.Start(t)
+	s := redistest.Start(t, "requirepass admin-password")
 	s.Do(minimalACL...)
-	s.Do("ACL", "SETUSER", "default", "off")
 	cfg := configFor(s)
 	cfg.Options.Username, cfg.Options.Password = "oauth", redis.NewSecret("canary")
 	m := newMember(t, cfg)
 	exerciseAllOperations(t, m)
+	wantNothingDenied(t, s)
+}
+
+func TestDeployment_AnotherDatabaseNeedsOnlySelect(t *testing.T) {
+	s := redistest.Start(t)
+	s.Do(append(minimalACL, "+select")...)
+	cfg := configFor(s)
+	cfg.Options.DB = 3
+	cfg.Options.Username = "oauth"
+	cfg.Options.Password = redis.NewSecret("canary")
+	exerciseAllOperations(t, newMember(t, cfg))
+	wantNothingDenied(t, s)
 }
 
 // Without pub/sub, a node finds the changes of other nodes by reading.
@@ -220,6 +250,25 @@ func TestDeployment_Cluster(t *testing.T) {
 	m := newMember(t, cfg)
 	exerciseAllOperations(t, m)
 	checkClearOnAllMasters(t, m, nodes)
+	if err := m.PingMasters(t.Context()); err != nil {
+		t.Error(err)
+	}
+	beginMovingSlot(nodes, prefix+"{"+key+"}")
+	_, _ = m.Get(t.Context(), key) // The slot's owner redirects the read with ASK.
+	for _, n := range nodes {
+		wantNothingDenied(t, n)
+	}
+}
+
+// beginMovingSlot starts to move the slot of a Redis key to the next master, as resharding does.
+func beginMovingSlot(masters []*redistest.Server, redisKey string) {
+	slot := masters[0].Do("CLUSTER", "KEYSLOT", redisKey)
+	number, _ := strconv.Atoi(slot)
+	owner := number * len(masters) / 16384
+	from := masters[owner]
+	to := masters[(owner+1)%len(masters)]
+	to.Do("CLUSTER", "SETSLOT", slot, "IMPORTING", from.Do("CLUSTER", "MYID"))
+	from.Do("CLUSTER", "SETSLOT", slot, "MIGRATING", to.Do("CLUSTER", "MYID"))
 }
 
 // clusterConfigFor returns the configuration of a member that uses the given nodes as seeds.

@@ -1,15 +1,20 @@
 package redis
 
 import (
+	"bufio"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"slices"
 	"strings"
 	"sync"
 
 	goredis "github.com/redis/go-redis/v9"
+
+	"orthanc-oauth/internal/netx/netutil"
 )
 
 // unknownCommand begins the error for a command that was renamed, or that was sent to a Sentinel.
@@ -17,6 +22,10 @@ const unknownCommand = "ERR unknown command"
 
 // errSentinelPort means that a Sentinel is configured as if it were a Redis server.
 var errSentinelPort = errors.New("the server is a Sentinel")
+
+// errHangsUpAtHello means that a proxy closes the connection at HELLO, with which go-redis begins
+// every connection.
+var errHangsUpAtHello = errors.New("the server closes the connection at HELLO")
 
 // maxUnreached bounds the addresses that a diagnosis remembers, and thereby the length of the advice.
 const maxUnreached = 4
@@ -88,6 +97,42 @@ func (r *Redis) explainUnknownCommand(ctx context.Context, err error) error {
 	}
 	if _, reason, _ := r.State(); reason == reasonSentinelPort || reason != reasonDenied && r.diagnosis.isSentinel(ctx) {
 		return fmt.Errorf("%w: %w", errSentinelPort, err)
+	}
+	return err
+}
+
+// hangsUpAtHello reports whether the first configured address responds to PING and then closes the
+// connection at HELLO. The PING rules out the servers that close every connection, such as a TLS
+// port, a full Redis, or a load balancer without a backend. go-redis cannot send it before HELLO.
+func (d *diagnosis) hangsUpAtHello(ctx context.Context) bool {
+	conn, err := d.opts.dial(ctx, "tcp", d.opts.Addrs[0])
+	if err != nil {
+		return false
+	}
+	defer conn.Close()                                          //nolint:errcheck // The replies have been read.
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })() // Closing interrupts a blocked read.
+	replies := bufio.NewReader(conn)
+	send := func(command string) ([]byte, error) {
+		if _, err := io.WriteString(conn, command); err != nil {
+			return nil, err
+		}
+		return replies.ReadSlice('\n')
+	}
+	reply, _ := send("*1\r\n$4\r\nping\r\n") // An error leaves no such reply.
+	if !bytes.HasPrefix(reply, []byte("+PONG")) && !bytes.HasPrefix(reply, []byte("-NOAUTH")) {
+		return false
+	}
+	_, err = send("*2\r\n$5\r\nhello\r\n$1\r\n2\r\n")
+	return netutil.IsHangUp(err)
+}
+
+// explainHangUp wraps err in errHangsUpAtHello if that is why the server has closed the connection.
+func (r *Redis) explainHangUp(ctx context.Context, err error) error {
+	if r.diagnosis.opts.Mode == ModeSentinel || !netutil.IsHangUp(err) {
+		return err
+	}
+	if _, reason, _ := r.State(); reason == reasonProxy || r.diagnosis.hangsUpAtHello(ctx) {
+		return fmt.Errorf("%w: %w", errHangsUpAtHello, err)
 	}
 	return err
 }

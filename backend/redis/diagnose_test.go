@@ -66,3 +66,50 @@ func TestAdvice_NamesTheAddressThatSentinelsAnnounce(t *testing.T) {
 		})
 	}
 }
+
+// hangUpConn loses its connection at a command. twemproxy does that at each command that it does not
+// know, which includes HELLO (redis/go-redis#2616).
+type hangUpConn struct {
+	net.Conn
+	command string
+}
+
+func (c hangUpConn) Write(b []byte) (int, error) {
+	if strings.Contains(string(b), c.command) {
+		return len(b), c.Conn.(*net.TCPConn).CloseWrite() // Redis then closes its side without a reply.
+	}
+	return c.Conn.Write(b)
+}
+
+func TestState_RecognizesAProxyThatHangsUpAtHello(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		mode, password, hangsUpAt, want string
+	}{
+		"twemproxy":                    {redis.ModeSingle, "", "hello", "proxy"},
+		"twemproxy with a password":    {redis.ModeSingle, "canary", "hello", "proxy"},
+		"twemproxy as a cluster":       {redis.ModeCluster, "", "hello", "proxy"},
+		"a balancer without backends":  {redis.ModeSingle, "", "\r\n", "unreachable"},
+		"a hang-up at another command": {redis.ModeSingle, "", "eval", "unreachable"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			server := redistest.Start(t)
+			server.Do("CONFIG", "SET", "requirepass", c.password)
+			cfg := withGenerousTimeouts(configFor(server))
+			cfg.Options.Mode = c.mode
+			cfg.Options.Password = redis.NewSecret(c.password)
+			cfg.Options.Dial = func(ctx context.Context, _, _ string) (net.Conn, error) {
+				conn, err := new(net.Dialer).DialContext(ctx, "tcp", server.Addr)
+				if err != nil {
+					return nil, err
+				}
+				return hangUpConn{conn, c.hangsUpAt}, nil
+			}
+			m := newMember(t, cfg)
+			mustFill(t, m, backend.Stamp{}, new(fakeProvider).fill)
+			if reason := m.Inspect(t.Context()).Reason; reason != c.want {
+				t.Errorf("reason %q, want %q", reason, c.want)
+			}
+		})
+	}
+}

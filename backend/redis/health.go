@@ -36,6 +36,7 @@ const (
 	reasonNoReplicas   = "noreplicas"
 	reasonSentinel     = "sentinel"
 	reasonSentinelPort = "sentinelport"
+	reasonProxy        = "proxy"
 	reasonPool         = "pool"
 	reasonForeign      = "foreign" // reasonForeign and reasonLock are counted as errors, but do not mark Redis as unhealthy
 	reasonLock         = "lock"
@@ -49,7 +50,8 @@ var reasonTable = []struct {
 	errors     []string
 }{
 	{reasonUnreachable, "cannot connect to Redis: check that it is running, and check Host, Port and firewalls. If Redis closes the connection, check whether the port requires SSL, maxclients is reached, or protected-mode is on", nil}, // go-redis discards the error that such a server sends before it hangs up
-	{reasonTimeout, "Redis does not respond in time: check that its host is up, that no firewall drops packets, that Redis is not overloaded, and that SSL is not set for a plain port. If a round trip takes more than 100 ms, set DialTimeoutMs and ReadTimeoutMs to 15 times the round trip", nil},
+	{reasonTimeout, "Redis does not respond in time: check that its host is up, that no firewall or wrong MTU drops packets, that Redis is not overloaded, and that SSL is not set for a plain port. If a round trip takes more than 100 ms, set DialTimeoutMs and ReadTimeoutMs to 15 times the round trip", nil},
+	{reasonProxy, "the server closed the connection at the first command, HELLO, as twemproxy (nutcracker) does. Such a proxy is not supported: point Host and Port at the Redis server itself, or set Mode to sentinel or cluster", nil},
 	{reasonName, "DNS has no address for Redis: correct Redis.Host or Redis.Addrs", nil},
 	{reasonDNS, netutil.SlowDNS, nil},
 	{reasonTLS, "the TLS connection to Redis failed: check SSL, CAFile and ServerName against the server's certificate. If Redis requires a client certificate, set CertFile and KeyFile", nil},
@@ -58,7 +60,7 @@ var reasonTable = []struct {
 	{reasonSentinel, "no Sentinel reports a primary: check that Addrs lists the Sentinels (usually port 26379), that they are running and accept SentinelPassword, and that they monitor MasterName. If a round trip takes more than 100 ms, raise DialTimeoutMs and ReadTimeoutMs", nil},
 	{reasonSentinelPort, "this address belongs to a Sentinel, not to a Redis server: set Mode to sentinel, list the Sentinels in Addrs instead of Host and Port, and set MasterName. Or use the address of the Redis server itself (usually port 6379)", nil},
 	{
-		reasonDenied, "an ACL or rename-command in Redis blocks a required command: allow the keys and channels that begin with Redis.Prefix, and the commands eval, evalsha, get, getrange, set, strlen, del, pexpire, pttl, scan, time, ping, publish, subscribe; in a cluster also cluster slots",
+		reasonDenied, "an ACL or rename-command in Redis blocks a required command: allow the keys and channels that begin with Redis.Prefix, and the commands eval, evalsha, get, getrange, set, strlen, del, pexpire, pttl, scan, time, ping, publish, subscribe; with Redis.DB also select; in a cluster also cluster slots, cluster shards and asking",
 		[]string{"NOPERM", "The user executing the script", "ACL failure in script", unknownCommand}, // the last occurs if a managed service has renamed the command
 	},
 	{reasonReadOnly, "this Redis server is a read-only replica: point Host at the primary, or set Mode to sentinel or cluster. If Mode is already sentinel, check that every Sentinel names the current primary", []string{"READONLY"}},
@@ -105,6 +107,9 @@ const noSentinel = "all sentinels specified in configuration are unreachable"
 func classifyError(err error) string {
 	if errors.Is(err, errSentinelPort) {
 		return reasonSentinelPort
+	}
+	if errors.Is(err, errHangsUpAtHello) {
+		return reasonProxy
 	}
 	if strings.Contains(err.Error(), noSentinel) {
 		return reasonSentinel // checked first, because the Sentinels' own errors look like errors of Redis
@@ -221,11 +226,11 @@ func (h *healthTracker) runThroughBreaker(key string, op func() error) error {
 	return err
 }
 
-// countError counts an error without changing the health state. Three reasons are counted under a
+// countError counts an error without changing the health state. Some reasons are counted under a
 // more general label, because existing alerts depend on those labels.
 func (h *healthTracker) countError(reason string) {
 	switch reason {
-	case reasonName:
+	case reasonName, reasonProxy:
 		reason = reasonUnreachable
 	case reasonDNS:
 		reason = reasonTimeout

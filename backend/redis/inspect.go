@@ -9,7 +9,7 @@ import (
 // Inspection describes the state of a Redis server, or of one node of a cluster. Sizes are in
 // bytes.
 type Inspection struct {
-	Usable bool   // a short-lived key could be written next to the tokens
+	Usable bool   // a short-lived key could be written and read next to the tokens
 	Reason string // why Redis is not usable, as reported by State
 	Hidden bool   // the fields below are unknown, usually because the ACL denies INFO
 
@@ -22,11 +22,13 @@ type Inspection struct {
 	CannotWrite bool  // the last snapshot failed
 }
 
-// Inspect writes a key that expires after a second, and then queries the server's state with INFO.
-// If the user may not run INFO, Redis still counts as usable.
+// Inspect writes, reads and deletes a key, and then queries the server's state with INFO. If the
+// user may not run INFO, Redis still counts as usable.
 func (r *Redis) Inspect(ctx context.Context) Inspection {
 	ctx = inBackground(ctx)
-	r.probeAnyKey(ctx)
+	if _, err := r.runScript(ctx, r.anyKey(), inspectScript, []string{suffixProbe}); err == nil {
+		r.health.recordWrite()
+	}
 	ok, reason, _ := r.State()
 	if !ok {
 		return Inspection{Reason: reason}

@@ -246,6 +246,17 @@ var probeScript = newScript(`
 redis.call('SET', KEYS[1], '1', 'PX', 1000)
 return 1`)
 
+// inspectScript is like probeScript, but also tries the commands with which tokens are read and
+// replaced. An ACL that denies one of them would otherwise go unnoticed until a token is shared.
+//
+// KEYS: probe.
+var inspectScript = newScript(`
+redis.call('SET', KEYS[1], '1', 'PX', 1000)
+redis.call('PEXPIRE', KEYS[1], 1000)
+redis.call('TIME')
+for _, command in ipairs({'STRLEN', 'GET', 'PTTL', 'DEL'}) do redis.call(command, KEYS[1]) end
+return 1`)
+
 // luaHelpers is prepended to the scripts that read keys which another program may have corrupted.
 //
 // A valid floor is a generation of 16 hex digits, at most maxGen, and has an expiry. Without these

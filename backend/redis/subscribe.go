@@ -114,10 +114,10 @@ func (r *Redis) probeWrite(ctx context.Context, key string) {
 	}
 }
 
-// probeAnyKey calls probeWrite for one of this node's keys, or for a placeholder if it has none.
-func (r *Redis) probeAnyKey(ctx context.Context) {
-	r.probeWrite(ctx, append(r.configuredAndHeldKeys(), "probe")[0])
-}
+// anyKey returns one of this node's keys, or a placeholder if it has none.
+func (r *Redis) anyKey() string { return append(r.configuredAndHeldKeys(), "probe")[0] }
+
+func (r *Redis) probeAnyKey(ctx context.Context) { r.probeWrite(ctx, r.anyKey()) }
 
 // runSubscriber keeps the node subscribed to the change channel, and resubscribes with a backoff.
 func (r *Redis) runSubscriber(ctx context.Context) {
