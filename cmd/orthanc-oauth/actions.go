@@ -21,8 +21,7 @@ nothing in the archive, so it cannot show that uploads work. Some archives suppo
 so a query that fails with a status such as 400, 404 or 405 can pass the test.
 
 A cached token passes even if the identity provider has stopped accepting the secret. To send
-the secret, run "orthanc-oauth doctor --pre FILE" with the configuration. With Redis, that command
-also uses the cache; see docs/operations/secrets.md.
+the secret, run "orthanc-oauth doctor --pre FILE" with the configuration.
 
 The test uses what the secret files contain now, and waits a few seconds if one has just
 changed. It fails if the configuration cannot be loaded, or if the server's settings in it

@@ -19,10 +19,15 @@ import (
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/node"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // doctorTimeout is how long to wait for an instance, whose checks take at most 15 s.
 const doctorTimeout = 20 * time.Second
+
+// tokenSettleTime is how long instances get to agree on a token before they are compared again. After
+// Redis has lost its data, they first have to write their tokens back.
+const tokenSettleTime = time.Second
 
 type doctorOptions struct {
 	apiclient.Options
@@ -41,6 +46,9 @@ To test a token, it searches the archive for a study that does not exist. It nev
 token or a secret. It uses the current content of the secret files, and fails if the
 configuration has changes that are not in use. If you run it again within 5 s and no file has
 changed, you get the same report.
+
+With Redis, give the addresses of all instances to check token sharing. Doctor then warns
+if instances have the same credentials but keep different tokens.
 
 With --pre, doctor checks a configuration that is not in use yet. It runs a temporary
 instance for up to 15 s, which requests tokens but does not join the fleet. Run it on
@@ -86,9 +94,7 @@ func (o doctorOptions) run(cmd *cobra.Command, urls []string) error {
 
 func (o doctorOptions) collectReports(cmd *cobra.Command, urls []string) ([]report.DoctorResult, error) {
 	if o.pre == "" {
-		return apiclient.RequestAll(cmd.Context(), o.Options, urls, func(ctx context.Context, c *apiclient.Client, url string) report.DoctorResult {
-			return o.fetchReport(ctx, c, url)
-		})
+		return o.diagnoseInstances(cmd.Context(), urls)
 	}
 	if len(urls) > 0 {
 		return nil, errors.New("--pre checks a configuration instead of a running instance; remove the URL")
@@ -97,13 +103,30 @@ func (o doctorOptions) collectReports(cmd *cobra.Command, urls []string) ([]repo
 	return []report.DoctorResult{result}, err
 }
 
-func (o doctorOptions) fetchReport(ctx context.Context, c *apiclient.Client, url string) report.DoctorResult {
+// diagnoseInstances gets the reports of running instances, and compares their tokens.
+func (o doctorOptions) diagnoseInstances(ctx context.Context, urls []string) ([]report.DoctorResult, error) {
+	client, instances, err := o.Connect(urls)
+	if err != nil {
+		return nil, err
+	}
+	results := apiclient.RequestEach(ctx, client, instances, func(ctx context.Context, c *apiclient.Client, url string) report.DoctorResult {
+		result := fetchDoctorReport(ctx, c, url)
+		if o.bundle != "" {
+			result.Files = fetchBundleFiles(ctx, c, url)
+		}
+		return result
+	})
+	report.WarnAboutSeparateTokens(results, func() []report.DoctorResult {
+		taskgroup.Sleep(ctx, tokenSettleTime)
+		return apiclient.RequestEach(ctx, client, instances, fetchDoctorReport)
+	})
+	return results, nil
+}
+
+func fetchDoctorReport(ctx context.Context, c *apiclient.Client, url string) report.DoctorResult {
 	result := report.DoctorResult{Report: new(doctor.Report)}
 	if result.ResultHeader = c.Get(ctx, url, "doctor", result.Report); result.Error != "" {
 		result.Report = nil
-	}
-	if o.bundle != "" {
-		result.Files = fetchBundleFiles(ctx, c, url)
 	}
 	return result
 }

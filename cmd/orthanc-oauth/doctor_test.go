@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,6 +16,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/report"
+	"orthanc-oauth/internal/testkit/redistest"
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
@@ -65,6 +67,35 @@ func TestDoctor_ReportsOnASidecarAndWritesARedactedBundle(t *testing.T) {
 	}
 	if again := runCommand(t, "", "doctor", "--token-file", token, "--bundle", bundle, "http://"+p.admin); !strings.Contains(again.errOut, "the file already exists; choose another name") {
 		t.Errorf("%+v", again)
+	}
+}
+
+func TestDoctor_WarnsIfInstancesDoNotShareThroughRedis(t *testing.T) {
+	t.Parallel()
+	n := newInitEnv(t)
+	server := redistest.Start(t)
+	secret := n.writeFile("secret", initSecret)
+	start := func(addr string, db int, prefix string) *sidecarProcess {
+		return startProcess(t, map[string]any{
+			"CacheBackend": "redis",
+			"Redis":        map[string]any{"Host": "127.0.0.1", "Port": netip.MustParseAddrPort(addr).Port(), "DB": db, "Prefix": prefix, "DialTimeoutMs": 10_000, "ReadTimeoutMs": 10_000},
+			"Servers":      map[string]any{"pacs": map[string]any{"Url": n.archive, "TokenEndpoint": n.token, "ClientId": "orthanc", "ClientSecretFile": secret}},
+		})
+	}
+	first := start(server.Addr, 0, "a:")
+	for name, c := range map[string]struct {
+		second *sidecarProcess
+		want   string
+	}{
+		"the same settings": {start(server.Addr, 0, "a:"), "No problems found."},
+		"another server":    {start(redistest.Start(t).Addr, 0, "a:"), "do not share their tokens"},
+		"another database":  {start(server.Addr, 1, "a:"), "do not share their tokens"},
+		"another prefix":    {start(server.Addr, 0, "b:"), "do not share their tokens"},
+	} {
+		got := runCommand(t, "", "doctor", "--token-file", filepath.Join(first.dir, "admin.token"), "http://"+first.admin, "http://"+c.second.admin)
+		if got.code != exitOK || strings.Count(got.out, c.want) != 2 {
+			t.Errorf("%s: code %d, want %q for both instances in\n%s%s", name, got.code, c.want, got.out, got.errOut)
+		}
 	}
 }
 

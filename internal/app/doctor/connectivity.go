@@ -29,17 +29,23 @@ type Target struct {
 	VerifySetting string          // name of the setting that can specify a CA file
 }
 
+// Connection is the result of checking a Target.
+type Connection struct {
+	Findings []Finding
+	clock    *clockOffset // nil if unknown; otherwise the last finding is about the clock
+}
+
 // CheckConnection sends one HEAD request without credentials to the target's root. It reports
 // whether DNS, TCP and TLS work, how long the certificate remains valid, and how far the two clocks
 // differ.
-func (t Target) CheckConnection(ctx context.Context) []Finding {
+func (t Target) CheckConnection(ctx context.Context) Connection {
 	defer t.Transport.CloseIdleConnections()
 	t.Transport.OnProxyConnectResponse = checkProxyResponse
 	trace := &connectionTrace{}
 	ctx, attempt := netutil.WithProxyAttempt(ctx)
 	req, err := http.NewRequestWithContext(httptrace.WithClientTrace(ctx, trace.hooks()), http.MethodHead, t.URL, nil)
 	if err != nil {
-		return []Finding{t.failedFinding("connection", "the address is not a valid URL", "correct "+t.URLSetting)}
+		return Connection{Findings: []Finding{t.failedFinding("connection", "the address is not a valid URL", "correct "+t.URLSetting)}}
 	}
 	u := &url.URL{Scheme: req.URL.Scheme, Host: req.URL.Host, Path: "/"}
 	req.URL = u
@@ -55,7 +61,7 @@ func (t Target) CheckConnection(ctx context.Context) []Finding {
 			failure := &findings[len(findings)-1]
 			failure.Fix = ambiguous.Hint + "; " + failure.Fix
 		}
-		return findings
+		return Connection{Findings: findings}
 	}
 	defer resp.Body.Close()
 	attempt.Answered(resp)
@@ -66,7 +72,11 @@ func (t Target) CheckConnection(ctx context.Context) []Finding {
 	if resp.TLS != nil {
 		findings = append(findings, t.certificateFinding(resp.TLS))
 	}
-	return append(findings, t.clockFindings(resp.Header.Get("Date"), sentAt, time.Now())...)
+	clock := readClock(resp.Header.Get("Date"), sentAt, time.Now())
+	if clock != nil {
+		findings = append(findings, t.clockFinding(clock.estimate()))
+	}
+	return Connection{findings, clock}
 }
 
 // aspectCertificate ends the name of each finding about a certificate.
@@ -115,6 +125,9 @@ func (t Target) explainFailure(u *url.URL, trace *connectionTrace, err error) []
 			{t.Role + " connection", StateOK, u.Host + " responds" + trace.addressSuffix(u), ""},
 			t.failedFinding(aspectCertificate, "TLS fails: "+rootCause(err)+unknownIssuerSuffix(err), fix),
 		}
+	case trace.isHandshakeUnfinished():
+		return []Finding{t.failedFinding("connection", u.Host+" accepts the TCP connection, but the TLS handshake does not finish",
+			netutil.CheckMTU+"; also check for a firewall that inspects TLS, and the scheme and the port in "+t.URLSetting)}
 	case netutil.IsTimeout(err):
 		return []Finding{t.failedFinding("connection", u.Host+" did not respond before the timeout"+trace.addressSuffix(u), "check that "+hostPort(u)+" is running, and that the firewalls allow connections to it from this machine")}
 	case netutil.IsDial(err):
@@ -189,33 +202,6 @@ func (t Target) certificateFinding(state *tls.ConnectionState) Finding {
 	return Finding{t.Role + " " + aspectCertificate, StateOK, observed, ""}
 }
 
-// maxSkew is the largest acceptable difference between two clocks. Servers that check a token's
-// timestamps tolerate one to five minutes.
-const maxSkew = time.Minute
-
-// clockFindings compares the response's Date header with the local clock. It returns nothing if the
-// header is missing or invalid.
-func (t Target) clockFindings(date string, sentAt, receivedAt time.Time) []Finding {
-	remoteTime, err := http.ParseTime(date)
-	if err != nil {
-		return nil
-	}
-	name := t.Role + " clock"
-	localTime := sentAt.Add(receivedAt.Sub(sentAt) / 2)
-	skew := localTime.Sub(remoteTime.Add(500 * time.Millisecond)) // the Date header is truncated to whole seconds
-	if skew.Abs() < maxSkew {
-		return []Finding{{name, StateOK, "within " + max(time.Second, skew.Abs().Round(time.Second)).String() + " of this machine's clock", ""}}
-	}
-	direction := "ahead of"
-	if skew < 0 {
-		direction = "behind"
-	}
-	return []Finding{{
-		name, StateFailed, fmt.Sprintf("this machine's clock is %s %s the %s's", skew.Abs().Round(time.Second), direction, t.Role),
-		"enable time synchronization (NTP) on both machines; to check this machine, run " + oscmd.CheckClock(),
-	}}
-}
-
 // formatDuration formats d in days, in hours or to the second, depending on its length.
 func formatDuration(d time.Duration) string {
 	switch days := int(d / (24 * time.Hour)); {
@@ -235,6 +221,7 @@ type connectionTrace struct {
 	host            string   // the name that was looked up
 	lookupStartedAt time.Time
 	lookupDuration  time.Duration
+	inHandshake     bool // a TLS handshake has begun and has not succeeded
 }
 
 func (trace *connectionTrace) hooks() *httptrace.ClientTrace {
@@ -256,7 +243,21 @@ func (trace *connectionTrace) hooks() *httptrace.ClientTrace {
 				trace.connected = append(trace.connected, addr)
 			}
 		},
+		TLSHandshakeStart: func() { trace.setInHandshake(true) },
+		TLSHandshakeDone:  func(_ tls.ConnectionState, err error) { trace.setInHandshake(err != nil) },
 	}
+}
+
+func (trace *connectionTrace) setInHandshake(inHandshake bool) {
+	trace.mu.Lock()
+	defer trace.mu.Unlock()
+	trace.inHandshake = inHandshake
+}
+
+func (trace *connectionTrace) isHandshakeUnfinished() bool {
+	trace.mu.Lock()
+	defer trace.mu.Unlock()
+	return trace.inHandshake
 }
 
 // slowDNSError returns a DNS timeout error if the lookup was slow enough to suggest that the first

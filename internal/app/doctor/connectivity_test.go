@@ -41,7 +41,7 @@ func TestCheckConnection_ExplainsTheRefusalOfAProxy(t *testing.T) {
 		proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))
 		t.Cleanup(proxy.Close)
 		transport := &http.Transport{Proxy: http.ProxyURL(&url.URL{Scheme: "http", Host: proxy.Listener.Addr().String()})}
-		got := Target{Role: "archive", URL: "https://pacs.invalid/", Transport: transport, URLSetting: "Url"}.CheckConnection(t.Context())
+		got := Target{Role: "archive", URL: "https://pacs.invalid/", Transport: transport, URLSetting: "Url"}.CheckConnection(t.Context()).Findings
 		if len(got) != 1 || got[0].State != StateFailed || got[0].Observed != want.observed || !strings.Contains(got[0].Fix, want.fix) {
 			t.Errorf("status %d: got %+v, want %+v", status, got, want)
 		}

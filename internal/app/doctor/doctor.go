@@ -54,7 +54,21 @@ type Report struct {
 	OK     bool      `json:"right"` // true if no finding has failed
 	Time   time.Time `json:"time"`
 	Groups []Group   `json:"groups"`
+
+	// SharedTokens lets a caller compare instances that use Redis. It is not set by package doctor.
+	SharedTokens []SharedToken `json:"shared_tokens,omitempty"`
 }
+
+// SharedToken identifies the token that an instance finds in Redis for a server. Both identifiers are
+// hashes under a key that is derived from the credential, so they do not help to guess the token.
+type SharedToken struct {
+	Server    string `json:"server"`
+	KeyPrefix string `json:"key_prefix"` // equal on instances that have the same credential
+	TokenID   string `json:"token_id"`
+}
+
+// GroupSharing is the heading of the findings about token sharing.
+const GroupSharing = "sharing"
 
 const (
 	// checkTimeout is the time limit of one check. The token request and the archive's response can
@@ -154,7 +168,7 @@ func (d *Doctor) RunChecks(ctx context.Context) (report Report) {
 	}
 	report.OK = true
 	for i, c := range checks {
-		report.addFindings(c.Group, c.awaitFindings(deadline, results[i]))
+		report.AddFindings(c.Group, c.awaitFindings(deadline, results[i]))
 	}
 	for _, g := range report.Groups {
 		referToCertificateFix(g.Findings)
@@ -200,8 +214,8 @@ func (c Check) awaitFindings(deadline context.Context, result <-chan []Finding) 
 	}
 }
 
-// addFindings appends findings to their group. Groups keep the order of the checks.
-func (r *Report) addFindings(group string, findings []Finding) {
+// AddFindings appends findings to their group. Groups keep the order of the checks.
+func (r *Report) AddFindings(group string, findings []Finding) {
 	r.OK = r.OK && !slices.ContainsFunc(findings, func(f Finding) bool { return f.State == StateFailed })
 	for i := range r.Groups {
 		if r.Groups[i].Name == group {

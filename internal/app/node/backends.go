@@ -49,7 +49,7 @@ type memoryBackend struct {
 }
 
 func (memoryBackend) doctorChecks(*Node) []doctor.Check {
-	return []doctor.Check{{Group: groupSharing, Name: "sharing", Run: func(context.Context) []doctor.Finding {
+	return []doctor.Check{{Group: doctor.GroupSharing, Name: "sharing", Run: func(context.Context) []doctor.Finding {
 		return []doctor.Finding{{Name: "sharing", State: doctor.StateOK, Observed: "each instance requests its own tokens (CacheBackend is memory)"}}
 	}}}
 }

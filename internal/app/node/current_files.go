@@ -129,7 +129,11 @@ func (n *Node) diagnoseWithCurrentFiles(ctx context.Context) (doctor.Report, err
 	if finding := n.compareConfigFiles(); n.lastComparison.Swap(finding) != finding {
 		n.doctor.ForgetReport()
 	}
-	return n.doctor.Diagnose(ctx)
+	report, err := n.doctor.Diagnose(ctx)
+	if err == nil {
+		report.SharedTokens = n.sharedTokens(ctx) // A reused report must not list a token that has been renewed since.
+	}
+	return report, err
 }
 
 // checkStaleFiles reports the files whose current content is not in use.

@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"orthanc-oauth/internal/app/config"
@@ -27,12 +28,9 @@ func (n *Node) doctorChecks() []doctor.Check {
 	}
 	for _, s := range n.currentState().servers {
 		group := "server " + s.conf.Name
-		if !s.conf.IsAccount() { // cloud accounts have no configured token endpoint to check
-			all = append(all, doctor.Check{Group: group, Name: "provider connection", Run: s.checkProviderConnection})
-		}
+		all = append(all, s.connectionChecks(group)...)
 		all = append(
 			all,
-			doctor.Check{Group: group, Name: "archive connection", Run: s.checkArchiveConnection},
 			doctor.Check{Group: group, Name: "token", Run: func(ctx context.Context) []doctor.Finding { return n.checkToken(ctx, s) }},
 			doctor.Check{Group: group, Name: "credential expiry", Run: s.checkExpiries},
 		)
@@ -102,13 +100,33 @@ func (n *Node) checkFiles(context.Context) (findings []doctor.Finding) {
 	return findings
 }
 
-func (s *serverState) checkProviderConnection(ctx context.Context) []doctor.Finding {
+// connectionChecks returns the checks of the provider and the archive for one run. Both use the same
+// response of the provider, because the archive's clock is compared with the provider's.
+func (s *serverState) connectionChecks(group string) []doctor.Check {
+	var once sync.Once
+	var provider doctor.Connection
+	checkProvider := func(ctx context.Context) doctor.Connection {
+		once.Do(func() { provider = s.checkProviderConnection(ctx) })
+		return provider
+	}
+	return []doctor.Check{
+		{Group: group, Name: "provider connection", Run: func(ctx context.Context) []doctor.Finding { return checkProvider(ctx).Findings }},
+		{Group: group, Name: "archive connection", Run: func(ctx context.Context) []doctor.Finding {
+			return doctor.CompareClocks(s.checkArchiveConnection(ctx), checkProvider(ctx))
+		}},
+	}
+}
+
+func (s *serverState) checkProviderConnection(ctx context.Context) doctor.Connection {
+	if s.conf.IsAccount() { // cloud accounts have no configured token endpoint to check
+		return doctor.Connection{}
+	}
 	transport, err := s.newProviderTransport()
 	key := cmp.Or(map[config.Discovery]string{config.ByIssuer: "Issuer", config.ByFHIR: "FhirBase"}[s.conf.Discovery], "TokenEndpoint")
 	return s.checkConnection(ctx, transport, err, doctor.Target{Role: "provider", URL: s.conf.TokenEndpoint, URLSetting: key, VerifySetting: "TokenVerifySSL"})
 }
 
-func (s *serverState) checkArchiveConnection(ctx context.Context) []doctor.Finding {
+func (s *serverState) checkArchiveConnection(ctx context.Context) doctor.Connection {
 	var transport *http.Transport
 	tc, err := s.transportConfig(s.conf.VerifySSL)
 	if err == nil {
@@ -119,9 +137,12 @@ func (s *serverState) checkArchiveConnection(ctx context.Context) []doctor.Findi
 
 // checkConnection checks the connection to target. If the transport could not be built, it reports
 // transportErr instead.
-func (s *serverState) checkConnection(ctx context.Context, transport *http.Transport, transportErr error, target doctor.Target) []doctor.Finding {
+func (s *serverState) checkConnection(ctx context.Context, transport *http.Transport, transportErr error, target doctor.Target) doctor.Connection {
 	if transportErr != nil {
-		return []doctor.Finding{{Name: target.Role + " connection", State: doctor.StateFailed, Observed: transportErr.Error(), Fix: "fix the certificate or key file, or correct its path in the settings of server " + s.conf.Name}}
+		return doctor.Connection{Findings: []doctor.Finding{{
+			Name: target.Role + " connection", State: doctor.StateFailed, Observed: transportErr.Error(),
+			Fix: "fix the certificate or key file, or correct its path in the settings of server " + s.conf.Name,
+		}}}
 	}
 	target.Transport = transport
 	return target.CheckConnection(ctx)

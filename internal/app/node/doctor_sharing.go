@@ -9,19 +9,17 @@ import (
 
 	"orthanc-oauth/backend/redis"
 	"orthanc-oauth/cluster"
+	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/netx/netutil"
 	"orthanc-oauth/internal/util/oscmd"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// groupSharing is the heading of the findings about token sharing.
-const groupSharing = "sharing"
-
 func (b *gossipBackend) doctorChecks(n *Node) []doctor.Check {
 	return []doctor.Check{
-		{Group: groupSharing, Name: "members", Run: func(ctx context.Context) []doctor.Finding { return b.checkMembers(ctx, n) }},
-		{Group: groupSharing, Name: "peers", Run: b.checkPeers},
+		{Group: doctor.GroupSharing, Name: "members", Run: func(ctx context.Context) []doctor.Finding { return b.checkMembers(ctx, n) }},
+		{Group: doctor.GroupSharing, Name: "peers", Run: b.checkPeers},
 	}
 }
 
@@ -144,10 +142,13 @@ func peerFinding(probe *cluster.Look, isUDPTested bool) doctor.Finding {
 		f.Observed, f.Fix = dnsProblem, dnsFix
 	case !probe.Addr.IsValid():
 		f.Observed, f.Fix = probe.Err.Error(), "correct the name in Gossip.Peers, or check this machine's DNS settings"
-	case netutil.IsTimeout(probe.Err):
+	case netutil.IsDial(probe.Err) && netutil.IsTimeout(probe.Err):
 		f.Observed, f.Fix = addr+" did not respond before the timeout", "check that the peer's machine is running, and open this port for TCP and UDP in the firewalls between the instances"
 	case netutil.IsDial(probe.Err):
 		f.Observed, f.Fix = addr+" refuses the connection", "start the instance at this address, or correct the port in Gossip.Peers"
+	case netutil.IsTimeout(probe.Err), netutil.IsHangUp(probe.Err): // Either side can be the first to give up on the handshake.
+		f.Observed = addr + " accepts the TCP connection, but the TLS handshake does not finish"
+		f.Fix = netutil.CheckMTU + "; also check that the peer is not overloaded, that its Gossip.AllowedCIDRs includes this machine, and that the port in Gossip.Peers is its gossip port"
 	default:
 		f.Observed, f.Fix = addr+" is not an instance of this fleet: "+probe.Err.Error(), "another program listens on this port; correct the port in Gossip.Peers (the default is 7946)"
 	}
@@ -155,7 +156,7 @@ func peerFinding(probe *cluster.Look, isUDPTested bool) doctor.Finding {
 }
 
 func (b *redisBackend) doctorChecks(*Node) []doctor.Check {
-	return []doctor.Check{{Group: groupSharing, Name: "redis", Run: b.checkRedis}}
+	return []doctor.Check{{Group: doctor.GroupSharing, Name: "redis", Run: b.checkRedis}}
 }
 
 // checkRedis reports whether Redis is usable, and on its memory use and persistence.
@@ -193,4 +194,28 @@ func redisPersistenceFinding(info redis.Inspection) doctor.Finding {
 		return doctor.Finding{Name: "redis disk", State: doctor.StateOK, Observed: "Redis writes an append-only file; the tokens in that file are encrypted"}
 	}
 	return doctor.Finding{Name: "redis disk", State: doctor.StateOK, Observed: "Redis writes no append-only file, which is fine for tokens"}
+}
+
+// sharedTokensTimeout limits the reads of sharedTokens, which add to the time of a doctor's report.
+const sharedTokensTimeout = time.Second
+
+// sharedTokens returns the tokens that this instance finds in Redis now. Instances cannot see each
+// other through separate Redis servers, so only the doctor command can compare the results. With
+// gossip the list is empty, because the members check each other.
+func (n *Node) sharedTokens(ctx context.Context) (found []doctor.SharedToken) {
+	if st := n.backend.status(); st.Name != config.BackendRedis || st.State != "ok" {
+		return nil // A failing Redis has a finding of its own.
+	}
+	ctx, cancel := context.WithTimeout(ctx, sharedTokensTimeout)
+	defer cancel()
+	for _, s := range n.currentState().servers {
+		key := s.source.Key()
+		if shared, _ := s.sharingStatus(); !shared || key == "" {
+			continue
+		}
+		if entry, err := n.backend.Get(ctx, key); err == nil {
+			found = append(found, doctor.SharedToken{Server: s.conf.Name, KeyPrefix: s.source.Status().Key, TokenID: entry.ID.String()})
+		}
+	}
+	return found
 }

@@ -86,6 +86,15 @@ var unresolvableHost = strings.Repeat("x", 64) + ".example.com"
 // closedAddr returns a loopback address on which nothing listens.
 func closedAddr(t *testing.T) string { return "127.0.0.1:" + redistest.FreePort(t) }
 
+// startHangingUpServer returns the address of a server that closes every connection without a
+// response, as one does whose time for a TLS handshake has run out.
+func startHangingUpServer(t *testing.T) string {
+	t.Helper()
+	server := redistest.StartProxy(t, closedAddr(t))
+	server.Cut()
+	return server.Addr
+}
+
 // gossipSection returns a section that gossips on port. An empty key selects the default gossip
 // secret.
 func (env *doctorEnv) gossipSection(port, key string, peers ...string) map[string]any {
@@ -166,6 +175,22 @@ var brokenSetUps = []struct {
 	{"a peer is off", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
 		return env.gossipSection(redistest.FreePort(t), "", closedAddr(t))
 	}, "peer", "start the instance at this address"},
+	{"large packets to a peer are lost", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
+		peerPort := redistest.FreePort(t)
+		startNode(t, env.gossipSection(peerPort, ""))
+		path := redistest.StartProxy(t, "127.0.0.1:"+peerPort)
+		path.DropResponses(true)
+		return env.gossipSection(redistest.FreePort(t), "", path.Addr)
+	}, "peer", "check the MTU"},
+	{"a peer gives up on the TLS handshake first", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
+		return env.gossipSection(redistest.FreePort(t), "", startHangingUpServer(t))
+	}, "peer", "check the MTU"},
+	{"the archive gives up on the TLS handshake", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
+		return env.sectionWith(map[string]any{"Url": "https://" + startHangingUpServer(t)})
+	}, "archive connection", "check the MTU"},
+	{"a peer's port belongs to a web server", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
+		return env.gossipSection(redistest.FreePort(t), "", strings.TrimPrefix(env.archiveURL, "http://"))
+	}, "peer", "another program listens"},
 	{"a peer has a different gossip secret", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
 		peerPort := redistest.FreePort(t)
 		startNode(t, env.gossipSection(peerPort, otherGossipKey))
@@ -368,4 +393,27 @@ func TestDoctor_NamesThePlaceOfAnExpiredSecret(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestDoctor_NotesAnArchiveWhoseClockIsBehindTheProviders(t *testing.T) {
+	t.Parallel()
+	for skew, want := range map[time.Duration]doctor.State{45 * time.Second: doctor.StateNote, 0: doctor.StateOK, -45 * time.Second: doctor.StateOK} {
+		n, _ := startNode(t, newDoctorEnv(t, envFault{skew: skew}).sectionWith(nil))
+		report := n.doctor.RunChecks(t.Context())
+		if got := stateOf(report, "archive clock"); got != want || !report.OK {
+			t.Errorf("the provider is %v ahead: got %q, want %q in %+v", skew, got, want, report)
+		}
+	}
+}
+
+// stateOf returns the state of the first finding with the given name, or "" if there is none.
+func stateOf(r doctor.Report, name string) doctor.State {
+	for _, g := range r.Groups {
+		for _, f := range g.Findings {
+			if f.Name == name {
+				return f.State
+			}
+		}
+	}
+	return ""
 }

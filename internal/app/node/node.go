@@ -163,7 +163,7 @@ func (n *Node) buildComponents(conf *config.Config) (err error) {
 	if n.backend, err = n.newBackend(conf); err != nil {
 		return err
 	}
-	if n.tokens, err = tokens.New(tokens.Config{Backend: n.backend, BackendName: conf.Backend, Log: n.cfg.Log, Registerer: n.registry}); err != nil {
+	if n.tokens, err = tokens.New(tokens.Config{Backend: n.tokenCache(conf), BackendName: conf.Backend, Log: n.cfg.Log, Registerer: n.registry}); err != nil {
 		return err
 	}
 	n.closers = append(n.closers, n.tokens.Close)

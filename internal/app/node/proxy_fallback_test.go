@@ -67,7 +67,7 @@ func TestProxyFallback_TheDoctorFollowsItAndNamesTheVariable(t *testing.T) {
 	_, section := ambiguouslyProxied(t, deadProxy(t))
 	n, _ := startNode(t, section)
 	s := n.currentState().servers[0]
-	for _, found := range [][]doctor.Finding{s.checkProviderConnection(t.Context()), s.checkArchiveConnection(t.Context())} {
+	for _, found := range [][]doctor.Finding{s.checkProviderConnection(t.Context()).Findings, s.checkArchiveConnection(t.Context()).Findings} {
 		if found[0].State != doctor.StateOK || strings.Contains(found[0].Observed, "proxy") {
 			t.Errorf("want a direct connection: %+v", found)
 		}
@@ -89,7 +89,7 @@ func TestProxyFallback_NoTokenIsRequestedAroundAProxyThatRefuses(t *testing.T) {
 	}
 	proxy.Close()
 	s := n.currentState().servers[0]
-	for _, found := range [][]doctor.Finding{s.checkProviderConnection(t.Context()), s.checkArchiveConnection(t.Context())} {
+	for _, found := range [][]doctor.Finding{s.checkProviderConnection(t.Context()).Findings, s.checkArchiveConnection(t.Context()).Findings} {
 		if found[0].State != doctor.StateFailed || !strings.Contains(found[0].Fix, allProxyIsAmbiguous()) {
 			t.Errorf("want a failure that names the variable: %+v", found)
 		}

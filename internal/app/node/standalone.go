@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/http"
 
+	"orthanc-oauth/backend"
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/tokens"
@@ -56,4 +57,15 @@ func withStandalone(cfg Config, fn func(*Node) error) error {
 		return err
 	}
 	return fn(n)
+}
+
+// tokenCache returns the backend that holds the node's tokens. A standalone node keeps them out of
+// Redis: the fleet's token would hide a wrong secret, and a refusal would make the fleet back off.
+// The node still connects to Redis to check it.
+func (n *Node) tokenCache(conf *config.Config) backend.Backend {
+	if !n.cfg.Standalone || conf.Backend != config.BackendRedis {
+		return n.backend
+	}
+	n.closers = append(n.closers, n.backend.Close) // The token manager closes only the backend that it uses.
+	return backend.NewMemory(n.backend.Clock())
 }

@@ -19,21 +19,32 @@ type Request[T any] = func(ctx context.Context, c *Client, url string) T
 // RequestAll sends request to all instances concurrently, and returns the results in the order of
 // urls. Without urls, it uses the instance on this machine.
 func RequestAll[T any](ctx context.Context, o Options, urls []string, request Request[T]) ([]T, error) {
-	o, instances, err := o.ResolveInstances(urls)
+	client, instances, err := o.Connect(urls)
 	if err != nil {
 		return nil, err
 	}
-	client, err := o.NewClient()
-	if err != nil {
-		return nil, err
+	return RequestEach(ctx, client, instances, request), nil
+}
+
+// Connect returns a client for the instances at urls, and their addresses. A command that asks them
+// twice calls it only once, because a password can be read from a pipe only once.
+func (o Options) Connect(urls []string) (client *Client, instances []string, err error) {
+	if o, instances, err = o.ResolveInstances(urls); err != nil {
+		return nil, nil, err
 	}
+	client, err = o.NewClient()
+	return client, instances, err
+}
+
+// RequestEach is like RequestAll for the results of Options.Connect.
+func RequestEach[T any](ctx context.Context, client *Client, instances []string, request Request[T]) []T {
 	results := make([]T, len(instances))
 	var wg sync.WaitGroup
 	for i, url := range instances {
 		wg.Go(func() { results[i] = request(ctx, client, url) })
 	}
 	wg.Wait()
-	return results, nil
+	return results
 }
 
 // Result is the result of a request to one instance.

@@ -25,6 +25,8 @@ type DoctorResult struct {
 	// Warnings counts the warnings about a configuration that has not been started yet. Some of them
 	// mean that Orthanc will not start.
 	Warnings int `json:"-"`
+
+	isFleetSplit bool // some of the checked instances keep separate tokens; see WarnAboutSeparateTokens
 }
 
 // Succeeded implements apiclient.Result.
@@ -73,7 +75,7 @@ func showDoctor(w io.Writer, results []DoctorResult, marks map[doctor.State]stri
 			screen.AddParagraph(g.Name)
 			screen.AddDetailGrid(grid)
 		}
-		screen.AddParagraph(countProblems(failed, result.Warnings))
+		screen.AddParagraph(result.conclusion())
 	}
 	return screen.finish()
 }
@@ -97,12 +99,15 @@ func describeFailedChecks(names []string) string {
 	return "Failed checks: " + admin.AbbreviateNames(slices.Compact(slices.Clone(names)))
 }
 
-func countProblems(failed []string, warnings int) string {
-	switch {
+// conclusion returns the last line of a report.
+func (r DoctorResult) conclusion() string {
+	switch failed := failedChecks(r.Report); {
 	case len(failed) > 0:
 		return terminal.Pluralize(len(failed), "problem") + " to fix."
-	case warnings > 0:
-		return "No check failed, but the configuration has " + terminal.Pluralize(warnings, "warning") + "; see above before you restart."
+	case r.Warnings > 0:
+		return "No check failed, but the configuration has " + terminal.Pluralize(r.Warnings, "warning") + "; see above before you restart."
+	case r.isFleetSplit:
+		return `No check failed, but some of the instances do not share their tokens; see "` + doctor.GroupSharing + `".`
 	}
 	return "No problems found."
 }
@@ -128,7 +133,7 @@ func PrintDoctor(w io.Writer, results []DoctorResult, marks map[doctor.State]str
 				}
 			}
 		}
-		if _, err := fmt.Fprintf(t, "\n%s\n", countProblems(failedChecks(result.Report), result.Warnings)); err != nil {
+		if _, err := fmt.Fprintf(t, "\n%s\n", result.conclusion()); err != nil {
 			return err
 		}
 	}

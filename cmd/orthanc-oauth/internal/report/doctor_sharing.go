@@ -1,0 +1,69 @@
+package report
+
+import (
+	"slices"
+
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/doctor"
+)
+
+// WarnAboutSeparateTokens adds a note to the reports of instances that have the same credentials but
+// keep different tokens in Redis. No check fails, because they may belong to separate sites.
+//
+// A renewal between two reports makes their tokens differ too. If tokens differ, the function
+// therefore calls fetchAgain for a second set of reports, in the same order, and compares only the
+// tokens that have stayed. Of two instances that share, one has the other's token by then.
+func WarnAboutSeparateTokens(results []DoctorResult, fetchAgain func() []DoctorResult) {
+	tokens := make([][]doctor.SharedToken, len(results))
+	for i, result := range results {
+		tokens[i] = slices.Clone(result.sharedTokens())
+	}
+	if len(separateTokenNotes(results, tokens)) == 0 {
+		return
+	}
+	later := fetchAgain()
+	for i := range tokens {
+		tokens[i] = slices.DeleteFunc(tokens[i], func(t doctor.SharedToken) bool { return !slices.Contains(later[i].sharedTokens(), t) })
+	}
+	notes := separateTokenNotes(results, tokens)
+	for i := range results {
+		results[i].isFleetSplit = len(notes) > 0
+		if note, found := notes[i]; found {
+			results[i].AddFindings(doctor.GroupSharing, []doctor.Finding{note})
+		}
+	}
+}
+
+func (r DoctorResult) sharedTokens() []doctor.SharedToken {
+	if r.Report == nil {
+		return nil
+	}
+	return r.SharedTokens
+}
+
+// separateTokenNotes returns a note for each instance that has a token which differs from another
+// instance's. The keys of the result and the indexes of tokens are those of results.
+func separateTokenNotes(results []DoctorResult, tokens [][]doctor.SharedToken) map[int]doctor.Finding {
+	notes := map[int]doctor.Finding{}
+	for i := range results {
+		var servers, instances []string
+		for _, own := range tokens[i] {
+			differs := func(t doctor.SharedToken) bool { return t.KeyPrefix == own.KeyPrefix && t.TokenID != own.TokenID }
+			for j, other := range results {
+				if j != i && slices.ContainsFunc(tokens[j], differs) {
+					servers = appendIfNew(servers, own.Server)
+					instances = appendIfNew(instances, other.URL)
+				}
+			}
+		}
+		if len(servers) > 0 {
+			notes[i] = doctor.Finding{
+				Name: "tokens", State: doctor.StateNote,
+				Observed: "not shared with " + admin.AbbreviateNames(instances) + ": the credentials for " + admin.AbbreviateNames(servers) + " are the same, but the tokens differ",
+				Fix: "use the same Redis server, Redis.DB and Redis.Prefix on these instances, and check that the address of Redis does not lead to several independent servers; " +
+					"if the instances belong to separate sites, no action is needed",
+			}
+		}
+	}
+	return notes
+}
