@@ -52,6 +52,14 @@ static OrthancPluginErrorCode onChange(OrthancPluginChangeType change, OrthancPl
     CALL_GO(oauthInstanceDeleted((char *)id));
     return OrthancPluginErrorCode_Success;
   }
+  if (change == OrthancPluginChangeType_NewInstance) {
+    CALL_GO(oauthInstanceStored((char *)id));
+    return OrthancPluginErrorCode_Success;
+  }
+  if (change == OrthancPluginChangeType_StableStudy) {
+    CALL_GO(oauthStudyStable((char *)id));
+    return OrthancPluginErrorCode_Success;
+  }
   const char *state = change == OrthancPluginChangeType_JobSubmitted ? "Pending"
                       : change == OrthancPluginChangeType_JobSuccess ? "Success"
                       : change == OrthancPluginChangeType_JobFailure ? "Failure"

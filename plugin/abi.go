@@ -91,6 +91,16 @@ func oauthInstanceDeleted(id *C.char) {
 	withActivePlugin("deletion", func(p *plugin) { p.InstanceDeleted(C.GoString(id)) })
 }
 
+//export oauthInstanceStored
+func oauthInstanceStored(id *C.char) {
+	withActivePlugin("new instance", func(p *plugin) { p.forward.InstanceStored(C.GoString(id)) })
+}
+
+//export oauthStudyStable
+func oauthStudyStable(id *C.char) {
+	withActivePlugin("stable study", func(p *plugin) { p.forward.StudyStable(C.GoString(id)) })
+}
+
 //export oauthRefreshMetrics
 func oauthRefreshMetrics() { withActivePlugin("metrics", (*plugin).RefreshGauges) }
 

@@ -13,10 +13,11 @@ import (
 const waitHelp = `Orthanc sends the studies in the background. At a terminal, or with --wait, the command then
 shows the progress until the resend has finished. Pressing Ctrl-C does not stop the resend;
 orthanc-oauth unsent also shows the progress. The resend includes failed jobs that the plugin is
-still reading.`
+still reading. For a server with Forward, it also waits for the queued images that were due
+when it began.`
 
 const resendExitCodeHelp = "0 if every instance has started to resend or has nothing to send, otherwise 1.\n" +
-	"With --wait, it is also 1 if any of the resent images did not arrive."
+	"With --wait, it is also 1 if any of the resent or queued images did not arrive."
 
 func newResendCommand() *cobra.Command {
 	var opts apiclient.Options

@@ -23,7 +23,8 @@ func newUnsentResendCommand() *cobra.Command {
 		Long: `Resend sends the selected studies again. With only --server or --all, it sends the waiting
 studies and those that the archive has rejected. To send other held studies, select them with
 --study or --state held. Studies go to the server's current Url, without any HttpHeaders of
-their original job. To retry everything after an outage, orthanc-oauth resend is enough.
+their original job. A study that is given with --study is sent before all others. To retry
+everything after an outage, orthanc-oauth resend is enough.
 
 ` + waitHelp,
 		Example: `  orthanc-oauth unsent resend --server archive --study ` + exampleStudy + `
@@ -39,7 +40,8 @@ func newUnsentDropCommand() *cobra.Command {
 		Short: "Give up on waiting or held studies",
 		Long: `Drop removes the selected waiting and held studies from the list, so they will not be
 resent. The images stay in Orthanc. This cannot be undone: to deliver a dropped study, send it
-from Orthanc again.`,
+from Orthanc again. While a server has Forward, a study that waits only for its archive is
+dropped only with --study.`,
 		Example: `  orthanc-oauth unsent drop --server archive --study ` + exampleStudy + `
   orthanc-oauth unsent drop --server old-archive`,
 	}, selectionExitCodeHelp, runAction)

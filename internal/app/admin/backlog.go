@@ -65,14 +65,18 @@ type ResendProgress struct {
 	Confirmed      int       `json:"confirmed"`
 	AlreadyPresent int       `json:"already_present"`
 	Failed         int       `json:"failed"`
-	Error          string    `json:"error,omitempty"` // why Orthanc did not accept the last job
+	Error          string    `json:"error,omitempty"` // why Orthanc did not accept the last job, or why the count is incomplete
 
 	// JobsBeingRead counts the selected jobs whose images are not yet part of Requested.
 	JobsBeingRead int `json:"jobs_being_read"`
+	// ReadingQueue says that due images of Forward may still be added to Requested.
+	ReadingQueue bool `json:"reading_queue,omitempty"`
 }
 
-// IsRunning reports whether the resend still has images to send, or jobs to read.
-func (p *ResendProgress) IsRunning() bool { return p.Remaining > 0 || p.JobsBeingRead > 0 }
+// IsRunning reports whether the resend still has images to send, or jobs or a queue to read.
+func (p *ResendProgress) IsRunning() bool {
+	return p.Remaining > 0 || p.JobsBeingRead > 0 || p.ReadingQueue
+}
 
 // UnsentList is the data of GET /dicomweb-oauth/unsent.
 type UnsentList struct {
@@ -129,6 +133,10 @@ type UnsentResult struct {
 
 	// JobsBeingRead counts the failed jobs whose images a resend will send once they are known.
 	JobsBeingRead int `json:"jobs_being_read"`
+	// QueuedInstances counts the due images of Forward that are not listed, and that Progress includes.
+	QueuedInstances int `json:"queued_instances,omitempty"`
+	// LeftQueued counts the studies that a drop has matched but kept, because Forward is going to send them.
+	LeftQueued int `json:"left_queued,omitempty"`
 	// Notes repeats the parts of Summary that say what the action does not cover.
 	Notes []string `json:"notes,omitempty"`
 }
@@ -221,12 +229,13 @@ func ageInSeconds(since time.Time) int64 {
 // progressOf returns nil if no resend has been requested yet.
 func progressOf(b Backlog) *ResendProgress {
 	p := b.Progress()
-	if p.Requested == 0 && p.JobsBeingRead == 0 {
+	if p.Requested == 0 && p.JobsBeingRead == 0 && !p.HasReadQueue {
 		return nil
 	}
 	return &ResendProgress{
 		Started: p.StartedAt.UTC(), Requested: p.Requested, Remaining: p.Remaining,
 		Confirmed: p.Confirmed, AlreadyPresent: p.AlreadyPresent, Failed: p.Failed, Error: p.Error, JobsBeingRead: p.JobsBeingRead,
+		ReadingQueue: p.IsReadingQueue,
 	}
 }
 
@@ -247,7 +256,10 @@ func (p *ResendProgress) String() string {
 	if p.JobsBeingRead > 0 {
 		parts = append(parts, DescribeJobsBeingRead(p.JobsBeingRead))
 	}
-	return strings.TrimSuffix(strings.Join(parts, ", ")+"; "+p.Error, "; ")
+	if p.ReadingQueue {
+		parts = append(parts, "the queue of Forward is still being read")
+	}
+	return strings.Trim(strings.Join(parts, ", ")+"; "+p.Error, "; ")
 }
 
 // Count formats a number with its noun, as in "1 study" or "2 studies".

@@ -165,6 +165,9 @@ func explainBacklogError(err error, noMatchAdvice string) error {
 	switch limitation, isLimitation := errors.AsType[*resend.LimitationError](err); {
 	case err == nil:
 		return nil
+	case errors.Is(err, resend.ErrOnlyQueued):
+		return problem.CallerError(http.StatusNotFound, problem.CodeRequest, err.Error(),
+			"a study is listed once it has failed, or is due while its archive is down; to send it at once, send it from Orthanc; to withhold it, delete it there")
 	case errors.Is(err, resend.ErrNoMatch):
 		return problem.CallerError(http.StatusNotFound, problem.CodeRequest, err.Error(), noMatchAdvice)
 	case errors.Is(err, resend.ErrStopping):
@@ -183,11 +186,12 @@ func (a *adminHandler) resendStudies(ctx context.Context, selection resend.Selec
 	result := newUnsentResult("resent", "resending", "no study to resend", selected)
 	result.Progress = progressOf(backlog)
 	result.JobsBeingRead = selected.JobsBeingRead
+	result.QueuedInstances = selected.Queued
 	var parts []string
 	switch {
 	case selected.Studies > 0:
 		parts = append(parts, result.Summary)
-	case selected.JobsBeingRead > 0:
+	case selected.JobsBeingRead > 0, selected.Queued > 0:
 	case result.Progress != nil && result.Progress.IsRunning():
 		parts = append(parts, "a resend is already running: "+result.Progress.String())
 	default:
@@ -207,7 +211,7 @@ func (a *adminHandler) resendStudies(ctx context.Context, selection resend.Selec
 	if total.Lost.Studies > 0 {
 		addNote(DescribeLost(total.Lost)+" and cannot be resent", "see orthanc-oauth unsent")
 	}
-	if queued := a.describeQueued(ctx, selection.Server); queued != "" {
+	if queued := a.describeQueued(ctx, selection.Server); queued != "" && selection.Study == "" {
 		addNote(queued, "see orthanc-oauth status")
 	}
 	for _, l := range relevantLimitations(backlog.Capabilities(), total) {
@@ -220,7 +224,16 @@ func (a *adminHandler) resendStudies(ctx context.Context, selection resend.Selec
 func (a *adminHandler) dropStudies(ctx context.Context, selection resend.Selection) (UnsentResult, error) {
 	selected, err := a.discardStudies(ctx, selection, discardDropped)
 	result := newUnsentResult("dropped", "dropped", "no waiting or held study to drop", selected)
-	if queued := a.describeQueued(ctx, selection.Server); queued != "" {
+	result.LeftQueued = selected.LeftQueued
+	if selected.LeftQueued > 0 {
+		if selected.Studies == 0 {
+			result.Summary = "no study was dropped"
+		}
+		left := Count(selected.LeftQueued, "study was", "studies were") + " left for Forward to send"
+		result.Notes = append(result.Notes, left)
+		result.Summary += "; " + left + " (drop each with --study, or turn Forward off first)"
+	}
+	if queued := a.describeQueued(ctx, selection.Server); queued != "" && selection.Study == "" {
 		result.Notes = append(result.Notes, queued)
 		result.Summary += "; " + queued + " (to list them, turn Forward off)"
 	}

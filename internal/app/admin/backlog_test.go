@@ -150,13 +150,13 @@ func TestResendAndDrop_NameTheQueueOfForward(t *testing.T) {
 	h := newTestHandler(t, func(c *Config) {
 		c.Backlog = &fakeBacklog{act: func(resend.Selection) (resend.Selected, error) { return resend.Selected{}, nil }}
 		c.Servers = func(context.Context) []ServerStatus {
-			return []ServerStatus{{Name: "pacs", Forward: &ForwardStatus{Instances: 8}}, {Name: "other"}}
+			return []ServerStatus{{Name: "pacs", Forward: &ForwardStatus{Instances: 8, ArrivingStudies: 2}}, {Name: "other"}}
 		}
 	})
 	for _, action := range []string{"resend", "drop"} {
 		for selection, isNamed := range map[string]bool{`{"all": true}`: true, `{"server": "pacs"}`: true, `{"server": "other"}`: false} {
 			body := serveRequest(t, h, http.MethodPost, routePrefix+"unsent/"+action, selection, "Content-Type", "application/json").Body.String()
-			wantEqual(t, action+" "+selection+" names the queue", strings.Contains(body, "8 images are still queued"), isNamed)
+			wantEqual(t, action+" "+selection+" names the queue", strings.Contains(body, "will be sent automatically: 2 studies for pacs"), isNamed)
 		}
 	}
 }

@@ -9,11 +9,12 @@ import (
 
 // ForwardStatus describes forwarding to a server that has the setting Forward.
 type ForwardStatus struct {
-	Working        bool  `json:"working"`          // new images are being queued
-	Instances      int   `json:"queued_instances"` // images that have yet to be sent or confirmed
-	More           bool  `json:"more,omitempty"`   // there may be further images, which have not been counted yet
-	OldestSeconds  int64 `json:"oldest_seconds"`   // since the oldest queued image arrived; 0 if there is none
-	OverdueSeconds int64 `json:"overdue_seconds"`  // since the first queued image should have been sent
+	Working         bool  `json:"working"`                    // new images are being queued
+	Instances       int   `json:"queued_instances"`           // images that have yet to be sent or confirmed
+	More            bool  `json:"more,omitempty"`             // there may be further images, which have not been counted yet
+	OldestSeconds   int64 `json:"oldest_seconds"`             // since the oldest queued image arrived; 0 if there is none
+	OverdueSeconds  int64 `json:"overdue_seconds"`            // since the first queued image should have been sent
+	ArrivingStudies int   `json:"arriving_studies,omitempty"` // studies with queued images that are not due yet
 
 	Text    string `json:"text"`              // the fields above as a sentence
 	Problem string `json:"problem,omitempty"` // why forwarding needs an operator; the status is then degraded
@@ -23,13 +24,14 @@ type ForwardStatus struct {
 // StatusOfForwarding converts the times of a queue into ages, and describes it.
 func StatusOfForwarding(s forward.Status) *ForwardStatus {
 	status := &ForwardStatus{
-		Working:        s.IsWorking,
-		Instances:      s.Images,
-		More:           s.HasMore,
-		OldestSeconds:  ageInSeconds(s.OldestAt),
-		OverdueSeconds: ageInSeconds(s.DueAt),
-		Problem:        s.Problem.Text,
-		Advice:         s.Problem.Advice,
+		Working:         s.IsWorking,
+		Instances:       s.Images,
+		More:            s.HasMore,
+		OldestSeconds:   ageInSeconds(s.OldestAt),
+		OverdueSeconds:  ageInSeconds(s.DueAt),
+		ArrivingStudies: s.ArrivingStudies,
+		Problem:         s.Problem.Text,
+		Advice:          s.Problem.Advice,
 	}
 	status.Text = status.describe()
 	if status.Working && status.isOverdue() {
@@ -61,17 +63,21 @@ func (s *ForwardStatus) describe() string {
 	return "new images are forwarded; " + queued
 }
 
-// describeQueued says how many images are queued for one server or for all, or returns "" if none is. They
-// are not in the list of unsent studies, so an action on that list must not seem to cover them.
+// describeQueued says how many studies are queued for one server or for all without being listed, or returns
+// "" if none is. An action on the list of unsent studies must not seem to cover them.
 func (a *adminHandler) describeQueued(ctx context.Context, server string) string {
-	queued := 0
+	var parts []string
+	backlog := a.cfg.Backlog.Summary()
 	for _, s := range a.cfg.Servers(ctx) {
-		if s.Forward != nil && (server == "" || server == s.Name) {
-			queued += s.Forward.Instances
+		if s.Forward == nil || server != "" && server != s.Name {
+			continue
+		}
+		if studies := s.Forward.ArrivingStudies + backlog.Servers[s.Name].Unlisted.Studies; studies > 0 {
+			parts = append(parts, Count(studies, "study", "studies")+" for "+s.Name)
 		}
 	}
-	if queued == 0 {
+	if len(parts) == 0 {
 		return ""
 	}
-	return Count(queued, "image is", "images are") + " still queued by Forward, and will be sent automatically"
+	return "still queued by Forward, and will be sent automatically: " + AbbreviateNames(parts)
 }

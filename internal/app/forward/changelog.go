@@ -3,6 +3,7 @@ package forward
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -37,32 +38,52 @@ type logEntry struct {
 	Date       string
 }
 
-// logPage is the response of /changes. Its field Last is not a safe position, because it can be above
-// the last change of the page.
+// logPage is the response of /changes.
 type logPage struct {
 	Changes []logEntry
 	Done    bool
+	// Last is, in an empty page, the newest Seq that the database has written. It is not a safe position,
+	// because it can be above the last change of the page.
+	Last int64
 }
 
-func readPage(client orthanc.Client, after, limit int64) (page logPage, err error) {
-	err = client.Get(fmt.Sprintf("/changes?since=%d&limit=%d", after, limit), &page)
-	return page, err
+// errSeqOverflow is the error for a negative Seq.
+var errSeqOverflow = errors.New("the numbers in Orthanc's log of changes have overflowed")
+
+const overflowAdvice = "have the database number its changes from 1 again; forwarding then continues, and orthanc-oauth unsent says how to check the archive"
+
+func readChanges(client orthanc.Client, query string) (page logPage, err error) {
+	if err := client.Get("/changes?"+query, &page); err != nil {
+		return page, err
+	}
+	if page.Last < 0 || slices.ContainsFunc(page.Changes, func(e logEntry) bool { return e.Seq < 0 }) {
+		return page, errSeqOverflow
+	}
+	return page, nil
 }
 
-// lastSeq returns the Seq of the newest change. It falls if that change is deleted.
-func lastSeq(client orthanc.Client) (int64, error) {
-	var page struct{ Last int64 }
-	err := client.Get("/changes?last", &page)
-	return page.Last, err
+func readPage(client orthanc.Client, after, limit int64) (logPage, error) {
+	return readChanges(client, fmt.Sprintf("since=%d&limit=%d", after, limit))
+}
+
+// lastChange returns the newest change, which has only a Seq if the log is empty. That Seq falls if the
+// change is deleted.
+func lastChange(client orthanc.Client) (logEntry, error) {
+	page, err := readChanges(client, "last")
+	if len(page.Changes) > 0 {
+		return page.Changes[0], err
+	}
+	return logEntry{Seq: page.Last}, err
 }
 
 // seqBefore returns the position from which the log has the changes since a recent time. Dates count
 // whole seconds and may come from another machine's clock, so it goes back one page at most.
 func seqBefore(client orthanc.Client, since time.Time) (int64, error) {
-	last, err := lastSeq(client)
+	newest, err := lastChange(client)
 	if err != nil {
 		return 0, err
 	}
+	last := newest.Seq
 	page, err := readPage(client, max(0, last-pageSize), pageSize)
 	for _, entry := range page.Changes {
 		if !orthanc.ParseTime(entry.Date).Before(since) {
@@ -84,14 +105,17 @@ type changeLog struct {
 	outOfOrder bool  // Changes can appear late, which is possible with any database plugin.
 	end        int64 // Later changes are not read. It is noEnd while the destination has Forward.
 
-	top      int64 // The highest Seq that has been read.
-	knownEnd int64 // The highest Seq that is known to have existed. It is above top while the reading is behind.
-	gaps     []gap // They are sorted, and below top.
+	top      int64  // The highest Seq that has been read.
+	knownEnd logEnd // It is above top while the reading is behind.
+	gaps     []gap  // They are sorted, and below top.
 	rereadAt time.Time
 
 	// completeAt is the time up to which the images have been read. It lags while the reading is behind.
 	completeAt time.Time
 	isBehind   bool
+
+	// See compareWithEnd. Nothing is read while the end is replaced.
+	mayBeRenumbered, isEndReplaced bool
 }
 
 func newChangeLog(client orthanc.Client, outOfOrder bool, stored position) *changeLog {
@@ -100,7 +124,7 @@ func newChangeLog(client orthanc.Client, outOfOrder bool, stored position) *chan
 		outOfOrder: outOfOrder,
 		end:        stored.end(),
 		top:        stored.Seq,
-		knownEnd:   stored.KnownEnd,
+		knownEnd:   stored.knownEnd(),
 		isBehind:   true,
 	}
 }
@@ -130,11 +154,16 @@ func (l *changeLog) hasGapIn(r seqRange) bool {
 func (l *changeLog) readNew(ctx context.Context, hasRoom func() bool, accept func([]*change) error) error {
 	for ctx.Err() == nil && hasRoom() {
 		startedAt := time.Now()
-		page, err := readPage(l.client, l.top, readSize)
+		// The page begins with the last change that has been read, to see whether it is still the same.
+		page, err := readPage(l.client, max(0, l.top-1), readSize)
 		if err != nil {
 			return err
 		}
-		entries := slices.DeleteFunc(slices.Clone(page.Changes), func(e logEntry) bool { return e.Seq > l.end })
+		if err := l.compareWithEnd(page); err != nil || l.isEndReplaced {
+			return err
+		}
+		unread := slices.DeleteFunc(page.Changes, func(e logEntry) bool { return e.Seq <= l.top })
+		entries := slices.DeleteFunc(slices.Clone(unread), func(e logEntry) bool { return e.Seq > l.end })
 		if err := accept(l.newImages(entries)); err != nil {
 			return err
 		}
@@ -142,9 +171,9 @@ func (l *changeLog) readNew(ctx context.Context, hasRoom func() bool, accept fun
 			l.completeAt = l.arrivalOf(entry)
 			l.skipTo(entry.Seq-1, startedAt)
 			l.top = entry.Seq
+			l.raiseKnownEnd(entry)
 		}
-		l.knownEnd = max(l.knownEnd, l.top)
-		l.isBehind = !page.Done && len(entries) == len(page.Changes) && len(entries) > 0
+		l.isBehind = !page.Done && len(entries) == len(unread) && len(entries) > 0
 		if !l.isBehind {
 			l.completeAt = startedAt
 			if l.end != noEnd {
@@ -153,10 +182,31 @@ func (l *changeLog) readNew(ctx context.Context, hasRoom func() bool, accept fun
 			return nil
 		}
 	}
-	last, err := lastSeq(l.client)
-	l.knownEnd = max(l.knownEnd, last)
-	l.isBehind = l.isBehind || last > l.top
-	return err
+	return l.peekAtEnd()
+}
+
+// peekAtEnd learns how far the log goes without reading it.
+func (l *changeLog) peekAtEnd() error {
+	newest, err := lastChange(l.client)
+	if err != nil {
+		return err
+	}
+	l.isBehind = l.isBehind || newest.Seq > l.top
+	page, err := readPage(l.client, max(0, l.knownEnd.seq-1), 1)
+	if err != nil {
+		return err
+	}
+	if err := l.compareWithEnd(page); err != nil || l.mayBeRenumbered {
+		return err
+	}
+	l.raiseKnownEnd(newest)
+	return nil
+}
+
+func (l *changeLog) raiseKnownEnd(entry logEntry) {
+	if entry.Seq > l.knownEnd.seq {
+		l.knownEnd = logEnd{entry.Seq, orthanc.ParseTime(entry.Date)}
+	}
 }
 
 // skipTo moves top over Seqs that a reading has not found. They are a gap unless they were already old
@@ -230,10 +280,13 @@ func (l *changeLog) arrivalOf(entry logEntry) time.Time {
 	return dated
 }
 
-// rewind makes the log return the changes after a Seq again.
-func (l *changeLog) rewind(seq int64) {
+// rewind makes the log return the changes after an earlier end again.
+func (l *changeLog) rewind(end logEnd) {
+	seq := end.seq
 	l.top = min(l.top, seq)
-	l.knownEnd = seq
+	l.knownEnd = end
+	l.mayBeRenumbered = false
+	l.isEndReplaced = false
 	l.gaps = slices.DeleteFunc(l.gaps, func(g gap) bool { return g.first() > seq })
 	for i, g := range l.gaps {
 		l.gaps[i].seqRange = seqRange{g.first(), min(g.last(), seq)}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"orthanc-oauth/internal/app/resend/orthanc"
 )
 
 func TestShared_OrthancsSendEachImageOnce(t *testing.T) {
@@ -29,7 +31,7 @@ func TestShared_OrthancsSendEachImageOnce(t *testing.T) {
 func TestShared_ASlowWriteDoesNotReplaceANewLease(t *testing.T) {
 	inSite(t, true, func(s *site) {
 		fast, slow := s.create("fast", pacs), s.create("slow", pacs)
-		slow.writeDelay = 2 * minLeaseWait
+		slow.writeDelay = 100 * time.Millisecond
 		fast.Start()
 		slow.Start()
 		s.store("a.1")
@@ -47,8 +49,8 @@ func TestShared_OthersFinishForAnOrthancThatNeverReturns(t *testing.T) {
 		}
 		leaves.kill()
 		s.locked(func() { stays.open["pacs"] = 0 })
-		s.wantEvents(leaseDuration - 2*time.Second)
-		s.wantEvents(2*leasePollInterval+time.Second, "sent pacs a.1")
+		s.wantEvents(orthanc.LeaseDuration - 2*time.Second)
+		s.wantEvents(2*orthanc.LeasePollInterval+time.Second, "sent pacs a.1")
 	})
 }
 

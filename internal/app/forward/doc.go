@@ -7,15 +7,20 @@
 //	read     The changeLog returns it once, even if it appears late (changelog.go).
 //	queued   It waits in memory until its study is quiet (queue.go).
 //	due      Orthanc still had the image then. From now on, deleting the image is a loss.
-//	ordered  The resend engine is delivering the image, or is entering it into the list of unsent studies.
+//	ordered  The resend engine has the image, and decides when to send it or to list it as unsent.
+//	claimed  The engine is about to do so, and this Orthanc has the study's lease (claims.go).
 //	marked   The study's metadata says that the change needs nothing more (marks.go).
 //
 // The queue is never stored. Each Orthanc stores only its position in the log, which stays below every
 // change that is still queued (positions.go). After a restart it reads the log from there, and the marks
 // tell it which changes to skip. Orthancs that share a database all read the same log, so each finishes
-// the work of one that never returns. A lease in the mark keeps them from sending a study twice.
+// the work of one that never returns. One that has joined later gets the earlier changes at the other's
+// stop (handover.go). A lease in the mark keeps them from sending a study twice.
+//
+// A deletion erases changes from the log, so Orthanc's events tell what was deleted, and whether it had been
+// called stable (events.go). A database can also use the numbers of changes again (renumbering.go).
 //
 // A mark or a lease that is lost causes a duplicate, and never a skipped image.
 //
-// One goroutine does all of this, so only the fields that Forwarder.mu guards need a lock.
+// One goroutine does all of this, so only the claims and the fields that Forwarder.mu guards need a lock.
 package forward

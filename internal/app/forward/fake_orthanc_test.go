@@ -30,6 +30,8 @@ type fakeChange struct {
 // databaseContent is what a backup holds.
 type databaseContent struct {
 	lastSeq    int64
+	writtenSeq int64             // An empty page of the log has it as Last.
+	labels     map[string]string // It holds the study of each label.
 	changes    []fakeChange
 	images     map[string]time.Time // An image is visible from that time on.
 	metadata   map[string]map[string]string
@@ -39,6 +41,7 @@ type databaseContent struct {
 func (c databaseContent) clone() databaseContent {
 	c.changes = slices.Clone(c.changes)
 	c.images = maps.Clone(c.images)
+	c.labels = maps.Clone(c.labels)
 	c.properties = maps.Clone(c.properties)
 	c.metadata = maps.Clone(c.metadata)
 	for study, values := range c.metadata {
@@ -62,6 +65,7 @@ func studyOf(image string) string {
 
 func (d *fakeDatabase) logChange(kind, id string, delay time.Duration) {
 	d.lastSeq++
+	d.writtenSeq = d.lastSeq
 	entry := logEntry{Seq: d.lastSeq, ChangeType: kind, ID: id, Date: time.Now().UTC().Format(orthanc.TimeLayout)}
 	d.changes = append(d.changes, fakeChange{entry, time.Now().Add(delay)})
 }
@@ -105,24 +109,44 @@ func (d *fakeDatabase) imagesOf(study string) (images []string) {
 }
 
 func (d *fakeDatabase) serveChanges(query string) any {
-	var since, last int64
+	var since int64
 	var limit int
-	page := logPage{Done: true}
+	page := logPage{Done: true, Last: d.writtenSeq}
 	_, _ = fmt.Sscanf(query, "since=%d&limit=%d", &since, &limit) // The query "last" leaves both at 0.
 	for _, c := range d.changes {
 		switch {
 		case c.visibleAt.After(time.Now()) || c.Seq <= since:
+		case query == "last":
+			page.Changes = []logEntry{c.logEntry}
+			page.Last = c.Seq
 		case len(page.Changes) < limit:
 			page.Changes = append(page.Changes, c.logEntry)
+			page.Last = c.Seq
 		default:
 			page.Done = false
-			last = c.Seq
 		}
 	}
-	if query == "last" {
-		return map[string]int64{"Last": last}
-	}
 	return page
+}
+
+// serveLabel has only what an offer needs: each label is on one study.
+func (d *fakeDatabase) serveLabel(method, study, label string) {
+	delete(d.labels, label)
+	if method == http.MethodPut {
+		d.labels[label] = study
+	}
+}
+
+func (d *fakeDatabase) findLabelled(body []byte) (studies []string) {
+	var query struct {
+		Labels []string
+		Since  int
+	}
+	_ = json.Unmarshal(body, &query)
+	if study := d.labels[query.Labels[0]]; study != "" && query.Since == 0 {
+		studies = append(studies, study)
+	}
+	return studies
 }
 
 func (d *fakeDatabase) serveMetadata(request orthanc.Request, study, key string) (orthanc.Response, error) {
@@ -150,8 +174,11 @@ type fakeOrthanc struct {
 	caps       resend.Capabilities
 	isKilled   bool
 	latency    time.Duration
-	writeDelay time.Duration  // Each PUT takes this much longer.
-	open       map[string]int // the number of open uploads, by server
+	writeDelay time.Duration // Each PUT takes this much longer.
+
+	servers []resend.Server
+	orders  []*fakeOrder
+	open    map[string]int // the number of open uploads, by server
 }
 
 func (o *fakeOrthanc) GlobalProperty(int) (string, error) {
@@ -191,6 +218,12 @@ func (o *fakeOrthanc) Do(request orthanc.Request) (orthanc.Response, error) {
 		result = o.db.serveChanges(query)
 	case path[0] == "instances" && o.db.has(path[1]):
 		result = map[string]any{"ParentStudy": studyOf(path[1]), "Instances": o.db.imagesOf(studyOf(path[1]))}
+	case request.URI == orthanc.CarriersURI:
+		result = slices.Sorted(maps.Keys(o.db.metadata))
+	case route == "/tools/find":
+		result = o.db.findLabelled(request.Body)
+	case path[0] == "studies" && len(path) == 4 && path[2] == "labels":
+		o.db.serveLabel(request.Method, path[1], path[3])
 	case path[0] == "studies" && len(path) == 4:
 		return o.db.serveMetadata(request, path[1], path[3])
 	case path[0] == "studies" && o.db.metadata[path[1]] != nil:
@@ -200,48 +233,4 @@ func (o *fakeOrthanc) Do(request orthanc.Request) (orthanc.Response, error) {
 	}
 	body, err := json.Marshal(result)
 	return orthanc.Response{Body: body}, err
-}
-
-func (o *fakeOrthanc) Capabilities() resend.Capabilities { return o.caps }
-
-func (o *fakeOrthanc) IsReadyFor(server resend.Server) bool {
-	o.db.mu.Lock()
-	defer o.db.mu.Unlock()
-	return !o.downURLs[server.URL] && o.open[server.URL] < 2
-}
-
-// uploadTime is how long the fake engine takes for an order.
-const uploadTime = 500 * time.Millisecond
-
-// Deliver records what becomes of each image, in the form "OUTCOME URL IMAGE".
-func (o *fakeOrthanc) Deliver(order resend.Order) {
-	o.db.mu.Lock()
-	defer o.db.mu.Unlock()
-	o.open[order.To.URL]++
-	var events []string
-	for _, image := range order.Images {
-		outcome := "sent"
-		switch {
-		case !o.db.has(image):
-			outcome = "lost"
-		case order.RolledBack:
-			continue
-		case order.ListOnly:
-			outcome = "listed"
-		}
-		events = append(events, outcome+" "+order.To.URL+" "+image)
-	}
-	time.AfterFunc(uploadTime, func() {
-		o.db.mu.Lock()
-		defer o.db.mu.Unlock()
-		o.open[order.To.URL]--
-		isSettled := order.ListOnly || !o.downURLs[order.To.URL] && !o.failingStudies[order.Study]
-		if o.isKilled {
-			return
-		}
-		if isSettled {
-			o.events = append(o.events, events...)
-		}
-		order.Done(isSettled)
-	})
 }

@@ -35,12 +35,13 @@ type site struct {
 func inSite(t *testing.T, isShared bool, test func(*site)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		content := databaseContent{images: map[string]time.Time{}, metadata: map[string]map[string]string{}, properties: map[string]string{}}
+		content := databaseContent{images: map[string]time.Time{}, metadata: map[string]map[string]string{}, properties: map[string]string{}, labels: map[string]string{}}
 		s := &site{T: t, db: &fakeDatabase{databaseContent: content}, isShared: isShared, downURLs: map[string]bool{}, failingStudies: map[string]bool{}}
 		defer func() {
 			for _, m := range s.members {
 				m.kill()
 			}
+			time.Sleep(2 * time.Second) // The fake engines end meanwhile.
 		}()
 		test(s)
 	})
@@ -61,12 +62,19 @@ type member struct {
 
 // create returns an Orthanc that has loaded the plugin, but has not started it.
 func (s *site) create(identifier string, servers ...resend.Server) *member {
-	caps := resend.Capabilities{Known: true, TracksFailedJobs: true, SharedDatabase: s.isShared, FixedIdentifier: true}
+	caps := resend.Capabilities{Known: true, TracksFailedJobs: true, Labels: true, SharedDatabase: s.isShared, FixedIdentifier: true}
 	o := &fakeOrthanc{site: s, identifier: identifier, caps: caps, open: map[string]int{}}
 	m := &member{o, New(Config{Orthanc: o, Engine: o, Log: slog.New(slog.DiscardHandler), StableAge: stableAge})}
 	m.SetServers(servers)
 	s.members = append(s.members, m)
+	go o.runEngine()
 	return m
+}
+
+// SetServers tells the engine first, as the plugin does.
+func (m *member) SetServers(servers []resend.Server) {
+	m.locked(func() { m.servers = servers })
+	m.Forwarder.SetServers(servers)
 }
 
 func (s *site) start(identifier string, servers ...resend.Server) *member {

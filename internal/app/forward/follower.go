@@ -18,52 +18,75 @@ const (
 	// at again after a quarter of the time for which it has been due, within these bounds.
 	minInspectPause = 3 * time.Second
 	maxInspectPause = 5 * time.Minute
+	// deletionTimeout is how long an image that is missing waits for Orthanc's event of its deletion. None
+	// comes if another Orthanc has deleted it.
+	deletionTimeout = time.Minute
 )
 
 // follower fills the queue of one destination from the log, and decides when its changes are due.
 type follower struct {
-	client    orthanc.Client
-	server    resend.Server
-	stableAge time.Duration
-	isShared  bool // Other Orthancs may use the same database.
+	client       orthanc.Client
+	server       resend.Server
+	stableAge    time.Duration
+	isShared     bool // Other Orthancs may use the same database.
+	isHandedOver bool // See position.IsHandedOver.
 
 	log        *changeLog
 	queue      *queue
 	marks      markStore
 	dispatcher *dispatcher
 
-	savedEnd int64 // The stored position.KnownEnd was at least this high.
+	unread       *unreadImages
+	stableAt     map[string]time.Time // Orthanc has called these studies stable, and the log has yet to be read that far.
+	deletedEarly int                  // See Status.DeletedImages.
+	hasSeenMark  bool                 // Another Orthanc has settled a queued change.
+
+	savedEnd logEnd // The stored position.KnownEnd was at least this high.
 }
 
-// isRetired reports whether the destination has lost its Forward. The queued images then enter the list
-// of unsent studies instead of being sent.
-func (f *follower) isRetired() bool { return f.log.end != noEnd }
+// isClosed reports whether the follower reads only a part of the log, because the destination has lost its
+// Forward or the part was handed over.
+func (f *follower) isClosed() bool { return f.log.end != noEnd }
 
-// isFinished reports whether a retired follower has nothing left to do.
+// isFinished reports whether a closed follower has nothing left to do.
 func (f *follower) isFinished() bool { return f.log.finalSeq() >= f.log.end && f.queue.size == 0 }
 
 func (f *follower) position() position {
 	p := position{
-		Server:   f.server.Name,
-		URL:      f.server.URL,
-		Seq:      min(f.log.finalSeq(), f.queue.lowestSeq()-1),
-		KnownEnd: f.log.knownEnd,
+		Server:       f.server.Name,
+		URL:          f.server.URL,
+		Seq:          min(f.log.finalSeq(), f.queue.lowestSeq()-1),
+		KnownEnd:     f.log.knownEnd.seq,
+		KnownEndDate: f.log.knownEnd.date,
+		IsHandedOver: f.isHandedOver,
+		Renumbering:  f.marks.renumbering.Load(),
 	}
-	if f.isRetired() {
+	if f.isClosed() {
 		p.End = new(f.log.end)
 	}
 	return p
 }
 
-// rewind forgets the changes after a Seq, because the database may have lost them. Those that it still
-// has are read again, and the others are reported as lost.
-func (f *follower) rewind(seq int64) {
-	f.log.rewind(seq)
-	f.savedEnd = seq
-	isLater := func(c *change) bool { return c.seq > seq }
+// rewind forgets the changes after an earlier end of the log, because the database may have lost them.
+// Those that it still has are read again, and the others are reported as lost.
+func (f *follower) rewind(end logEnd) {
+	f.forgetAfter(end, func(*change) bool { return false })
+}
+
+// forgetAfter is rewind, except that the images of the changes that pass a test are listed in any case.
+func (f *follower) forgetAfter(end logEnd, isGoneFromLog func(*change) bool) {
+	f.log.rewind(end)
+	f.savedEnd = end
+	isLater := func(c *change) bool { return c.seq > end.seq }
 	for _, s := range f.queue.studies {
-		f.dispatcher.reportRolledBack(s, s.filter(isLater))
+		if !s.has(isLater) {
+			continue
+		}
+		f.dispatcher.withdraw(s, isLater)
+		f.dispatcher.listUnmarked(s.id, s.filter(func(c *change) bool { return isLater(c) && isGoneFromLog(c) }), false)
+		f.dispatcher.listUnmarked(s.id, s.filter(func(c *change) bool { return isLater(c) && !isGoneFromLog(c) }), true)
 		f.queue.remove(s, isLater)
+		s.inspectAt = time.Now() // Earlier changes may have lost their order.
 	}
 }
 
@@ -97,7 +120,12 @@ func (f *follower) enqueue(changes []*change) error {
 		}
 	}
 	for _, c := range changes {
-		if id := studyOf[c.image]; id != "" && !facts[id].isAnonymized && !facts[id].marked.contains(c.seq) {
+		id := studyOf[c.image]
+		if id == "" {
+			continue
+		}
+		f.unread.noteRead(c)
+		if !facts[id].isAnonymized && !facts[id].marked.contains(c.seq) {
 			f.queue.add(id, c)
 		}
 	}
@@ -110,7 +138,7 @@ func (f *follower) readFacts(study string) (studyFacts, error) {
 		return studyFacts{}, err
 	}
 	_, isAnonymized := metadata["AnonymizedFrom"]
-	return studyFacts{isAnonymized, parseMarks([]byte(metadata[marksMetadata]))[f.marks.hash].Changes}, nil
+	return studyFacts{isAnonymized, f.marks.parse([]byte(metadata[marksMetadata])).Changes}, nil
 }
 
 // findStudies returns the study of each image that Orthanc still has. One call answers for a whole series.
@@ -138,22 +166,9 @@ func (f *follower) findStudies(changes []*change) (map[string]string, error) {
 	return studyOf, nil
 }
 
-// noteDeletions has the studies of deleted images inspected at once, so that a loss is reported before a
-// restart can hide it.
-func (f *follower) noteDeletions(images map[string]bool) {
-	if len(images) == 0 {
-		return
-	}
-	for _, s := range f.queue.studies {
-		if s.has(func(c *change) bool { return c.isDue() && images[c.image] }) {
-			s.inspectAt = time.Now()
-		}
-	}
-}
-
-// nextDue is study.nextDue, except that a retired follower waits for nothing.
+// nextDue is study.nextDue, except that nothing waits once the destination has lost its Forward.
 func (f *follower) nextDue(s *study) (dueAt, arrivedUntil time.Time) {
-	if f.isRetired() {
+	if f.isClosed() && !f.isHandedOver {
 		return s.nextDue(0)
 	}
 	return s.nextDue(f.stableAge)
@@ -191,7 +206,7 @@ func (f *follower) inspectStudies(ctx context.Context) (err error) {
 }
 
 // inspect drops the changes of a study that are marked or whose images were deleted in time, reports the
-// images that were deleted too late, and makes changes due.
+// images that were deleted too late, and orders the changes that are due.
 func (f *follower) inspect(s *study) error {
 	// The mark is read after the images, so that it includes a delivery that a deletion has followed.
 	studyOf, err := f.findStudies(s.changes)
@@ -202,33 +217,81 @@ func (f *follower) inspect(s *study) error {
 	if err != nil {
 		return err
 	}
+	isMarked := func(c *change) bool { return own.Changes.contains(c.seq) }
+	isDeleted := func(c *change) bool { return studyOf[c.image] == "" }
+	f.dispatcher.withdraw(s, func(c *change) bool { return isMarked(c) || isDeleted(c) })
+	f.hasSeenMark = f.hasSeenMark || s.has(isMarked)
+	f.queue.remove(s, func(c *change) bool { return c.order == nil && isMarked(c) })
+
 	becomesDue := f.becomesDue(s)
 	dueAt, arrivedUntil := f.nextDue(s)
-	isDeleted := func(c *change) bool { return studyOf[c.image] == "" }
-	f.dispatcher.dropMarked(s, own)
-	f.queue.remove(s, func(c *change) bool { return isDeleted(c) && !c.isDue() })
-	f.dispatcher.reportLosses(s, s.filter(func(c *change) bool { return isDeleted(c) && c.isReady() }))
+	f.handleDeletions(s, isDeleted)
 	for _, c := range s.changes {
-		if becomesDue && !c.isDue() && !c.arrivedAt.After(arrivedUntil) {
+		if becomesDue && c.isArriving() && !c.arrivedAt.After(arrivedUntil) {
 			c.dueAt = dueAt
 		}
 	}
+	f.dispatcher.orderReady(s)
+
 	s.inspectAt = time.Time{}
 	if since := s.dueSince(); f.isShared && !since.IsZero() {
 		s.inspectAt = time.Now().Add(min(max(time.Since(since)/4, minInspectPause), maxInspectPause))
 	}
+	for _, c := range s.changes {
+		if c.order == nil && !c.missingSince.IsZero() {
+			s.inspectAt = earlier(s.inspectAt, c.missingSince.Add(deletionTimeout))
+		}
+	}
 	return nil
 }
 
-// status describes the queue.
-func (f *follower) status() Status {
-	status := Status{Images: f.queue.size, HasMore: f.log.isBehind}
-	for _, s := range f.queue.studies {
-		for _, c := range s.changes {
-			status.OldestAt = earlier(status.OldestAt, c.arrivedAt)
+// handleDeletions reports the images that were deleted too late, and counts and forgets the others. It
+// decides that only after the event of the deletion, which follows the event that the study is stable.
+func (f *follower) handleDeletions(s *study, isDeleted func(*change) bool) {
+	now := time.Now()
+	f.dispatcher.reportLosses(s, s.filter(func(c *change) bool { return isDeleted(c) && c.order == nil && (c.isDue() || c.isStable) }))
+	deletedEarly := map[string]bool{}
+	for _, c := range s.changes {
+		switch {
+		case !isDeleted(c):
+			c.deletedAt = time.Time{}
+			c.missingSince = time.Time{}
+		case c.order == nil && !c.deletedAt.IsZero():
+			deletedEarly[c.image] = true
+		case c.missingSince.IsZero():
+			c.missingSince = now
 		}
-		nextDueAt, _ := f.nextDue(s)
-		status.DueAt = earlier(status.DueAt, earlier(s.dueSince(), nextDueAt))
 	}
-	return status
+	f.deletedEarly += len(deletedEarly)
+	f.queue.remove(s, func(c *change) bool {
+		hasTimedOut := !c.missingSince.IsZero() && now.Sub(c.missingSince) >= deletionTimeout
+		return c.order == nil && (deletedEarly[c.image] || hasTimedOut)
+	})
+}
+
+// describe adds the images that the engine does not know yet to the snapshot of the follower's destination.
+func (f *follower) describe(to *snapshot) {
+	to.HasMore = to.HasMore || f.log.isBehind
+	to.DeletedImages += f.deletedEarly
+	to.HasForwarded = to.HasForwarded || f.hasSeenMark || f.dispatcher.claims.hasClaimedAny()
+	if f.log.completeAt.Before(to.orderedUntil) {
+		to.orderedUntil = f.log.completeAt
+	}
+	for _, s := range f.queue.studies {
+		dueAt, _ := f.nextDue(s)
+		if dueAt.IsZero() {
+			continue
+		}
+		to.arriving[s.id] = true
+		to.DueAt = earlier(to.DueAt, dueAt)
+		if !dueAt.After(to.orderedUntil) {
+			to.orderedUntil = dueAt.Add(-time.Nanosecond)
+		}
+		for _, c := range s.changes {
+			if c.isArriving() {
+				to.ArrivingImages++
+				to.OldestAt = earlier(to.OldestAt, c.arrivedAt)
+			}
+		}
+	}
 }

@@ -138,7 +138,7 @@ func TestForward_ReadsALongQueueAsThereIsRoom(t *testing.T) {
 		m.followers.queueLimit = pageSize
 		m.Start()
 		s.wait(time.Minute)
-		if status := m.Status()["pacs"]; status.Images != pageSize || !status.HasMore {
+		if status := m.Status()["pacs"]; status.Images < pageSize || status.Images >= pageSize+readSize || !status.HasMore {
 			s.Errorf("the status is %+v", status)
 		}
 		s.setDown("pacs", false)

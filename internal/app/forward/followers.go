@@ -22,6 +22,8 @@ type followerSet struct {
 	all      []*follower
 	isLoaded bool
 	syncedAt time.Time // The database last had the stored positions then.
+
+	handledLabels []string // The offers among these labels have been taken.
 }
 
 func newFollowerSet(cfg Config, wake func()) *followerSet {
@@ -31,23 +33,25 @@ func newFollowerSet(cfg Config, wake func()) *followerSet {
 func (set *followerSet) newFollower(p position) *follower {
 	isShared := set.cfg.Engine.Capabilities().SharedDatabase
 	f := &follower{
-		client:    set.client,
-		server:    p.server(),
-		stableAge: set.cfg.StableAge,
-		isShared:  isShared,
-		log:       newChangeLog(set.client, isShared, p),
-		queue:     newQueue(set.queueLimit),
-		marks:     markStore{client: set.client, hash: p.server().Hash(), process: set.process},
-		savedEnd:  p.KnownEnd,
+		client:       set.client,
+		server:       p.server(),
+		stableAge:    set.cfg.StableAge,
+		isShared:     isShared,
+		isHandedOver: p.IsHandedOver,
+		unread:       newUnreadImages(),
+		stableAt:     map[string]time.Time{},
+		log:          newChangeLog(set.client, isShared, p),
+		queue:        newQueue(set.queueLimit),
+		marks:        newMarkStore(set.client, set.process, p),
+		savedEnd:     p.knownEnd(),
 	}
 	f.dispatcher = &dispatcher{
-		engine:     set.cfg.Engine,
-		server:     f.server,
-		usesLeases: isShared,
-		wake:       set.wake,
-		log:        f.log,
-		queue:      f.queue,
-		marks:      f.marks,
+		engine: set.cfg.Engine,
+		server: f.server,
+		log:    f.log,
+		queue:  f.queue,
+		marks:  f.marks,
+		claims: &claims{marks: f.marks, usesLeases: isShared, wake: set.wake, leasedAt: map[*openOrder]time.Time{}},
 	}
 	return f
 }
@@ -97,16 +101,16 @@ func (set *followerSet) configure(servers []resend.Server, since time.Time) erro
 func (set *followerSet) retire(followers []*follower, servers []resend.Server, boundary int64, stored positions) map[*follower]int64 {
 	ends := map[*follower]int64{}
 	for _, f := range followers {
-		if f.isRetired() || slices.ContainsFunc(servers, func(s resend.Server) bool { return s.Hash() == f.marks.hash }) {
+		if f.isClosed() || slices.ContainsFunc(servers, func(s resend.Server) bool { return s.Hash() == f.marks.hash }) {
 			continue
 		}
 		// If Forward was removed while this Orthanc was down, it does not know when. Other Orthancs on the
 		// database may have stored weeks of images since, which nobody meant to send. If only the Url has
 		// changed, all images were meant to be sent, and the list holds them for a decision.
 		hasNewURL := slices.ContainsFunc(servers, func(s resend.Server) bool { return s.Name == f.server.Name })
-		ends[f] = f.log.knownEnd
+		ends[f] = f.log.knownEnd.seq
 		if set.isLoaded || hasNewURL {
-			ends[f] = max(f.log.knownEnd, boundary)
+			ends[f] = max(f.log.knownEnd.seq, boundary)
 		}
 		p := f.position()
 		delete(stored, p.key())
@@ -119,7 +123,7 @@ func (set *followerSet) retire(followers []*follower, servers []resend.Server, b
 // addMissing returns followers for the servers that have none, and adds their positions.
 func (set *followerSet) addMissing(followers []*follower, servers []resend.Server, boundary int64, stored positions) (added []*follower) {
 	for _, server := range servers {
-		if slices.ContainsFunc(followers, func(f *follower) bool { return !f.isRetired() && f.marks.hash == server.Hash() }) {
+		if slices.ContainsFunc(followers, func(f *follower) bool { return !f.isClosed() && f.marks.hash == server.Hash() }) {
 			continue
 		}
 		p, found := stored[server.Hash()] // An Orthanc with the same identifier may have been reloaded first.
@@ -168,15 +172,45 @@ func (set *followerSet) merge(f *follower, stored positions) error {
 		}
 		old.KnownEnd = seq
 	}
-	if old.KnownEnd < f.savedEnd {
-		f.rewind(old.KnownEnd)
+	if err := set.checkLog(f, old); err != nil {
+		return err
 	}
 	p := f.position()
-	p.Seq = max(p.Seq, old.Seq)
-	p.KnownEnd = max(p.KnownEnd, old.KnownEnd)
-	stored[key] = p
-	if f.isFinished() {
-		delete(stored, key)
+	// An Orthanc with the same identifier may be further, unless it has yet to notice a renumbering.
+	if found && old.renumberedAt().Equal(p.renumberedAt()) {
+		p.Seq = max(p.Seq, old.Seq)
+		if old.KnownEnd > p.KnownEnd {
+			p.KnownEnd = old.KnownEnd
+			p.KnownEndDate = old.KnownEndDate
+		}
+	}
+	// A renumbering can change the end of a follower, and so its key.
+	delete(stored, key)
+	if !f.isFinished() {
+		stored[p.key()] = p
+	}
+	return nil
+}
+
+// checkLog makes a follower read again if the database has gone back in time, or uses Seqs again.
+func (set *followerSet) checkLog(f *follower, stored position) error {
+	switch {
+	case stored.renumberedAt().After(f.position().renumberedAt()): // Its finder has reported it.
+		f.marks.renumbering.Store(stored.Renumbering)
+		f.rewind(logEnd{seq: stored.Renumbering.After})
+	case stored.KnownEnd < f.savedEnd.seq:
+		f.rewind(stored.knownEnd())
+	case !f.log.mayBeRenumbered:
+	case f.log.knownEnd.seq > f.savedEnd.seq: // A failover has come before the latest end could be stored.
+		f.rewind(f.savedEnd)
+	default:
+		found, err := f.log.findRenumbering()
+		if err != nil || found == nil {
+			return err
+		}
+		set.log.Warn("Orthanc's database uses the numbers of old changes again; forwarding continues, but may have skipped images", "server", f.server.Name,
+			"hint", "run orthanc-oauth unsent to see how to check the archive, and how to acknowledge this")
+		f.handleRenumbering(found)
 	}
 	return nil
 }

@@ -24,7 +24,7 @@ func TestReload_SendsExactlyTheImagesThatArriveWhileForwardIsOn(t *testing.T) {
 		s.store("off.1")
 		m.SetServers([]resend.Server{pacs})
 		s.store("again.1")
-		s.wantEvents(2*time.Second, "listed pacs queued.1")
+		s.wantEvents(2*time.Second, "sent pacs queued.1") // Forward is on again before it can be listed.
 		s.wantEvents(time.Hour, "sent pacs again.1")
 
 		m.SetServers(nil)

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"orthanc-oauth/internal/app/resend"
@@ -23,17 +24,20 @@ const (
 	reloadTimeout = 10 * time.Second
 	// stopTimeout bounds the last round. If it is cut short, the next start sends some images again.
 	stopTimeout = 500 * time.Millisecond
+	// handOverTimeout replaces it with a shared database, because this Orthanc may never return.
+	handOverTimeout = 3 * time.Second
 	// warningInterval is the least time between two warnings about failed calls.
 	warningInterval = 10 * time.Minute
-	// maxDeletions bounds the deleted images that wait for the next round.
-	maxDeletions = 100_000
 )
 
 // Engine delivers images. [resend.Engine] implements it and documents the methods.
 type Engine interface {
 	Capabilities() resend.Capabilities
-	IsReadyFor(resend.Server) bool
-	Deliver(resend.Order)
+	SetQueue(resend.Queue)
+	Deliver(resend.Order) (withdraw func() bool)
+	QueueOf(resend.Server) resend.QueueSummary
+	ReportGap(server resend.Server, cause string)
+	LabelsInUse() []string
 }
 
 // Config configures a Forwarder.
@@ -62,18 +66,22 @@ type Forwarder struct {
 	stopped  chan struct{}
 	stopOnce sync.Once
 
+	isHandedOver atomic.Bool // The last round has offered the queue, or had none.
+
 	// These fields belong to the goroutine that runs the rounds.
 	followers *followerSet
 	applied   *assignment
 	warnedAt  time.Time
 
-	mu        sync.Mutex
-	isStarted bool
-	wanted    *assignment
-	deleted   map[string]bool   // Orthanc has deleted these images since the last round.
-	queues    map[string]Status // by the hash of the destination, as of the last round
-	workedAt  time.Time         // The last round without an error ended then.
-	lastErr   error
+	mu            sync.Mutex
+	isStarted     bool
+	wanted        *assignment
+	hasFollowers  bool
+	cannotForward bool                 // See obstacle.
+	events        []event              // Orthanc has sent them since the last round.
+	snapshots     map[string]*snapshot // by the hash of the destination, as of the last round
+	workedAt      time.Time            // The last round without an error ended then.
+	lastErr       error
 }
 
 // New returns a forwarder that does not call Orthanc before Start. It must be called before Orthanc
@@ -89,6 +97,7 @@ func New(cfg Config) *Forwarder {
 		workedAt: time.Now(),
 	}
 	f.followers = newFollowerSet(cfg, f.wake)
+	cfg.Engine.SetQueue(f)
 	return f
 }
 
@@ -117,19 +126,6 @@ func (f *Forwarder) SetServers(servers []resend.Server) {
 	}
 }
 
-// InstanceDeleted handles Orthanc's report that it has deleted an instance. It does not block.
-func (f *Forwarder) InstanceDeleted(id string) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if len(f.queues) == 0 || len(f.deleted) >= maxDeletions { // The loss is then noticed when the image is to be sent.
-		return
-	}
-	if f.deleted == nil {
-		f.deleted = map[string]bool{}
-	}
-	f.deleted[id] = true
-}
-
 // Start begins the work. Orthanc's REST API must be available.
 func (f *Forwarder) Start() {
 	f.mu.Lock()
@@ -139,15 +135,21 @@ func (f *Forwarder) Start() {
 	f.tasks.Go("forwarder", f.run)
 }
 
-// Stop marks what the engine has delivered, releases the leases and stores the positions. It follows the
-// engine's Stop, while Orthanc's REST API is still available.
+// Stop marks what the engine has delivered, releases the leases, stores the positions, and offers the queue
+// to the other Orthancs on the database. It follows the engine's Stop, while Orthanc's REST API is still available.
 func (f *Forwarder) Stop() {
 	f.stopOnce.Do(func() { close(f.stopping) })
 	f.mu.Lock()
-	hasWork := len(f.queues) > 0
+	hasWork := f.hasFollowers
 	f.mu.Unlock()
-	if hasWork {
+	if hasWork && !f.cfg.Engine.Capabilities().SharedDatabase {
 		f.await(f.stopped, stopTimeout)
+	} else if hasWork {
+		f.await(f.stopped, handOverTimeout)
+		if !f.isHandedOver.Load() {
+			f.cfg.Log.Warn("the forwarding queue could not be handed over to the other Orthancs",
+				"hint", "start this Orthanc again with the same DatabaseServerIdentifier, or run orthanc-oauth verify SERVER for each server with Forward")
+		}
 	}
 	f.tasks.Cancel()
 }
@@ -201,21 +203,24 @@ func (f *Forwarder) runRound(ctx context.Context) (err error) {
 	err = errPanicked
 	defer taskgroup.Recover(f.cfg.Log, "forwarder")
 	// Reading on with the old servers would queue images that arrived after Forward was turned off.
-	if err := f.applyAssignment(); err != nil || len(f.followers.all) == 0 {
+	if err := f.applyAssignment(); err != nil || obstacle(f.cfg.Engine.Capabilities()).Text != "" {
 		return err
+	}
+	offerErr := f.followers.takeOffers()
+	if len(f.followers.all) == 0 {
+		f.takeEvents()
+		return offerErr
 	}
 	readErr := f.forEach(ctx, (*follower).readLog)
 	if err := f.followers.syncPositions(); err != nil {
 		return cmp.Or(readErr, err)
 	}
-	deleted := f.takeDeletions()
+	events := f.takeEvents()
 	markErr := f.forEach(ctx, func(fo *follower, _ context.Context) error {
-		fo.noteDeletions(deleted)
+		fo.applyEvents(events)
 		return fo.dispatcher.finishOrders()
 	})
-	inspectErr := f.forEach(ctx, (*follower).inspectStudies)
-	dispatchErr := f.forEach(ctx, func(fo *follower, ctx context.Context) error { return fo.dispatcher.dispatch(ctx, fo.isRetired()) })
-	return cmp.Or(readErr, markErr, inspectErr, dispatchErr)
+	return cmp.Or(readErr, markErr, f.forEach(ctx, (*follower).inspectStudies), offerErr)
 }
 
 // forEach runs one step of each follower, and returns the first error. If a step has used up its time,
@@ -233,17 +238,22 @@ func (f *Forwarder) forEach(ctx context.Context, step func(*follower, context.Co
 	return err
 }
 
-// runLastRound ignores errors, because the next start repeats whatever is left.
+// runLastRound ignores most errors, because the next start repeats whatever is left.
 func (f *Forwarder) runLastRound(ctx context.Context) {
-	if len(f.followers.all) == 0 || f.followers.syncPositions() != nil {
+	if len(f.followers.all) > 0 && f.followers.syncPositions() != nil {
 		return
 	}
 	for _, fo := range f.followers.all {
 		_ = fo.dispatcher.finishOrders()
-		fo.dispatcher.releaseLeases()
+		fo.dispatcher.claims.releaseLeases()
 	}
-	_ = f.forEach(ctx, (*follower).readLog)
+	readErr := f.forEach(ctx, (*follower).readLog)
 	_ = f.followers.syncPositions()
+	var offerErr error
+	if f.cfg.Engine.Capabilities().SharedDatabase {
+		offerErr = f.followers.offerQueues()
+	}
+	f.isHandedOver.Store(readErr == nil && offerErr == nil)
 }
 
 // applyAssignment brings the followers in line with the configured servers.
@@ -264,24 +274,20 @@ func (f *Forwarder) applyAssignment() error {
 		}
 	}
 	f.applied = wanted
-	f.publishQueues()
+	f.publishSnapshots()
 	close(wanted.applied)
 	return nil
 }
 
-func (f *Forwarder) takeDeletions() map[string]bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	deleted := f.deleted
-	f.deleted = nil
-	return deleted
-}
-
 // publish makes the result of a round available to Status.
 func (f *Forwarder) publish(err error) {
-	f.publishQueues()
+	f.publishSnapshots()
 	if err != nil && !f.tasks.Closed() {
-		f.warn(err, "retrying automatically; if this repeats, check Orthanc's database and its free space")
+		hint := "retrying automatically; if this repeats, check Orthanc's database and its free space"
+		if errors.Is(err, errSeqOverflow) {
+			hint = overflowAdvice
+		}
+		f.warn(err, hint)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -289,18 +295,6 @@ func (f *Forwarder) publish(err error) {
 	if err == nil {
 		f.workedAt = time.Now()
 	}
-}
-
-func (f *Forwarder) publishQueues() {
-	queues := map[string]Status{}
-	for _, fo := range f.followers.all {
-		if !fo.isRetired() {
-			queues[fo.marks.hash] = fo.status()
-		}
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.queues = queues
 }
 
 func (f *Forwarder) warn(err error, hint string) {

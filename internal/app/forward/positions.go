@@ -3,6 +3,7 @@ package forward
 import (
 	"encoding/json"
 	"fmt"
+	"time"
 
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/orthanc"
@@ -23,8 +24,24 @@ type position struct {
 	// a change is acted on. A lower value therefore shows that the database has gone back in time, and
 	// from which Seq on it will use the same numbers for other changes.
 	KnownEnd int64 `json:"known_end"`
-	// End is set once the destination has lost its Forward. It is the last change that still counts.
+	// KnownEndDate is logEnd.date.
+	KnownEndDate time.Time `json:"known_end_date,omitzero"`
+	// End is the last change that counts, if the destination has lost its Forward or IsHandedOver is true.
 	End *int64 `json:"end,omitempty"`
+	// IsHandedOver is true for the range of an Orthanc that has stopped.
+	IsHandedOver bool `json:"handed_over,omitempty"`
+	// Renumbering is the latest one.
+	Renumbering *renumbering `json:"renumbering,omitempty"`
+}
+
+func (p position) knownEnd() logEnd { return logEnd{p.KnownEnd, p.KnownEndDate} }
+
+// renumberedAt returns the zero time if there has been no renumbering.
+func (p position) renumberedAt() time.Time {
+	if p.Renumbering == nil {
+		return time.Time{}
+	}
+	return p.Renumbering.At
 }
 
 func (p position) server() resend.Server { return resend.Server{Name: p.Server, URL: p.URL} }

@@ -9,7 +9,7 @@ import (
 const (
 	// maxQuietWait is how long an image waits for a study that is never quiet.
 	maxQuietWait = 10 * time.Minute
-	// maxQueuedImages bounds the memory of one destination to about 30 MB. Further images wait in
+	// maxQueuedImages bounds the memory of one destination to about 50 MB. Further images wait in
 	// Orthanc's log, and are read when there is room.
 	maxQueuedImages = 200_000
 )
@@ -20,24 +20,29 @@ type change struct {
 	seq       int64
 	image     string // Orthanc's id
 	arrivedAt time.Time
-	dueAt     time.Time // It is zero until the study has been quiet.
-	isOrdered bool
+	dueAt     time.Time  // It is zero until the study has been quiet.
+	order     *openOrder // It is nil until the engine has the change.
+
+	isStable     bool      // Orthanc has called the study stable while it had the image.
+	deletedAt    time.Time // This Orthanc has reported the deletion of the image then.
+	missingSince time.Time // An inspection has first missed the image then.
 }
 
 func (c *change) isDue() bool { return !c.dueAt.IsZero() }
 
-// isReady reports whether the change waits only for the archive.
-func (c *change) isReady() bool { return c.isDue() && !c.isOrdered }
+// isReady reports whether the change is to be ordered.
+func (c *change) isReady() bool { return c.isDue() && c.order == nil }
+
+// isArriving reports whether the change is going to become due.
+func (c *change) isArriving() bool { return !c.isDue() && c.order == nil && c.missingSince.IsZero() }
 
 // study holds the queued changes of one study.
 type study struct {
 	id      string
 	changes []*change // They are sorted by their Seq.
 
-	deferrals    int       // The engine has returned this many orders unsettled.
-	blockedUntil time.Time // Another Orthanc has the lease, or a call has failed.
-	inspectAt    time.Time // The due changes are to be compared with the database then. It is zero for never.
-	leasedAt     time.Time // This Orthanc last wrote its lease then. It is zero if it has none.
+	blockedUntil time.Time // A call has failed.
+	inspectAt    time.Time // The changes are to be compared with the database then. It is zero for never.
 }
 
 func (s *study) has(test func(*change) bool) bool { return slices.ContainsFunc(s.changes, test) }
@@ -65,7 +70,7 @@ func (s *study) dueSince() (since time.Time) {
 func (s *study) nextDue(stableAge time.Duration) (dueAt, arrivedUntil time.Time) {
 	var oldest, newest time.Time
 	for _, c := range s.changes {
-		if c.isDue() {
+		if !c.isArriving() {
 			continue
 		}
 		oldest = earlier(oldest, c.arrivedAt)
@@ -124,27 +129,6 @@ func (q *queue) lowestSeq() int64 {
 		lowest = min(lowest, s.changes[0].seq)
 	}
 	return lowest
-}
-
-// nextReady returns the oldest or the newest study that can be sent, or nil. A study whose order has been
-// returned goes last, because it may be the reason why the archive seems to be down.
-func (q *queue) nextReady(newestFirst bool) (best *study) {
-	now := time.Now()
-	goesBefore := func(a, b *study) bool {
-		if a.deferrals != b.deferrals {
-			return a.deferrals < b.deferrals
-		}
-		if newestFirst {
-			return compareAge(a, b) > 0
-		}
-		return compareAge(a, b) < 0
-	}
-	for _, s := range q.studies {
-		if (best == nil || goesBefore(s, best)) && !now.Before(s.blockedUntil) && s.has((*change).isReady) {
-			best = s
-		}
-	}
-	return best
 }
 
 // compareAge orders studies by their first change.

@@ -35,3 +35,13 @@ func (s seqSet) union(more []seqRange) (merged seqSet) {
 	}
 	return merged
 }
+
+// upTo returns the part of the set that is not above a Seq.
+func (s seqSet) upTo(seq int64) (part seqSet) {
+	for _, r := range s {
+		if r.first() <= seq {
+			part = append(part, seqRange{r.first(), min(r.last(), seq)})
+		}
+	}
+	return part
+}

@@ -2,6 +2,7 @@ package forward
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"time"
 
@@ -14,28 +15,90 @@ const failureTimeout = time.Minute
 
 // Status describes forwarding to one server.
 type Status struct {
-	Images  int  // The number of queued images.
-	HasMore bool // Orthanc's log has further changes, which have not been read yet.
+	// Images counts the queued images, including those that are listed only because their archive is down.
+	Images int
+	// ArrivingImages is the part of Images that is not due yet. They belong to ArrivingStudies studies.
+	ArrivingImages, ArrivingStudies int
+	HasMore                         bool // Orthanc's log has further changes, which have not been read yet.
 	// OldestAt is when the oldest queued image arrived, and DueAt when the first one is or was due. Both
 	// are zero if the queue is empty.
 	OldestAt, DueAt time.Time
+
+	// DeletedImages counts the new images since the start that this Orthanc deleted before they were due.
+	DeletedImages int
+	// HasForwarded is true once any image has been due since the start.
+	HasForwarded bool
 
 	// Problem is set if forwarding does not work, or if it works but can skip images.
 	Problem   resend.Limitation
 	IsWorking bool
 }
 
+// snapshot describes the images of one destination that the engine does not know yet. It never changes
+// once it is published.
+type snapshot struct {
+	Status
+	arriving     map[string]bool // by Orthanc's id of the study
+	orderedUntil time.Time
+}
+
+func (f *Forwarder) publishSnapshots() {
+	snapshots := map[string]*snapshot{}
+	for _, fo := range f.followers.all {
+		if snapshots[fo.marks.hash] == nil {
+			snapshots[fo.marks.hash] = &snapshot{arriving: map[string]bool{}, orderedUntil: time.Now()}
+		}
+		fo.describe(snapshots[fo.marks.hash])
+	}
+	cannotForward := obstacle(f.cfg.Engine.Capabilities()).Text != ""
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.snapshots = snapshots
+	f.hasFollowers = len(snapshots) > 0
+	f.cannotForward = cannotForward
+}
+
+// OrderedUntil implements resend.Queue.
+func (f *Forwarder) OrderedUntil(hash string) time.Time {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if known := f.snapshots[hash]; known != nil {
+		return known.orderedUntil
+	}
+	if f.cannotForward { // No image will ever be due.
+		return time.Now()
+	}
+	return time.Time{}
+}
+
+// IsArriving implements resend.Queue.
+func (f *Forwarder) IsArriving(hash, study string) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	known := f.snapshots[hash]
+	return known != nil && known.arriving[study]
+}
+
 // Status returns the state of each server with Forward, by name. It does not call Orthanc.
 func (f *Forwarder) Status() map[string]Status {
 	caps := f.cfg.Engine.Capabilities()
 	f.mu.Lock()
-	defer f.mu.Unlock()
 	problem := cmp.Or(obstacle(caps), f.failureLocked())
-	all := make(map[string]Status, len(f.wanted.servers))
-	for _, server := range f.wanted.servers {
-		status, isKnown := f.queues[server.Hash()]
-		status.IsWorking = problem == resend.Limitation{}
-		status.HasMore = status.HasMore || !isKnown && status.IsWorking
+	servers, snapshots := f.wanted.servers, f.snapshots
+	f.mu.Unlock()
+	all := make(map[string]Status, len(servers))
+	for _, server := range servers {
+		isWorking := problem == resend.Limitation{}
+		status := Status{HasMore: isWorking}
+		if known := snapshots[server.Hash()]; known != nil {
+			status = known.Status
+			status.ArrivingStudies = len(known.arriving)
+		}
+		due := f.cfg.Engine.QueueOf(server)
+		status.Images = status.ArrivingImages + due.Images
+		status.OldestAt = earlier(status.OldestAt, due.OldestAt)
+		status.DueAt = earlier(status.DueAt, due.DueAt)
+		status.IsWorking = isWorking
 		status.Problem = cmp.Or(problem, risk(caps))
 		all[server.Name] = status
 	}
@@ -43,6 +106,9 @@ func (f *Forwarder) Status() map[string]Status {
 }
 
 func (f *Forwarder) failureLocked() resend.Limitation {
+	if errors.Is(f.lastErr, errSeqOverflow) {
+		return resend.Limitation{Text: "new images are not forwarded: " + errSeqOverflow.Error(), Advice: overflowAdvice}
+	}
 	if time.Since(f.workedAt) < failureTimeout {
 		return resend.Limitation{}
 	}

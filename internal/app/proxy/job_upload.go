@@ -9,6 +9,7 @@ import (
 	"io"
 	"mime"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"orthanc-oauth/internal/app/dicomweb"
@@ -36,11 +37,23 @@ type jobUpload struct {
 	finish func(upload.Result)
 	abort  context.CancelCauseFunc
 
+	activity      activityClock
 	scanner       *dicomweb.ImageScanner
 	named         map[string]upload.Outcome // The response names these images, by their UIDs.
 	duplicates    map[string]bool           // The archive has reported these UIDs as already present.
 	tokenRejected bool                      // The token was rejected too late for a replay.
 }
+
+// activityClock remembers when it was last written to.
+type activityClock struct{ unixNano atomic.Int64 }
+
+// Write implements io.Writer.
+func (c *activityClock) Write(p []byte) (int, error) {
+	c.unixNano.Store(time.Now().UnixNano())
+	return len(p), nil
+}
+
+func (c *activityClock) lastAt() time.Time { return time.Unix(0, c.unixNano.Load()) }
 
 // isJobUpload reports whether a request is the upload of one of Orthanc's STOW jobs.
 func (p *Proxy) isJobUpload(r *http.Request) bool {
@@ -58,6 +71,7 @@ func (p *Proxy) beginJobUpload(r *http.Request, t *transfer, abort context.Cance
 	t.job.Policy, t.job.finish = p.cfg.Uploads.BeginUpload(upload.Request{
 		Server: t.server, URL: t.base.String(), RequestID: t.id.String(), Boundary: params["boundary"],
 		First: t.job.scanBody(r), Headers: digestOwnHeaders(r.Header), Batch: r.Header.Get(upload.BatchHeader),
+		ActiveAt: t.job.activity.lastAt,
 	})
 	if t.job.WrongArchive {
 		return invalidRequestProblem(http.StatusConflict, "the server's Url has changed since this resend was queued", "nothing was sent; run orthanc-oauth unsent to see the study and the commands that resend or drop it")
@@ -70,7 +84,7 @@ func (p *Proxy) beginJobUpload(r *http.Request, t *transfer, abort context.Cance
 func (j *jobUpload) scanBody(r *http.Request) (first dicomweb.Image) {
 	const step = 8 << 10
 	var head bytes.Buffer
-	scanned := io.TeeReader(r.Body, j.scanner)
+	scanned := io.TeeReader(r.Body, io.MultiWriter(&j.activity, j.scanner))
 	r.Body = struct {
 		io.Reader
 		io.Closer

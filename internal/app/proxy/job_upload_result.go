@@ -130,6 +130,8 @@ func (t *transfer) describeFailedUpload(f *problem.Problem, refused bool) upload
 		Failed:        true,
 		Others:        t.outcomeOfUnnamed(refused),
 		Cause:         f.Reason(),
+		Advice:        f.AdviceLine(),
+		TimedOut:      f.Code == problem.CodeTimeout && t.bytesSent.Load() > 0 || t.remoteStatus == http.StatusGatewayTimeout,
 		Unavailable:   !f.StudySpecific && !isInternalError,
 		TokenRejected: t.job.tokenRejected,
 		TooLarge:      t.remoteStatus == http.StatusRequestEntityTooLarge,

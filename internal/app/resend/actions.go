@@ -35,12 +35,18 @@ type Selected struct {
 	LeftHeld int
 	// JobsBeingRead counts the failed jobs to which a Resend will apply as soon as they are read.
 	JobsBeingRead int
+	// Queued counts the due images of Forward that are not listed, and for which a Resend waits too.
+	Queued int
+	// LeftQueued counts the listed studies of Forward that Drop has matched but kept.
+	LeftQueued int
 }
 
 // The errors of Resend, Drop and Acknowledge.
 var (
 	ErrNoMatch  = errors.New("no unsent study matches")
 	ErrStopping = errors.New("orthanc is stopping")
+	// ErrOnlyQueued is the kind of ErrNoMatch for a study that Forward is going to send.
+	ErrOnlyQueued = fmt.Errorf("%w: the study is only queued by Forward, and will be sent automatically", ErrNoMatch)
 )
 
 // LimitationError is returned by Resend if this Orthanc cannot record what is to be resent.
@@ -58,9 +64,14 @@ const actionTimeout = 2 * time.Second
 // names a study, a job or StateHeld. They then go to the server as it is configured now, without
 // any headers of their original job. If a study or a job is named and has nothing to send, the
 // error is ErrNoMatch.
+//
+// A study that is named goes before all others. Otherwise the studies of Forward that were never tried
+// keep their schedule, whose pause ends, and the Progress includes them.
 func (e *Engine) Resend(ctx context.Context, selection Selection) (Selected, error) {
+	requestedAt := time.Now()
 	e.awaitRefresh(ctx)
-	selected, err := e.sender.beginRequest(selection)
+	e.awaitQueue(ctx, selection, requestedAt)
+	selected, err := e.sender.beginRequest(selection, requestedAt)
 	switch caps := e.Capabilities(); {
 	case err != nil:
 		return selected, err
@@ -75,13 +86,32 @@ func (e *Engine) Resend(ctx context.Context, selection Selection) (Selected, err
 	case selected.LeftHeld > 0 && selection.includesHeld():
 		return selected, fmt.Errorf("%w: the study's server is no longer configured", ErrNoMatch)
 	case selection.Study != "" || selection.Job != "":
-		return selected, ErrNoMatch
+		return selected, e.explainNoMatch(selection)
 	}
 	return selected, nil
 }
 
+// awaitQueue gives package forward a moment to order the images that were due at a time.
+func (e *Engine) awaitQueue(ctx context.Context, selection Selection, dueUntil time.Time) {
+	isOrdered := func() bool {
+		return !slices.ContainsFunc(e.selectForwardsLocked(selection), func(hash string) bool { return !e.isOrderedLocked(hash, dueUntil) })
+	}
+	var isKnown bool
+	if e.withLock(func() { isKnown = isOrdered() }); !isKnown && selection.Study == "" {
+		e.worker.awaitRounds(ctx, refreshTimeout, isOrdered)
+	}
+}
+
+func (e *Engine) explainNoMatch(selection Selection) error {
+	if e.isOnlyQueued(selection) {
+		return ErrOnlyQueued
+	}
+	return ErrNoMatch
+}
+
 // Drop takes the selected waiting and held instances out of the backlog, and cancels the jobs that
-// are resending them. It does not delete anything from Orthanc.
+// are resending them. It does not delete anything from Orthanc. A study that waits only for the archive
+// of a server with Forward must be named, because scripts that clear a server do not expect such studies.
 func (e *Engine) Drop(ctx context.Context, selection Selection) (Selected, error) {
 	selected := e.removeSelection(ctx, selection, func(g *group) bool { return g.hold != holdLost })
 	e.sender.cancelUnneededJobs(true)
@@ -113,6 +143,14 @@ func (e *Engine) removeSelection(ctx context.Context, selection Selection, appli
 		if !applies(g) || len(items) == 0 && selection.Job != "" {
 			continue
 		}
+		if e.isQueuedLocked(g) && selection.Study == "" {
+			count.LeftQueued++
+			continue
+		}
+		if g.hold != holdLost && selection.Study != "" { // The rest of the study may not be listed yet.
+			e.orders.dropStudy(studyKey{g.hash, g.study})
+			e.awaited.failLocked(studyKey{g.hash, g.study})
+		}
 		count.add(g, len(items))
 		g.UnknownJobs = 0
 		for _, it := range items {
@@ -123,12 +161,16 @@ func (e *Engine) removeSelection(ctx context.Context, selection Selection, appli
 	return count.Selected
 }
 
-// finishRemoval gives the worker a moment to remove the labels, so that other Orthancs agree.
+// finishRemoval gives the worker a moment to remove the labels, so that other Orthancs agree. It also
+// stores the journal, so that a crash does not bring the studies back.
 func (e *Engine) finishRemoval(ctx context.Context, selection Selection, selected Selected) error {
 	if selected.Studies == 0 && (selection.Study != "" || selection.Job != "") {
-		return ErrNoMatch
+		return e.explainNoMatch(selection)
 	}
 	e.worker.awaitRounds(ctx, actionTimeout, func() bool { return len(e.backlog.writes) == 0 })
+	e.runFor(actionTimeout, "store a removal", func(context.Context) {
+		_ = e.flushJournal() // After a failure, writeJournal tries again and warns.
+	})
 	return nil
 }
 
@@ -191,8 +233,9 @@ func (c *selectionCounter) add(g *group, instances int) {
 func (e *Engine) Progress() Progress {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	progress := e.sender.progress
+	progress := e.progress
 	progress.Remaining = e.sender.remainingLocked()
+	e.awaited.describeLocked(&progress)
 	for _, request := range e.sender.openRequests {
 		// An open request that waits for nothing has yet to be repeated, and may then add instances.
 		progress.JobsBeingRead = max(progress.JobsBeingRead, e.sender.countBeingReadLocked(request.jobs), 1)

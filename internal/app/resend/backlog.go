@@ -6,7 +6,11 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/resend/journal"
+	"orthanc-oauth/internal/app/resend/schedule"
 )
+
+// retryDelay is the time from a failure to the automatic resend.
+const retryDelay = schedule.RetryDelay
 
 // Hold is the reason why instances are not sent automatically.
 type Hold string
@@ -60,6 +64,8 @@ type groupDetails struct {
 	NextAttemptAt time.Time   `json:"next_attempt_at,omitzero"`
 	// UnknownJobs counts the jobs of a lost group whose instances are not known.
 	UnknownJobs int `json:"unknown_jobs,omitempty"`
+	// Queued is nil unless the group has its place in the queue of Forward. Since is then when it was due.
+	Queued *queuePlace `json:"queued,omitempty"`
 }
 
 // group holds the unsent instances of one study that have the same destination and state.
@@ -72,7 +78,8 @@ type group struct {
 	// journal. Other groups are known only from their labels.
 	owned         bool
 	batches       int       // The number of open resend jobs.
-	queued        bool      // The group is in sender.requested.
+	isRequested   bool      // The group is in sender.requested.
+	isUrgent      bool      // An operator has asked for this study by name, and it is still requested.
 	blockedUntil  time.Time // Another Orthanc has the lease until then.
 	detailsQueued bool      // A write of the study's metadata is in backlog.writes.
 }
@@ -92,6 +99,7 @@ type item struct {
 	itemDetails
 	instance string
 	group    *group
+	serial   int // It keeps the images of a series together in a batch, which makes their lookup cheap.
 
 	sending sendState
 	sentAt  time.Time
@@ -123,6 +131,10 @@ type backlog struct {
 
 	groups     map[groupKey]*group
 	byInstance map[string][]*item
+	lastSerial int
+	// waitingCounts has the number of waiting items, by the hash of the destination. Only tests change waitingLimit.
+	waitingCounts map[string]int
+	waitingLimit  int
 	// staleLabels belong to removed items, but are still in the database. A refresh ignores them,
 	// because it would otherwise import those items again.
 	staleLabels map[labelRef]bool
@@ -132,7 +144,14 @@ type backlog struct {
 }
 
 func newBacklog(j *journal.Journal) *backlog {
-	return &backlog{journal: j, groups: map[groupKey]*group{}, byInstance: map[string][]*item{}, staleLabels: map[labelRef]bool{}}
+	return &backlog{
+		journal:       j,
+		groups:        map[groupKey]*group{},
+		byInstance:    map[string][]*item{},
+		waitingCounts: map[string]int{},
+		waitingLimit:  maxWaitingImages,
+		staleLabels:   map[labelRef]bool{},
+	}
 }
 
 // ensureGroup returns a group, and creates it if necessary. The caller must not leave it empty.
@@ -196,7 +215,11 @@ func (b *backlog) queueDetails(g *group) {
 func (b *backlog) add(g *group, instance string, details itemDetails) *item {
 	it := g.items[instance]
 	if it == nil {
-		it = &item{instance: instance, group: g}
+		b.lastSerial++
+		it = &item{instance: instance, group: g, serial: b.lastSerial}
+		if g.hold == notHeld {
+			b.waitingCounts[g.hash]++
+		}
 		g.items[instance] = it
 		b.byInstance[instance] = append(b.byInstance[instance], it)
 	}
@@ -232,6 +255,9 @@ func (b *backlog) remove(it *item) {
 // forget deletes an item from this Orthanc's backlog, and leaves the labels in the database alone.
 func (b *backlog) forget(it *item) {
 	g := it.group
+	if g.hold == notHeld && b.contains(it) {
+		b.waitingCounts[g.hash]--
+	}
 	delete(g.items, it.instance)
 	b.byInstance[it.instance] = slices.DeleteFunc(b.byInstance[it.instance], func(other *item) bool { return other == it })
 	if len(b.byInstance[it.instance]) == 0 {

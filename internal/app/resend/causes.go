@@ -5,16 +5,17 @@ const (
 	// The command line of version 1.2.0 and older recognizes this cause by its sentence.
 	causeUnreadable = "the job failed because Orthanc could not read the archive's response"
 
-	causeNoUpload   = "the job failed before it reached the archive"
-	causeStopped    = "Orthanc stopped before the job had finished"
-	causePaused     = "the job was paused when Orthanc stopped"
-	causeVanished   = "the job ended without a result, probably because it was cancelled"
-	causeCancelled  = "a job that was resending this study was cancelled"
-	causeOwnHeaders = "the job may have had its own HttpHeaders, which a resend would omit"
-	causeDeleted    = "the images were deleted, modified or recycled in Orthanc before the archive confirmed them"
-	causeSkipped    = "Orthanc reported success, but the archive has not confirmed these images; Orthanc skips images when a job is resubmitted or resumed"
-	causeSharedUID  = "several images in Orthanc have the same SOP Instance UID, and the archive keeps only one of them; the others need new UIDs"
-	causeFailover   = "Orthanc's database went back to an earlier state, as it does after a failover or a restore; the images may have been delivered or dropped in the time that was lost"
+	causeUnconfirmed = "the archive has not confirmed the images"
+	causeNoUpload    = "the job failed before it reached the archive"
+	causeStopped     = "Orthanc stopped before the job had finished"
+	causePaused      = "the job was paused when Orthanc stopped"
+	causeVanished    = "the job ended without a result, probably because it was cancelled"
+	causeCancelled   = "a job that was resending this study was cancelled"
+	causeOwnHeaders  = "the job may have had its own HttpHeaders, which a resend would omit"
+	causeDeleted     = "the images were deleted, modified or recycled in Orthanc before the archive confirmed them"
+	causeSkipped     = "Orthanc reported success, but the archive has not confirmed these images; Orthanc skips images when a job is resubmitted or resumed"
+	causeSharedUID   = "several images in Orthanc have the same SOP Instance UID, and the archive keeps only one of them; the others need new UIDs"
+	causeFailover    = "Orthanc's database went back to an earlier state, as it does after a failover or a restore; the images may have been delivered or dropped in the time that was lost"
 
 	causeForwardTurnedOff = "the images were still queued when Forward was turned off, or the server got another Url or name"
 	causeLostInFailover   = "the images disappeared when Orthanc's database went back to an earlier state, and the archive had not confirmed them"
@@ -28,6 +29,8 @@ func (s *settlement) cause() string {
 	switch failure := s.evidence.failure(); {
 	case s.job.order != nil && s.job.order.cause != "":
 		return s.job.order.cause
+	case s.job.order != nil && s.job.order.ListOnly:
+		return causeUnconfirmed
 	case s.job.end == endVanished:
 		return causeVanished
 	case s.job.end == endPaused:

@@ -44,7 +44,7 @@ func (d *discovery) noteUpload() {
 func (t *jobTracker) awaitDiscovery(hash string) {
 	var searched chan struct{}
 	t.withLock(func() {
-		if t.caps.TracksFailedJobs && !t.stopping && time.Since(t.archiveLocked(hash).failedAt) < cautiousPeriod {
+		if t.caps.TracksFailedJobs && !t.stopping && time.Since(t.archiveLocked(hash).schedule.FailedAt()) < cautiousPeriod {
 			t.discovery.noteUpload()
 			searched, t.discovery.awaited = t.discovery.nextSearch, true
 		}

@@ -15,6 +15,9 @@
 // operator drops or acknowledges them (actions.go), or when another Orthanc has removed their label
 // (labels_verify.go).
 //
+// Package forward hands over each due study as an order. One schedule for each archive decides whether an
+// order or a waiting group is sent next. While the archive is down, the orders enter the backlog too.
+//
 // Whether a waiting instance is being sent again is recorded in one place, its sendState (send_state.go).
 //
 // The backlog lives in memory and is stored twice in Orthanc's database. The journal is private to
@@ -31,11 +34,15 @@
 //	labelSync      keeps the backlog and the labels in agreement
 //	studyMetadata  holds the leases
 //	sender         submits resend jobs
-//	orderRunner    submits the jobs of package forward, whose images are not in the backlog (orders.go)
+//	orderQueue     holds the due images of package forward, which are not in the backlog (orders.go)
+//	orderRunner    submits the jobs of those orders, or lists their images while the archive is down
+//	dispatcher     starts the orders and resends that package schedule chooses
+//	queueWait      counts the queue of Forward in the progress of a resend
 //	restorer       reads what earlier processes have stored, with the help of legacyList
 //	lossHandover   passes lost studies on at a stop
+//	studyLabeller  copies the labels of instances to their studies
 //
-// Three goroutines run them. The jobTracker has its own, because Orthanc forgets a job soon after
-// it ends. The worker makes all calls that can be slow. The third writes the journal. No goroutine
-// holds state.mu while it calls Orthanc.
+// Four goroutines run them. The jobTracker has its own, because Orthanc forgets a job soon after it ends.
+// The worker makes the calls that can be slow. The third writes the journal, and the fourth is the
+// studyLabeller's. No goroutine holds state.mu while it calls Orthanc.
 package resend

@@ -41,18 +41,20 @@ type Config struct {
 // sends them again. Its methods are safe for concurrent use.
 type Engine struct {
 	*state
-	uploads  *uploadLog
-	jobs     *jobTable
-	tracker  *jobTracker
-	orders   *orderQueue
-	runner   *orderRunner
-	settler  *settler
-	labels   *labelSync
-	sender   *sender
-	restorer *restorer
-	legacy   *legacyList
-	handover *lossHandover
-	worker   *worker
+	uploads    *uploadLog
+	jobs       *jobTable
+	tracker    *jobTracker
+	orders     *orderQueue
+	runner     *orderRunner
+	dispatcher *dispatcher
+	awaited    *queueWait
+	settler    *settler
+	labels     *labelSync
+	sender     *sender
+	restorer   *restorer
+	legacy     *legacyList
+	handover   *lossHandover
+	worker     *worker
 }
 
 // New returns an engine that does not call Orthanc before Start. Each part uses only the parts that
@@ -60,19 +62,21 @@ type Engine struct {
 func New(cfg Config) *Engine {
 	s := newState(cfg)
 	e := &Engine{state: s}
-	metadata := &studyMetadata{state: s}
+	metadata := newStudyMetadata(s)
 	e.worker = newWorker(s)
 	e.legacy = &legacyList{state: s}
-	e.handover = &lossHandover{state: s}
+	e.handover = newLossHandover(s)
 	e.uploads = newUploadLog(s)
 	e.jobs = newJobTable(s, e.uploads)
 	e.tracker = newJobTracker(s, e.jobs, e.uploads)
 	e.restorer = newRestorer(s, e.jobs, e.legacy)
 	e.labels = newLabelSync(s, e.jobs, metadata, e.handover)
-	e.orders = &orderQueue{}
-	e.sender = newSender(s, e.jobs, e.tracker, e.labels, metadata, e.orders)
-	e.settler = &settler{state: s, jobs: e.jobs, uploads: e.uploads, labels: e.labels, sender: e.sender}
-	e.runner = &orderRunner{state: s, orders: e.orders, jobs: e.jobs, sender: e.sender, settler: e.settler}
+	e.orders = newOrderQueue()
+	e.awaited = &queueWait{state: s, orders: e.orders, labels: e.labels, requests: map[string]*queueRequest{}}
+	e.sender = newSender(s, e.jobs, e.tracker, e.labels, metadata, e.orders, e.awaited)
+	e.settler = &settler{state: s, jobs: e.jobs, uploads: e.uploads, labels: e.labels, sender: e.sender, orders: e.orders}
+	e.runner = &orderRunner{state: s, orders: e.orders, jobs: e.jobs, settler: e.settler}
+	e.dispatcher = &dispatcher{state: s, orders: e.orders, jobs: e.jobs, sender: e.sender, runner: e.runner}
 	return e
 }
 
@@ -108,12 +112,14 @@ func (e *Engine) workerSteps() []*workerStep {
 		{activity: "read the labels of unsent images", run: e.labels.refresh},
 		{activity: "list the unsent images of other Orthancs", run: e.labels.importLabels},
 		{activity: "look up unsent images", run: e.labels.verifySuspects},
-		{activity: "start forwarding jobs", run: e.runner.submitInTurn},
-		{activity: "start resend jobs", run: e.sender.submitBatches},
-		{activity: "start further forwarding jobs", run: e.runner.submitRest},
-		{activity: "renew its leases", run: e.sender.renewLeases, interval: leaseDuration / 3},
+		{activity: "start resend jobs", run: e.sender.submitRequested},
+		{activity: "start automatic jobs", run: e.dispatcher.startJobs},
+		{activity: "list queued images", run: e.runner.listOrders},
+		{activity: "renew its leases", run: e.sender.renewLeases, interval: orthanc.LeaseRenewal},
 		{activity: "write the labels of unsent images", run: e.labels.applySharedWrites},
 		{activity: "store the results of forwarding jobs", run: e.runner.finishOrders},
+		{activity: "follow a resend", run: e.awaited.review, interval: roundInterval / 2},
+		{activity: "count queued images", run: e.sampleTrends, interval: trendInterval},
 		{activity: "forget old uploads", run: e.jobs.pruneUploads, interval: time.Minute},
 	}
 }

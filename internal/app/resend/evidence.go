@@ -127,7 +127,7 @@ func (v *evidence) only() *jobUploads {
 // that failure is late. The job was not cancelled in the queue, because it has made an upload.
 func (v *evidence) showsFailure(j *job) bool {
 	uploads := v.only()
-	return uploads != nil && uploads.active == 0 && uploads.lastFailed && !j.Paused && !j.CancelRequested
+	return uploads != nil && uploads.active == 0 && uploads.lastFailed && !j.Paused && !j.CancelRequested && !j.Cancelled
 }
 
 // failure returns the failure of one of the candidates, or nil.

@@ -40,6 +40,8 @@ type fakeDatabase struct {
 	studyLabels map[studyLabel]bool
 	properties  map[string]map[int]string // by DatabaseServerIdentifier
 	serial      int
+	changes     []fakeChange
+	lastSeq     int64
 
 	writes, writtenBytes int // They do not include the labels of studies.
 	studyLabelWrites     int
@@ -90,10 +92,7 @@ func (d *fakeDatabase) serveInstance(method, id, label string) (any, error) {
 	case instance == nil:
 		return nil, orthanc.ErrNotFound
 	case method == http.MethodGet:
-		return map[string]any{
-			"FileUuid": instance.file, "ParentSeries": studyOf(id), "Labels": slices.Collect(maps.Keys(instance.labels)),
-			"MainDicomTags": map[string]string{"SOPInstanceUID": uidOf(id)},
-		}, nil
+		return d.describeInstance(id), nil
 	case method == http.MethodPut:
 		instance.labels[label] = true
 	default:
@@ -101,6 +100,14 @@ func (d *fakeDatabase) serveInstance(method, id, label string) (any, error) {
 	}
 	d.countWrite(len(label))
 	return nil, nil
+}
+
+func (d *fakeDatabase) describeInstance(id string) map[string]any {
+	instance := d.instances[id]
+	return map[string]any{
+		"ID": id, "FileUuid": instance.file, "ParentSeries": studyOf(id), "Labels": slices.Collect(maps.Keys(instance.labels)),
+		"MainDicomTags": map[string]string{"SOPInstanceUID": uidOf(id)},
+	}
 }
 
 // serveStudy responds with the study's labels.
@@ -200,8 +207,11 @@ type orthancOptions struct {
 	readOnly    bool
 	identifier  string
 	host        string
-	historySize int // 0 means 10, and -1 means none
-	workers     int // 0 means 2
+	historySize int  // 0 means 10, and -1 means none
+	workers     int  // 0 means 2
+	slowWrites  bool // Writes take as long as they can on a busy disk.
+	// If server is not nil, it replaces the usual ones, and the Orthanc has the real package forward.
+	server *Server
 }
 
 type fakeJob struct {
@@ -209,6 +219,7 @@ type fakeJob struct {
 	instances, studies []string
 	headers            map[string]string
 	state              orthanc.JobState
+	priority           int
 	cancelled, paused  bool
 	reported           bool // The content is visible.
 	position           int  // Instances before it have been read, and are skipped by the next run.
@@ -235,6 +246,7 @@ type fakeOrthanc struct {
 	holdsEvents     bool
 	unreadableFiles map[string]bool // A job that comes to one of these instances fails without an upload.
 	unsendable      string          // No job can be submitted for this instance.
+	beforeSubmit    func()          // It runs before Orthanc accepts a job of the engine.
 	onSubmit        func()          // It runs before the response to a submitted job.
 	panicsAt        string          // A request for this URI panics.
 	newestFirst     bool            // The newest queued job starts first. Orthanc keeps no order within one priority.
@@ -253,6 +265,9 @@ func (o *fakeOrthanc) GlobalProperty(id int) (string, error) {
 }
 
 func (o *fakeOrthanc) SetGlobalProperty(id int, text string) error {
+	if o.slowWrites && id == legacyProperty { // It is the last write of a stop, and no lock is held meanwhile.
+		time.Sleep(400 * time.Millisecond)
+	}
 	o.db.mu.Lock()
 	defer o.db.mu.Unlock()
 	if o.db.down || o.killed || o.readOnly || o.db.writes+1 == o.killAtWrite || o.db.abortsNextWrite() {
@@ -269,6 +284,7 @@ func (o *fakeOrthanc) SetGlobalProperty(id int, text string) error {
 func (o *fakeOrthanc) Do(request orthanc.Request) (orthanc.Response, error) {
 	defer o.delayResponse(request.URI)
 	path := append(strings.Split(request.URI, "/")[1:], "", "", "")
+	o.delayRequest(request)
 	o.db.mu.Lock()
 	onSubmit := o.onSubmit
 	if onSubmit != nil && path[0] == "dicom-web" {
@@ -294,6 +310,19 @@ func (o *fakeOrthanc) Do(request orthanc.Request) (orthanc.Response, error) {
 	return orthanc.Response{Body: encodeJSON(result)}, err
 }
 
+func (o *fakeOrthanc) delayRequest(request orthanc.Request) {
+	o.db.mu.Lock()
+	beforeSubmit := o.beforeSubmit
+	o.db.mu.Unlock()
+	if beforeSubmit != nil && request.OfPlugin {
+		beforeSubmit()
+		time.Sleep(time.Millisecond)
+	}
+	if o.slowWrites && (request.Method == http.MethodPut || strings.HasPrefix(request.URI, "/instances/")) {
+		time.Sleep(10 * time.Millisecond)
+	}
+}
+
 func (o *fakeOrthanc) delayResponse(uri string) {
 	var delay time.Duration
 	o.db.mu.Lock()
@@ -307,6 +336,9 @@ func (o *fakeOrthanc) delayResponse(uri string) {
 }
 
 func (o *fakeOrthanc) serveLocked(request orthanc.Request, path []string) (any, error) {
+	if query, isLog := strings.CutPrefix(path[0], "changes?"); isLog {
+		return o.db.serveChanges(query), nil
+	}
 	switch path[0] {
 	case "system":
 		plugin := map[bool]any{true: "postgresql"}[o.shared]
@@ -314,12 +346,18 @@ func (o *fakeOrthanc) serveLocked(request orthanc.Request, path []string) (any, 
 	case "plugins":
 		return map[string]string{"Version": cmp.Or(o.dicomWeb, "1.24")}, nil
 	case "instances":
+		if path[2] == "series" && o.db.instances[path[1]] != nil {
+			return o.db.serveSeries(studyOf(path[1]), "")
+		}
 		return o.db.serveInstance(request.Method, path[1], path[3])
 	case "series":
-		return map[string]string{"ParentStudy": path[1]}, nil
+		return o.db.serveSeries(path[1], path[2])
 	case "studies":
+		if path[2] == "metadata?expand" {
+			return o.db.serveAllMetadata(path[1]), nil
+		}
 		return o.db.serveStudy(request.Method, path[1], path[3])
-	case carriersURI[1:]:
+	case orthanc.CarriersURI[1:]:
 		var studies []string
 		for _, id := range slices.Sorted(maps.Keys(o.db.instances)) {
 			studies = append(studies, studyOf(id))
@@ -333,13 +371,17 @@ func (o *fakeOrthanc) serveLocked(request orthanc.Request, path []string) (any, 
 	var body struct {
 		Resources   []string
 		HTTPHeaders map[string]string
+		Priority    int
 	}
 	_ = json.Unmarshal(request.Body, &body)
-	if slices.Contains(body.Resources, o.unsendable) {
+	if slices.ContainsFunc(body.Resources, func(id string) bool { return id == o.unsendable || o.db.instances[id] == nil }) {
 		return nil, errors.New("the instance cannot be read")
 	}
 	o.submitted++
-	return map[string]string{"ID": o.submitLocked(path[2], body.HTTPHeaders, body.Resources).id}, nil
+	j := o.submitLocked(path[2], body.HTTPHeaders, body.Resources)
+	j.priority = body.Priority
+	slices.SortStableFunc(o.queue, func(a, b *fakeJob) int { return b.priority - a.priority })
+	return map[string]string{"ID": j.id}, nil
 }
 
 func (o *fakeOrthanc) serveJobsLocked(id, action string) (any, error) {
@@ -504,8 +546,10 @@ type fakeArchive struct {
 	unreadable bool                                    // Orthanc cannot read the responses.
 	hang       map[string]chan struct{}                // by study; "" stands for all
 	respond    func(instances []string) *upload.Result // If it returns nil, all instances are stored.
-	stored     []string                                // Each has the form "URL INSTANCE".
-	policies   []upload.Policy                         // There is one for each upload.
+	// delayedFailure returns nil for a study that the archive accepts.
+	delayedFailure func(study string) (failure *upload.Result, after time.Duration)
+	stored         []string        // Each has the form "URL INSTANCE".
+	policies       []upload.Policy // There is one for each upload.
 }
 
 func (a *fakeArchive) isUnreadable() bool {
@@ -547,10 +591,22 @@ func (a *fakeArchive) store(url string, instances []string, policy upload.Policy
 	a.mu.Lock()
 	a.policies = append(a.policies, policy)
 	gate := cmp.Or(a.hang[""], a.hang[studyOf(instances[0])])
+	var failure *upload.Result
+	var delay time.Duration
+	if a.delayedFailure != nil && !a.down {
+		failure, delay = a.delayedFailure(studyOf(instances[0]))
+	}
 	a.mu.Unlock()
 	if gate != nil {
 		select {
 		case <-gate:
+		case <-cut:
+		}
+	}
+	if failure != nil {
+		select {
+		case <-time.After(delay):
+			return *failure
 		case <-cut:
 		}
 	}

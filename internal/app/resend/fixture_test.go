@@ -56,8 +56,9 @@ func withOrthanc(t *testing.T, options orthancOptions, test func(*member)) {
 // member is a running Orthanc with its engine.
 type member struct {
 	*site
-	orthanc *fakeOrthanc
-	engine  *Engine
+	orthanc   *fakeOrthanc
+	engine    *Engine
+	forwarder Forwarder // It is nil unless orthancOptions.server is set.
 
 	mu       sync.Mutex
 	log      strings.Builder
@@ -79,7 +80,13 @@ func (s *site) start(options orthancOptions) *member {
 		},
 	})
 	o.engine = m.engine
-	m.configure(Server{Name: "pacs", URL: pacsURL, Aliases: []string{"alias"}}, Server{Name: "other", URL: otherURL})
+	if options.server == nil {
+		m.configure(Server{Name: "pacs", URL: pacsURL, Aliases: []string{"alias"}}, Server{Name: "other", URL: otherURL})
+	} else {
+		m.forwarder = NewForwarder(o, m.engine, m.engine.log, stableAge)
+		m.configure(*options.server)
+		m.forwarder.Start()
+	}
 	m.engine.Start()
 	s.Cleanup(m.kill)
 	s.wait(time.Second)
@@ -100,6 +107,13 @@ func (m *member) logged(text string) int {
 }
 
 func (m *member) configure(servers ...Server) {
+	m.configureEngine(servers...)
+	if m.forwarder != nil {
+		m.forwarder.SetServers(servers)
+	}
+}
+
+func (m *member) configureEngine(servers ...Server) {
 	m.locked(func() {
 		m.orthanc.urls = map[string]string{}
 		for _, server := range servers {
@@ -117,6 +131,9 @@ func (m *member) kill() {
 		}
 	})
 	_ = m.engine.Close(context.Background())
+	if m.forwarder != nil {
+		m.forwarder.Kill()
+	}
 }
 
 func (o *fakeOrthanc) cutLocked() {
@@ -135,6 +152,9 @@ func (m *member) stop() {
 	m.engine.Drain(ctx)
 	m.locked(m.orthanc.cutLocked)
 	m.engine.Stop()
+	if m.forwarder != nil {
+		m.forwarder.Stop()
+	}
 	m.kill()
 }
 
@@ -164,6 +184,10 @@ func (s *site) store(names ...string) {
 			if !strings.Contains(id, ".") {
 				id += ".1"
 			}
+			if s.db.instances[id] != nil {
+				s.db.eraseChanges(id)
+			}
+			s.db.logNewInstance(id)
 			s.db.instances[id] = &fakeInstance{file: s.db.nextID("file-"), labels: map[string]bool{}, receivedAt: time.Now()}
 		}
 	})
@@ -180,7 +204,11 @@ func (m *member) delete(resource string) {
 	m.locked(func() {
 		for _, id := range m.db.expandLocked(resource) {
 			delete(m.db.instances, id)
+			m.db.eraseChanges(id)
 			m.engine.InstanceDeleted(id)
+			if m.forwarder != nil {
+				m.forwarder.InstanceDeleted(id)
+			}
 		}
 		maps.DeleteFunc(m.db.metadata, func(uri, _ string) bool { return strings.HasPrefix(uri, "/studies/"+resource+"/") })
 		maps.DeleteFunc(m.db.studyLabels, func(ref studyLabel, _ bool) bool { return ref.study == resource })

@@ -58,6 +58,15 @@ func (t *jobTable) indexDeliveriesLocked(j *job) {
 	}
 }
 
+func (t *jobTable) unindexDeliveriesLocked(j *job) {
+	for _, instance := range j.Instances {
+		key := delivery{j.To.Hash, instance}
+		if t.deliveries[key] = slices.DeleteFunc(t.deliveries[key], func(other *job) bool { return other == j }); len(t.deliveries[key]) == 0 {
+			delete(t.deliveries, key)
+		}
+	}
+}
+
 // identifyLocked sets the destination and the instances of an open job.
 func (t *jobTable) identifyLocked(j *job, to destination, instances, studies []string) {
 	seen := make(map[string]bool, len(instances))
@@ -80,7 +89,8 @@ func (t *jobTable) attachLocked(own *submission, id string, to destination, inst
 		j = &job{id: id, jobDetails: jobDetails{SubmittedAt: own.createdAt}}
 		t.registerLocked(j)
 	}
-	if !j.isIdentified() {
+	if j.To != to { // The tracker knows only the server's name, whose Url may just have changed.
+		t.unindexDeliveriesLocked(j)
 		t.identifyLocked(j, to, instances, nil)
 	}
 	own.job = j
@@ -135,12 +145,7 @@ func (t *jobTable) unregisterLocked(j *job) {
 // releaseLocked removes the traces of a job whose result is in the backlog.
 func (t *jobTable) releaseLocked(j *job) {
 	t.setFailingLocked(j, false)
-	for _, instance := range j.Instances {
-		key := delivery{j.To.Hash, instance}
-		if t.deliveries[key] = slices.DeleteFunc(t.deliveries[key], func(other *job) bool { return other == j }); len(t.deliveries[key]) == 0 {
-			delete(t.deliveries, key)
-		}
-	}
+	t.unindexDeliveriesLocked(j)
 	if t.open[j.id] == nil { // Otherwise the job has been resubmitted.
 		t.journal.Remove(recordKey(jobRecord, j.id))
 	}
@@ -271,14 +276,14 @@ func (t *jobTable) sendingLocked(hash, instance string) []*job {
 	return t.deliveries[delivery{hash, instance}]
 }
 
-// hasActiveJobLocked reports whether a job that is neither paused nor settled has the instance of an item.
-func (t *jobTable) hasActiveJobLocked(it *item) bool {
-	return slices.ContainsFunc(t.sendingLocked(it.group.hash, it.instance), func(j *job) bool { return !j.Paused })
+// hasActiveJobLocked reports whether a job that is neither paused nor settled has an instance.
+func (t *jobTable) hasActiveJobLocked(hash, instance string) bool {
+	return slices.ContainsFunc(t.sendingLocked(hash, instance), func(j *job) bool { return !j.Paused })
 }
 
 // isBeingSentLocked reports whether an item is in a batch, or a user's job is sending its instance.
 func (t *jobTable) isBeingSentLocked(it *item) bool {
-	return it.sending.phase == phaseInBatch || t.hasActiveJobLocked(it)
+	return it.sending.phase == phaseInBatch || t.hasActiveJobLocked(it.group.hash, it.instance)
 }
 
 // isFailingLocked reports whether a job that is not yet settled may add instances to the backlog.

@@ -2,6 +2,7 @@ package resend
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"orthanc-oauth/internal/app/resend/journal"
@@ -27,7 +28,7 @@ func (s *state) writeJournal(ctx context.Context) {
 		case <-s.journal.Changed():
 		case <-heartbeat.C:
 		}
-		err, pause := s.runActivity("save the list of unsent studies", s.flushJournal), journalPause
+		err, pause := s.runActivity("save the list of unsent studies", func() error { return ignoreClosedJournal(s.flushJournal()) }), journalPause
 		if err != nil {
 			pause = errorPause
 			if !failing {
@@ -46,4 +47,12 @@ func (s *state) flushJournal() error {
 		return nil
 	}
 	return s.journal.Flush(caps.SharedDatabase)
+}
+
+// ignoreClosedJournal hides the error of a write that came too late for a stop. It is no fault of the database.
+func ignoreClosedJournal(err error) error {
+	if errors.Is(err, journal.ErrClosed) {
+		return nil
+	}
+	return err
 }

@@ -56,7 +56,8 @@ func (l *labelSync) applySharedWrites(ctx context.Context) error {
 		_ = l.flushJournal() // The labels are useful without a journal, whose writer warns.
 		defer l.journal.RequestCheckpoint()
 	}
-	for ctx.Err() == nil {
+	// A job that ends meanwhile goes first, so that the labels do not delay the next upload.
+	for endedJobs := l.jobs.endedCount(); ctx.Err() == nil && l.jobs.endedCount() <= endedJobs; {
 		l.mu.Lock()
 		writes := l.backlog.writes
 		l.mu.Unlock()
@@ -110,7 +111,7 @@ func (l *labelSync) writeLabel(ref labelRef) error {
 }
 
 // refresh compares the backlog with the labels in the database, which other Orthancs change.
-func (l *labelSync) refresh(ctx context.Context) error {
+func (l *labelSync) refresh(context.Context) error {
 	startedAt := time.Now()
 	l.mu.Lock()
 	// Before the journal is loaded, the labels of dropped instances would bring them back.
@@ -129,7 +130,7 @@ func (l *labelSync) refresh(ctx context.Context) error {
 	if err := l.client.Get("/tools/labels", &labels); err != nil {
 		return err
 	}
-	if err := l.handover.takeOffers(ctx, labels); err != nil {
+	if err := l.handover.takeOffers(labels); err != nil {
 		return err
 	}
 	stored, err := l.findLabelled(labels)

@@ -67,7 +67,7 @@ func (l *labelSync) importLabelChunk(refs []labelRef, hold bool) error {
 	records := map[string]studyRecords{}
 	for _, info := range instances {
 		if records[info.Study] == nil {
-			if records[info.Study], _, err = l.metadata.read(info.Study); err != nil {
+			if records[info.Study], err = l.metadata.store.Read(info.Study); err != nil {
 				return err
 			}
 		}

@@ -3,6 +3,8 @@ package resend
 import (
 	"testing"
 	"time"
+
+	"orthanc-oauth/internal/app/resend/orthanc"
 )
 
 // startFleet starts three Orthancs on one database.
@@ -105,7 +107,7 @@ func TestFleet_TakesOverAResendAfterItsLease(t *testing.T) {
 		}
 		fleet[0].kill()
 		release()
-		s.wantArrivals(leaseDuration+leasePollInterval, "a.1")
+		s.wantArrivals(orthanc.LeaseDuration+orthanc.LeasePollInterval, "a.1")
 	})
 }
 

@@ -3,9 +3,11 @@ package resend
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/resend/upload"
 )
 
 // deletionDelay is how long a deleted instance may take to return. Orthanc overwrites or modifies an
@@ -28,13 +30,19 @@ type sighting struct {
 // verifySuspects checks the instances that may have been deleted, or settled by another Orthanc.
 func (l *labelSync) verifySuspects(ctx context.Context) error {
 	var due []string
+	serials := map[string]int{}
 	l.withLock(func() {
 		for id, reason := range l.suspects {
-			if !time.Now().Before(reason.dueAt) && !slices.ContainsFunc(l.backlog.byInstance[id], l.mayBeConfirmedLocked) {
+			items := l.backlog.byInstance[id]
+			if len(items) == 0 {
+				delete(l.suspects, id)
+			} else if !time.Now().Before(reason.dueAt) && !slices.ContainsFunc(items, l.mayBeConfirmedLocked) {
 				due = append(due, id)
+				serials[id] = items[0].serial
 			}
 		}
 	})
+	slices.SortFunc(due, func(a, b string) int { return serials[a] - serials[b] })
 	return l.verifyInstances(ctx, due)
 }
 
@@ -50,17 +58,23 @@ func (l *labelSync) mayBeConfirmedLocked(it *item) bool {
 // if the database has just gone back in time, because the next refresh has to deal with that first.
 func (l *labelSync) verifyInstances(ctx context.Context, ids []string) error {
 	var sightings []sighting
-	for _, id := range ids {
+	for part := range slices.Chunk(ids, maxBatchSize) {
 		if ctx.Err() != nil {
 			break
 		}
-		seen := sighting{id: id}
-		l.withLock(func() { seen.reason = l.suspects[id] })
-		var err error
-		if seen.info, err = l.client.Instance(id); err != nil {
+		first := len(sightings)
+		l.withLock(func() {
+			for _, id := range part {
+				sightings = append(sightings, sighting{id: id, reason: l.suspects[id]})
+			}
+		})
+		instances, err := l.client.LocateInstances(part)
+		if err != nil {
 			return err
 		}
-		sightings = append(sightings, seen)
+		for i, id := range part {
+			sightings[first+i].info = instances[id]
+		}
 	}
 	if len(sightings) == 0 {
 		return nil
@@ -133,6 +147,9 @@ func (l *labelSync) handleMissingLabelLocked(it *item, info *orthanc.Instance) {
 	case awaitsOtherHeaders:
 		it.headers = slices.DeleteFunc(it.headers, func(headers string) bool { return headers == foreignHeaders })
 	default:
+		if !slices.ContainsFunc(info.Labels, func(label string) bool { return strings.HasSuffix(label, it.group.hash) }) {
+			l.progress.countConfirmed(it, upload.OutcomeStored)
+		}
 		l.backlog.forget(it) // Another Orthanc has delivered, held or dropped it.
 		return
 	}

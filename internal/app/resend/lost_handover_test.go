@@ -16,7 +16,7 @@ func (m *member) loseStudy(study string) {
 func (s *site) wantNoOffer() {
 	s.Helper()
 	s.locked(func() {
-		if len(s.db.studyLabels) > 0 || s.db.metadata[offersURI("carrier")] != "" {
+		if len(s.db.studyLabels) > 0 || s.db.metadata["/studies/"+"carrier"+"/metadata/"+offerMetadata] != "" {
 			s.Errorf("an offer is left: %v, %v", s.db.studyLabels, s.db.metadata)
 		}
 	})

@@ -2,80 +2,66 @@ package resend
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
+	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/resend/schedule"
 	"orthanc-oauth/internal/app/resend/upload"
 )
 
-// orderRunner holds the steps of the worker that take an order through its phases.
+const (
+	// maxWaitingImages is the number of waiting images of one destination from which an outage lists no
+	// further orders. It bounds the memory and the labels in the database.
+	maxWaitingImages = 100_000
+	// maxPendingWrites makes the listing wait for its labels, which would otherwise delay all other writes.
+	maxPendingWrites = 1000
+)
+
+// orderRunner submits, lists and finishes orders. Only the worker uses it.
 type orderRunner struct {
 	*state
 	orders  *orderQueue
 	jobs    *jobTable
-	sender  *sender
 	settler *settler
 }
 
-// submitInTurn starts the waiting orders unless a resend is to go first. Orders and resends take turns,
-// so that neither a long queue nor a long backlog keeps the other waiting.
-func (r *orderRunner) submitInTurn(ctx context.Context) error { return r.submitOrders(ctx, true) }
-
-// submitRest gives the orders the room that the resends have not used.
-func (r *orderRunner) submitRest(ctx context.Context) error { return r.submitOrders(ctx, false) }
-
-func (r *orderRunner) submitOrders(ctx context.Context, onlyInTurn bool) error {
-	for ctx.Err() == nil {
-		var o *order
-		r.withLock(func() { o = r.nextOrderLocked(onlyInTurn) })
-		if o == nil {
-			break
+// run claims a taken order and acts on it. If that is not possible now, the order waits again.
+func (r *orderRunner) run(o *order, act func(*order) error) error {
+	claimed := true
+	err := r.runRecovering("carry out an order", func() (err error) {
+		if o.Claim != nil {
+			claimed, err = o.Claim()
 		}
-		if err := r.runRecovering("submit an order", func() error { return r.submit(o) }); err != nil {
-			r.withLock(func() { o.phase = orderReturned })
+		r.withLock(func() { claimed = claimed && !o.isDropped && (o.ListOnly || !r.stopping) })
+		if err != nil || !claimed {
 			return err
 		}
-	}
-	return nil
-}
-
-func (r *orderRunner) nextOrderLocked(onlyInTurn bool) *order {
-	for _, o := range r.orders.in(orderWaiting) {
-		archive := r.archiveLocked(o.to.Hash)
-		switch {
-		case o.ListOnly:
-		case !r.mayForwardLocked(o.to.Hash):
-			o.phase = orderReturned
-			continue
-		case onlyInTurn && archive.isResendsTurn, !r.sender.hasRoomLocked(o.to.Hash), r.isOvertakingLocked(o):
-			continue
-		default:
-			archive.isResendsTurn = true
-		}
-		o.phase = orderSubmitted
-		o.createdAt = time.Now()
-		return o
-	}
-	return nil
-}
-
-// isOvertakingLocked reports whether another job is sending one of the order's images. That job may have
-// the file from before a correction, which must not arrive last.
-func (r *orderRunner) isOvertakingLocked(o *order) bool {
-	return slices.ContainsFunc(o.Images, func(id string) bool {
-		return slices.ContainsFunc(r.jobs.sendingLocked(o.to.Hash, id), func(j *job) bool { return !j.Paused })
+		return act(o)
 	})
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case errors.Is(err, ErrBusy):
+		r.orders.restUntil[o.to.Hash] = time.Now().Add(roundInterval)
+		r.orders.putBack(o, 0)
+		return nil
+	case err != nil:
+		r.orders.putBack(o, 2*errorPause) // The step pauses too, and then tries another order.
+	case !claimed:
+		r.orders.putBack(o, orthanc.LeasePollInterval)
+	}
+	return err
 }
 
-// submit starts the job of an order, or lists its images if it is to have none.
+// submit starts the job of an order.
 func (r *orderRunner) submit(o *order) error {
-	if o.ListOnly {
-		return r.listWithoutJob(o, causeForwardTurnedOff)
-	}
 	id, err := r.client.SubmitStow(r.cfg.ServersURI+"/"+o.to.Server, o.Images, batchPriority, map[string]string{upload.BatchHeader: o.id})
 	if err != nil {
-		return r.listWithoutJob(o, fmt.Sprintf("Orthanc did not accept a job for server %q: %v", o.to.Server, err))
+		return r.handleRejectedJob(o, err)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -86,50 +72,133 @@ func (r *orderRunner) submit(o *order) error {
 	return nil
 }
 
-// listWithoutJob enters the images of an order into the backlog, as a job that has failed would.
-func (r *orderRunner) listWithoutJob(o *order, cause string) error {
-	instances, err := r.client.LocateInstances(o.Images)
+// handleRejectedJob lists the images of a job that Orthanc has not accepted. If some of them have been
+// deleted, that was the reason, and the others wait for a new job.
+func (r *orderRunner) handleRejectedJob(o *order, rejection error) error {
+	result, err := r.locate(o)
 	if err != nil {
 		return err
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !o.ListOnly && len(instances) < len(o.Images) { // Orthanc rejects a job with a deleted image.
-		o.phase = orderReturned
+	deleted := result.deletedOf(o.Images)
+	if len(deleted) == 0 || len(deleted) == len(o.Images) {
+		o.cause = fmt.Sprintf("Orthanc did not accept a job for server %q: %v", o.to.Server, rejection)
+		result.listOrder(o.Images)
 		return nil
 	}
-	if o.RolledBack {
-		o.Images = slices.DeleteFunc(slices.Clone(o.Images), func(id string) bool { return instances[id] != nil })
-	}
-	o.cause = cause
-	details := jobDetails{To: o.to, Instances: o.Images, Studies: []string{o.Study}, SubmittedAt: o.createdAt}
-	j := &job{id: "none", jobDetails: details, order: o, end: endFailed}
-	result := settlement{settler: r.settler, job: j, headers: []string{""}, instances: instances}
-	result.settleOrder(o.Images)
+	result.recordDeleted(deleted)
+	o.hasListed = true
+	o.Images = slices.DeleteFunc(slices.Clone(o.Images), func(id string) bool { return result.instances[id] == nil })
+	r.orders.putBack(o, 0)
 	return nil
 }
 
-// finishOrders tells the callers what has become of their orders. An order with unsent images counts as
-// settled only when the journal has them, and on a shared database the labels, because this Orthanc may
-// never return.
+// locate looks up the images of an order, and returns a settlement as for a job that has failed.
+func (r *orderRunner) locate(o *order) (*settlement, error) {
+	instances, err := r.client.LocateInstances(o.Images)
+	details := jobDetails{To: o.to, Instances: o.Images, Studies: []string{o.Study}, SubmittedAt: time.Now()}
+	j := &job{id: "none", jobDetails: details, order: o, end: endFailed}
+	return &settlement{settler: r.settler, job: j, headers: []string{""}, instances: instances}, err
+}
+
+// list enters the images of an order into the backlog without a job.
+func (r *orderRunner) list(o *order) error {
+	result, err := r.locate(o)
+	if err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if o.RolledBack {
+		result.listOrder(result.deletedOf(o.Images))
+	} else {
+		result.listOrder(o.Images)
+	}
+	return nil
+}
+
+// listOrders lists the orders that cannot be sent now. It returns as soon as a job has ended, so that
+// listing does not delay the next one.
+func (r *orderRunner) listOrders(ctx context.Context) error {
+	endedJobs := r.jobs.endedCount()
+	var candidates []*order
+	r.withLock(func() { candidates = r.findUnsendableLocked() })
+	for ctx.Err() == nil && r.jobs.endedCount() <= endedJobs {
+		var o *order
+		r.withLock(func() {
+			o = r.orders.takeNextToList()
+			for ; o == nil && len(candidates) > 0; candidates = candidates[1:] {
+				if cause := r.causeOfListingLocked(candidates[0].to.Hash); cause != "" && r.orders.takeForListing(candidates[0], cause) {
+					o = candidates[0]
+				}
+			}
+		})
+		if o == nil {
+			break
+		}
+		if err := r.run(o, r.list); err != nil {
+			return err
+		}
+		notify(r.wakeWorker) // Further orders may be waiting for this one's labels.
+	}
+	return nil
+}
+
+// findUnsendableLocked returns the waiting orders that are to be listed, the oldest first.
+func (r *orderRunner) findUnsendableLocked() (found []*order) {
+	for hash, waiting := range r.orders.waiting {
+		if r.causeOfListingLocked(hash) != "" {
+			found = slices.AppendSeq(found, maps.Keys(waiting))
+		}
+	}
+	now := time.Now()
+	found = slices.DeleteFunc(found, func(o *order) bool { return now.Before(o.blockedUntil) })
+	slices.SortFunc(found, func(a, b *order) int { return schedule.CompareAge(a.asStudy(), b.asStudy()) })
+	return found
+}
+
+// causeOfListingLocked says why the waiting orders of a destination are to be listed now, or returns "".
+func (r *orderRunner) causeOfListingLocked(hash string) string {
+	archive := r.archiveLocked(hash)
+	mustWait := len(r.backlog.writes) >= maxPendingWrites || time.Now().Before(r.orders.restUntil[hash])
+	switch {
+	case !r.loaded, r.stopping, mustWait:
+		return ""
+	case !r.servers.forwards[hash]:
+		return causeForwardTurnedOff
+	case archive.schedule.IsDown() && !r.isListFullLocked(hash):
+		return archive.lastCause
+	}
+	return ""
+}
+
+func (s *state) isListFullLocked(hash string) bool {
+	return s.backlog.waitingCounts[hash] >= s.backlog.waitingLimit
+}
+
+// finishOrders tells the callers which orders are done. An order with unsent images is done only when the
+// journal has them, and on a shared database the labels, because this Orthanc may never return.
 func (r *orderRunner) finishOrders(context.Context) (err error) {
-	var listed, finished []*order
-	r.withLock(func() { listed = slices.DeleteFunc(r.orders.in(orderListed), r.lacksLabelsLocked) })
+	listed := map[*order]bool{}
+	r.withLock(func() {
+		for _, o := range r.orders.ended {
+			if o.hasListed && !r.lacksLabelsLocked(o) {
+				listed[o] = true
+			}
+		}
+	})
 	if len(listed) > 0 {
 		err = r.flushJournal()
 	}
+	var done []*order
 	r.withLock(func() {
-		for _, o := range listed {
-			if err == nil {
-				o.phase = orderSettled
-			}
-		}
-		finished = r.orders.takeFinished()
+		done = r.orders.removeEnded(func(o *order) bool { return !o.hasListed || listed[o] && err == nil })
 	})
-	for _, o := range finished {
-		o.Done(o.phase == orderSettled)
+	for _, o := range done {
+		o.Done()
 	}
-	return err
+	return ignoreClosedJournal(err)
 }
 
 func (r *orderRunner) lacksLabelsLocked(o *order) bool {

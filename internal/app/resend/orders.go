@@ -2,104 +2,233 @@ package resend
 
 import (
 	"crypto/rand"
+	"errors"
+	"iter"
 	"slices"
 	"time"
+
+	"orthanc-oauth/internal/app/resend/schedule"
 )
 
 // MaxOrderSize is the largest number of images in an Order.
 const MaxOrderSize = maxBatchSize
 
-// Order asks the engine to deliver images of one study that are not in the backlog. Nothing about an
-// order is stored unless it fails, so the caller must repeat its open orders after a restart.
+// ErrBusy is returned by Order.Claim while the caller cannot take the results of further orders.
+var ErrBusy = errors.New("too many orders have yet to be marked")
+
+// Order asks the engine to deliver due images of one study. The engine decides when they are sent, and
+// enters them into the backlog if they fail or the archive is down. Until then, nothing about an order is
+// stored, so the caller must repeat its open orders after a restart.
 type Order struct {
 	To     Server
 	Study  string   // Orthanc's id
 	Images []string // Orthanc's ids
+
+	// These describe the first image. Seq is its place in Orthanc's log.
+	ArrivedAt, DueAt time.Time
+	Seq              int64
+
 	// ListOnly enters the images into the backlog without an upload: as lost if they have been deleted.
 	ListOnly bool
 	// RolledBack goes with ListOnly, after the database has gone back in time. Only the images that it has
 	// lost are listed, because the caller finds the others again.
 	RolledBack bool
 
-	// Done is called once, and must not block. Settled means that each image has either been confirmed
-	// by the archive, or is in the stored backlog. Otherwise the archive is down, Orthanc is stopping, or
-	// an image has been deleted, and the caller should order the remaining images again.
-	Done func(settled bool)
+	// Claim is called just before the images are sent or listed, unless it is nil. It may call Orthanc, and
+	// returns false if another Orthanc is dealing with some of them. The engine then asks again later.
+	Claim func() (bool, error)
+	// Done is called once each image has been confirmed by the archive, is in the stored backlog, or has
+	// been dropped. It must not block.
+	Done func()
 }
 
-// Deliver accepts an order without calling Orthanc. Unless it is ListOnly, the caller should first ask
-// IsReadyFor.
-func (e *Engine) Deliver(o Order) {
-	to := newDestination(o.To.Name, o.To.URL)
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.orders.all = append(e.orders.all, &order{Order: o, to: to, submission: submission{id: to.Hash + "-" + rand.Text()}})
+// Deliver accepts an order without calling Orthanc. Withdraw takes it back, and reports false if the
+// engine has begun to work on it.
+func (e *Engine) Deliver(o Order) (withdraw func() bool) {
+	added := &order{Order: o, to: newDestination(o.To.Name, o.To.URL)}
+	e.withLock(func() { e.orders.add(added) })
 	notify(e.wakeWorker)
-}
-
-// IsReadyFor reports whether an order for a server would be sent soon. The engine keeps one order waiting
-// for each job that it may run, so that no job worker is idle between two orders.
-func (e *Engine) IsReadyFor(server Server) bool {
-	if !e.cfg.IsRegistered(server.Name) {
-		return false
+	return func() bool {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		return e.orders.removeWaiting(added)
 	}
-	hash := server.Hash()
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.mayForwardLocked(hash) && len(e.orders.to(hash, orderWaiting)) < e.jobLimitLocked()
 }
-
-// mayForwardLocked reports whether a destination has Forward and is not known to be down.
-func (s *state) mayForwardLocked(hash string) bool {
-	archive := s.archiveLocked(hash)
-	isResting := archive.isDown() && time.Now().Before(archive.backoffUntil)
-	return s.servers.forwards[hash] && !s.stopping && !isResting
-}
-
-// orderPhase says how far an order has come. Only the worker changes it.
-type orderPhase int
-
-const (
-	orderWaiting   orderPhase = iota // It waits for room.
-	orderSubmitted                   // Its job is being submitted, is open, or waits to be settled.
-	orderListed                      // Some of its images have entered the backlog, which has yet to be stored.
-	orderSettled                     // The caller has yet to be told.
-	orderReturned                    // The caller has yet to be told that it is not settled.
-)
 
 // order is an Order that the engine is working on.
 type order struct {
 	Order
-	submission
-	to    destination
-	phase orderPhase
-	cause string // It says why the images are listed without a job.
+	submission // It is zero unless the order has been taken for a job.
+	to         destination
+
+	blockedUntil time.Time // Another Orthanc has the lease, or a call has failed.
+	cause        string    // It says why the images are listed without a job.
+	hasListed    bool      // Some of the images have entered the backlog, which must be stored before Done.
+	isDropped    bool      // An operator has dropped the study while the order was taken.
+
+	isListedForOutage bool
 }
 
-// orderQueue holds the open orders, the oldest first. Package forward bounds their number. state.mu guards it.
-type orderQueue struct{ all []*order }
+func (o *order) studyKey() studyKey { return studyKey{o.to.Hash, o.Study} }
 
-// in returns the orders that are in one of the phases.
-func (q *orderQueue) in(phases ...orderPhase) []*order {
-	return slices.DeleteFunc(slices.Clone(q.all), func(o *order) bool { return !slices.Contains(phases, o.phase) })
+func (o *order) asStudy() schedule.Study {
+	return schedule.Study{Work: o, NotBefore: o.blockedUntil, IsUntried: true, DueAt: o.DueAt, Seq: o.Seq}
 }
 
-// to returns the orders for a destination that are in a phase.
-func (q *orderQueue) to(hash string, phase orderPhase) []*order {
-	return slices.DeleteFunc(q.in(phase), func(o *order) bool { return o.to.Hash != hash })
+// studyKey names one study on its way to one destination.
+type studyKey struct{ hash, study string }
+
+// orderQueue holds the open orders. Each is in exactly one of four places, and only the methods of this
+// type move it. Package forward bounds their number, and state.mu guards them.
+type orderQueue struct {
+	waiting map[string]map[*order]bool // by the hash of the destination. They wait for their turn.
+	toList  []*order                   // They are to be listed, whatever the state of the archive.
+	taken   map[*order]bool            // They are being listed, or their job has yet to be settled.
+	ended   []*order                   // The caller has yet to be told.
+
+	restUntil map[string]time.Time // by the hash. No order is claimed before then.
 }
 
-// submissionOf returns the submission with this value of upload.BatchHeader, or nil.
-func (q *orderQueue) submissionOf(id string) *submission {
-	if i := slices.IndexFunc(q.all, func(o *order) bool { return o.id == id }); i >= 0 {
-		return &q.all[i].submission
+func newOrderQueue() *orderQueue {
+	return &orderQueue{waiting: map[string]map[*order]bool{}, taken: map[*order]bool{}, restUntil: map[string]time.Time{}}
+}
+
+func (q *orderQueue) add(o *order) {
+	if o.ListOnly {
+		q.toList = append(q.toList, o)
+		return
 	}
-	return nil
+	if q.waiting[o.to.Hash] == nil {
+		q.waiting[o.to.Hash] = map[*order]bool{}
+	}
+	q.waiting[o.to.Hash][o] = true
 }
 
-// takeFinished removes and returns the orders whose callers have yet to be told.
-func (q *orderQueue) takeFinished() []*order {
-	finished := q.in(orderSettled, orderReturned)
-	q.all = q.in(orderWaiting, orderSubmitted, orderListed)
-	return finished
+func (q *orderQueue) removeWaiting(o *order) (wasWaiting bool) {
+	waiting := q.waiting[o.to.Hash]
+	wasWaiting = waiting[o]
+	delete(waiting, o)
+	if len(waiting) == 0 {
+		delete(q.waiting, o.to.Hash) // A map never shrinks.
+	}
+	return wasWaiting
+}
+
+// takeForJob takes a waiting order, and gives it a submission.
+func (q *orderQueue) takeForJob(o *order, turn schedule.Turn) {
+	q.removeWaiting(o)
+	q.taken[o] = true
+	o.submission = submission{id: o.to.Hash + "-" + rand.Text(), createdAt: time.Now(), turn: turn}
+}
+
+// takeForListing takes a waiting order, and reports false if it has been withdrawn or dropped.
+func (q *orderQueue) takeForListing(o *order, cause string) bool {
+	if !q.removeWaiting(o) {
+		return false
+	}
+	q.taken[o] = true
+	o.cause = cause
+	o.isListedForOutage = cause != causeForwardTurnedOff
+	return true
+}
+
+// takeNextToList returns nil if no order is to be listed regardless of its archive.
+func (q *orderQueue) takeNextToList() *order {
+	if len(q.toList) == 0 {
+		return nil
+	}
+	o := q.toList[0]
+	q.toList[0] = nil
+	q.toList = q.toList[1:]
+	q.taken[o] = true
+	return o
+}
+
+// listStudy has the waiting orders of a study listed.
+func (q *orderQueue) listStudy(key studyKey, cause string) {
+	for o := range q.waiting[key.hash] {
+		if o.Study == key.study {
+			q.removeWaiting(o)
+			o.cause = cause
+			q.toList = append(q.toList, o)
+		}
+	}
+}
+
+// dropStudy ends the orders of a study without sending them. A job that has been submitted may still deliver.
+func (q *orderQueue) dropStudy(key studyKey) {
+	for o := range q.undelivered(key.hash) {
+		if o.Study != key.study {
+			continue
+		}
+		o.isDropped = true
+		if q.removeWaiting(o) {
+			q.ended = append(q.ended, o)
+		}
+	}
+}
+
+// putBack makes a taken order wait again.
+func (q *orderQueue) putBack(o *order, pause time.Duration) {
+	if o.isDropped {
+		q.end(o)
+	} else if q.taken[o] {
+		delete(q.taken, o)
+		o.submission = submission{}
+		o.cause = ""
+		o.isListedForOutage = false
+		o.blockedUntil = time.Now().Add(pause)
+		q.add(o)
+	}
+}
+
+// end does nothing the second time, because the settling of a job is repeated after a panic.
+func (q *orderQueue) end(o *order) {
+	if q.taken[o] {
+		delete(q.taken, o)
+		q.ended = append(q.ended, o)
+	}
+}
+
+// removeEnded removes and returns the ended orders that pass a test.
+func (q *orderQueue) removeEnded(test func(*order) bool) (removed []*order) {
+	q.ended = slices.DeleteFunc(q.ended, func(o *order) bool {
+		passes := test(o)
+		if passes {
+			removed = append(removed, o)
+		}
+		return passes
+	})
+	return removed
+}
+
+// undelivered yields the orders for a destination whose images are neither delivered nor listed.
+func (q *orderQueue) undelivered(hash string) iter.Seq[*order] {
+	return func(yield func(*order) bool) {
+		for o := range q.waiting[hash] {
+			if !yield(o) {
+				return
+			}
+		}
+		others := slices.Clone(q.toList)
+		for o := range q.taken {
+			others = append(others, o)
+		}
+		for _, o := range others {
+			if o.to.Hash == hash && !o.ListOnly && !yield(o) {
+				return
+			}
+		}
+	}
+}
+
+// submissions yields the submissions of the orders that have been taken for a job.
+func (q *orderQueue) submissions() iter.Seq[*submission] {
+	return func(yield func(*submission) bool) {
+		for o := range q.taken {
+			if o.id != "" && !yield(&o.submission) {
+				return
+			}
+		}
+	}
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"orthanc-oauth/internal/app/resend/schedule"
 	"orthanc-oauth/internal/app/resend/upload"
 )
 
@@ -22,7 +23,7 @@ func withForward(t *testing.T, options orthancOptions, test func(*member)) {
 	})
 }
 
-// orderResult is "open", "settled" or "returned".
+// orderResult is "open" or "settled".
 type orderResult struct{ atomic.Value }
 
 // deliver orders images of one study, and stores those that do not exist.
@@ -36,8 +37,9 @@ func (m *member) order(o Order) *orderResult {
 	result.Store("open")
 	o.To = forwardedPacs
 	o.Study = studyOf(o.Images[0])
-	o.Done = func(settled bool) {
-		if result.Swap(map[bool]string{true: "settled", false: "returned"}[settled]) != "open" {
+	o.DueAt = time.Now()
+	o.Done = func() {
+		if result.Swap("settled") != "open" {
 			m.Error("Done was called twice")
 		}
 	}
@@ -85,7 +87,7 @@ func TestOrder_IsSettledOnlyWhenItsFailureIsStored(t *testing.T) {
 				m.setDown(true)
 				m.store("a.1")
 				done := make(chan struct{})
-				m.engine.Deliver(Order{To: forwardedPacs, Study: "a", Images: []string{"a.1"}, Done: func(bool) {
+				m.engine.Deliver(Order{To: forwardedPacs, Study: "a", Images: []string{"a.1"}, Done: func() {
 					m.locked(func() { m.orthanc.killed = true })
 					close(done)
 				}})
@@ -98,21 +100,39 @@ func TestOrder_IsSettledOnlyWhenItsFailureIsStored(t *testing.T) {
 	}
 }
 
-func TestOrder_IsReturnedWhileTheArchiveIsKnownToBeDown(t *testing.T) {
+// Package forward marks each order that is settled, so its images must be in the list after the restart.
+func TestOrder_IsNotSettledAfterTheJournalHasClosed(t *testing.T) {
+	for stopAfter := time.Second; stopAfter < 1600*time.Millisecond; stopAfter += 100 * time.Millisecond {
+		withForward(t, orthancOptions{slowWrites: true}, func(m *member) {
+			results := map[string]*orderResult{}
+			for _, study := range numbered("s%d", 400) {
+				m.store(study)
+				results[study] = m.order(Order{Images: []string{study + ".1"}, ListOnly: true})
+			}
+			time.Sleep(stopAfter)
+			m = m.restartAfter((*member).stop)
+			for _, entry := range m.engine.List(m.Context()) {
+				delete(results, entry.Study)
+			}
+			for study, result := range results {
+				if result.Load() == "settled" {
+					m.Fatalf("stop after %v: study %s was settled, but is not listed", stopAfter, study)
+				}
+			}
+		})
+	}
+}
+
+// The tracker reads the job before the worker has Orthanc's response, and so knows only the server's name.
+func TestOrder_IsHeldIfTheURLChangesDuringItsSubmission(t *testing.T) {
 	withForward(t, orthancOptions{}, func(m *member) {
-		m.setDown(true)
-		m.wantResult(m.deliver("a.1"), time.Second, "settled")
-		m.wantResult(m.deliver("b.1"), time.Second, "settled")
-		m.wantResult(m.deliver("c.1"), time.Second, "returned")
-		if m.engine.IsReadyFor(forwardedPacs) || m.uploadCount() != 2 {
-			m.Errorf("the engine is ready during the backoff, or has made %d uploads", m.uploadCount())
-		}
-		m.wait(minBackoff)
-		m.wantResult(m.deliver("c.1"), time.Second, "returned")
-		if m.uploadCount() != 3 {
-			m.Errorf("%d uploads, want one probe after two failures", m.uploadCount())
-		}
-		m.wantBacklog("waiting a.1", "waiting b.1")
+		m.locked(func() {
+			m.orthanc.beforeSubmit = func() { m.configure(Server{Name: "pacs", URL: otherURL, Forward: true}) }
+			m.orthanc.onSubmit = func() { time.Sleep(time.Microsecond) }
+		})
+		m.deliver("a.1")
+		m.wantArrivals(longWait)
+		m.wantBacklog("url_changed a.1")
 	})
 }
 
@@ -164,12 +184,11 @@ func TestOrder_WithoutAJob(t *testing.T) {
 		m.store("a.1", "b.1")
 		m.wantResult(m.order(Order{Images: []string{"a.1", "a.deleted"}, ListOnly: true}), time.Second, "settled")
 		m.locked(func() { m.orthanc.unsendable = "b.1" })
-		m.wantResult(m.order(Order{Images: []string{"b.1", "b.deleted"}}), time.Second, "returned")
-		m.wantResult(m.order(Order{Images: []string{"b.1"}}), time.Second, "settled")
+		m.wantResult(m.order(Order{Images: []string{"b.1", "b.deleted"}}), time.Second, "settled")
 		m.store("c.1")
 		m.wantResult(m.order(Order{Images: []string{"c.1"}, ListOnly: true, RolledBack: true}), time.Second, "settled")
 		m.wantResult(m.order(Order{Images: []string{"c.1", "c.gone"}, ListOnly: true, RolledBack: true}), time.Second, "settled")
-		m.wantBacklog("waiting a.1", "lost a.deleted", "waiting b.1", "lost c.gone")
+		m.wantBacklog("waiting a.1", "lost a.deleted", "waiting b.1", "lost b.deleted", "lost c.gone")
 		if m.uploadCount() > 0 {
 			m.Error("there was an upload")
 		}
@@ -185,12 +204,12 @@ func TestOrder_ThatIsTooLargeIsSentInPartsAtOnce(t *testing.T) {
 			return nil
 		})
 		m.deliver(numbered("a.%d", 8)...)
-		m.wantArrivals(orderRetryDelay/2, numbered("a.%d", 8)...)
+		m.wantArrivals(schedule.ForwardRetryDelay/2, numbered("a.%d", 8)...)
 	})
 }
 
-func TestOrder_WaitsForAJobThatMayHaveTheOldFile(t *testing.T) {
-	withForward(t, orthancOptions{workers: 4}, func(m *member) {
+func TestOrder_WaitsForAJobThatMayHaveTheOldFileAndDelaysNoOther(t *testing.T) {
+	withForward(t, orthancOptions{}, func(m *member) {
 		release := m.hang("a")
 		m.send("a")
 		result := m.deliver("a.1")
@@ -198,6 +217,8 @@ func TestOrder_WaitsForAJobThatMayHaveTheOldFile(t *testing.T) {
 		if m.uploadCount() != 1 {
 			m.Errorf("%d uploads", m.uploadCount())
 		}
+		m.deliver("b.1")
+		m.wantArrivals(time.Second, "b.1")
 		release()
 		m.wantResult(result, 2*time.Second, "settled")
 		m.wantArrivals(0, "a.1", "a.1")

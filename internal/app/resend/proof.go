@@ -92,7 +92,7 @@ func (s *settlement) applyProofs(id string) {
 				h.stored = true
 			}
 			if s.clearsItem(uploads, it) {
-				s.sender.progress.countConfirmed(it, outcome)
+				s.progress.countConfirmed(it, outcome)
 				s.backlog.remove(it)
 			}
 		}

@@ -18,6 +18,7 @@ func (e *Engine) BeginUpload(request upload.Request) (policy upload.Policy, fini
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	uploads := e.uploads.beginLocked(to, request)
+	e.archiveLocked(to.Hash).beginUpload(request)
 	e.tracker.discovery.noteUpload()
 	if e.caps.TracksFailedJobs && !e.caps.TracksQueuedJobs {
 		notify(e.tracker.uploadBegan) // Orthanc has just begun to show the content of the job.
@@ -32,23 +33,26 @@ func (e *Engine) BeginUpload(request upload.Request) (policy upload.Policy, fini
 	}
 	uploads.forbidden = uploads.forbidden || policy.WrongArchive
 	policy.Wanted, uploads.cancel = context.WithCancel(context.Background())
-	own := e.orders.submissionOf(request.Batch)
 	if b := e.sender.batches[request.Batch]; b != nil {
-		own = &b.submission
 		policy.MayBeStored = b.mayBeStored
 	}
-	if own != nil {
-		own.uploads = uploads
-		uploads.claimed = true
+	for own := range e.sender.allSubmissionsLocked() {
+		if own.id == request.Batch {
+			own.uploads = uploads
+			uploads.claimed = true
+		}
 	}
-	return policy, func(result upload.Result) { e.finishUpload(uploads, request.RequestID, result) }
+	return policy, func(result upload.Result) { e.finishUpload(to, uploads, request.RequestID, result) }
 }
 
-func (e *Engine) finishUpload(uploads *jobUploads, requestID string, result upload.Result) {
+func (e *Engine) finishUpload(to destination, uploads *jobUploads, requestID string, result upload.Result) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	uploads.record(result, requestID)
-	e.archiveLocked(uploads.to.Hash).record(result, uploads.endedAt)
+	e.archiveLocked(to.Hash).endUpload(requestID)
+	if !uploads.forbidden { // Otherwise the archive has not been asked.
+		e.recordResultLocked(to, result, uploads.endedAt)
+	}
 	if e.jobs.endedCountLocked() > 0 {
 		notify(e.wakeWorker) // One of them may be waiting for this result.
 	}

@@ -12,6 +12,7 @@ import (
 
 	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/resend/schedule"
 	"orthanc-oauth/internal/app/resend/upload"
 )
 
@@ -270,7 +271,7 @@ func (h *randomHistory) checkWaitingInstancesArrive() {
 	}
 	h.wait(time.Minute) // The jobs that have met a fault are settled meanwhile.
 	waiting := h.waitingEntries()
-	for deadline := time.Now().Add(2 * maxStudyDelay); len(h.waitingEntries()) > 0 && time.Now().Before(deadline); {
+	for deadline := time.Now().Add(2 * schedule.MaxRetryDelay); len(h.waitingEntries()) > 0 && time.Now().Before(deadline); {
 		for _, m := range h.fleet {
 			if m.orthanc.manual {
 				_, _ = m.engine.Resend(h.Context(), Selection{State: StateWaiting})

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"orthanc-oauth/internal/app/resend/schedule"
 )
 
 // State says what will happen to unsent instances.
@@ -38,6 +40,11 @@ type Entry struct {
 	// NextAttemptAt is the earliest time of the next attempt. It is zero if none is planned.
 	NextAttemptAt time.Time
 	Sending       bool // A resend is requested or under way.
+
+	// IsQueued is true if the study waits only for the archive of a server with Forward.
+	IsQueued bool
+	// Label is the label that the study has in Orthanc, or "" if it has none.
+	Label string
 }
 
 // Counts summarizes entries. A study counts once per state.
@@ -55,6 +62,31 @@ type ServerSummary struct {
 	// Untracked counts the failed jobs since the start that are not in the backlog, because the
 	// DICOMweb plugin does not report what they sent.
 	Untracked int
+
+	// The following fields are set only for a configured server, and not in Summary.Total.
+
+	IsAutomatic bool // Waiting studies are sent without a request.
+	// Unlisted counts the due studies of Forward that wait for their turn, and are not in Waiting. The images
+	// are all that are not listed. OldestAt is when the first study was due.
+	Unlisted Counts
+	// Failed counts the part of Waiting that has failed for a reason other than a known outage.
+	Failed Counts
+	// IsListFull is true if the archive is down, and Unlisted stays unlisted because of the list's bound.
+	IsListFull bool
+	// Outage is nil unless the latest uploads have failed in a way that would have hit any study.
+	Outage *Outage
+	// SilentSince is zero unless all open uploads have had no response for a minute, and studies wait for them.
+	SilentSince time.Time
+	// IsNotShrinking is true if the queue of Forward is as long as five minutes ago, although uploads work.
+	IsNotShrinking bool
+}
+
+// Outage describes why uploads to an archive fail.
+type Outage struct {
+	Since         time.Time
+	Cause, Advice string
+	// IsRestored is true if it was stored before the last start, and no upload has ended since.
+	IsRestored bool
 }
 
 // Summary is the state of the backlog for gauges and the status.
@@ -71,6 +103,8 @@ type Summary struct {
 	JobsBeingRead int
 	// Fault is nil unless a part of the engine keeps failing. The counts may then be out of date.
 	Fault *Fault
+	// IsLoaded is false until the stored backlog has been read after a start.
+	IsLoaded bool
 }
 
 // refreshTimeout bounds how long a request of an operator waits for the labels to be read.
@@ -131,7 +165,10 @@ func (s *state) stateOfLocked(g *group) (State, Hold) {
 func (e *Engine) entryOfLocked(g *group) Entry {
 	entry := Entry{
 		Server: g.To.Server, Study: g.study, Instances: slices.Sorted(maps.Keys(g.items)), UnknownJobs: g.UnknownJobs,
-		Since: g.Since, Cause: cmp.Or(g.Cause, "the archive has not confirmed the images"), Attempts: g.Attempts,
+		Since: g.Since, Cause: cmp.Or(g.Cause, causeUnconfirmed), Attempts: g.Attempts, IsQueued: e.isQueuedLocked(g),
+	}
+	if e.caps.Labels && g.hold != holdLost {
+		entry.Label = g.label()
 	}
 	entry.State, entry.Hold = e.stateOfLocked(g)
 	if _, nameExists := e.servers.byName[g.To.Server]; entry.State == StateHeld && !e.servers.has(g.To) {
@@ -145,7 +182,7 @@ func (e *Engine) entryOfLocked(g *group) Entry {
 		entry.Sending = entry.Sending || !it.sending.isIdle()
 	}
 	if entry.State == StateWaiting && e.isAutomaticLocked(g.hash) && !entry.Sending {
-		entry.NextAttemptAt = e.sender.nextAttemptLocked(g)
+		entry.NextAttemptAt = e.archiveLocked(g.hash).schedule.NextAttemptAt(e.asStudyLocked(g))
 	}
 	return entry
 }
@@ -158,11 +195,10 @@ func (e *Engine) Summary() Summary {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	summary := Summary{Servers: map[string]ServerSummary{}}
+	summary := Summary{Servers: map[string]ServerSummary{}, IsLoaded: e.loaded}
 	for hash, to := range e.servers.byHash {
-		untracked := e.archiveLocked(hash).untracked
-		summary.Servers[to.Server] = ServerSummary{Untracked: untracked}
-		summary.Total.Untracked += untracked
+		summary.Servers[to.Server] = e.summarizeArchiveLocked(hash)
+		summary.Total.Untracked += e.archiveLocked(hash).untracked
 	}
 	counted, unsent := map[studyState]bool{}, map[studyState]bool{}
 	for _, g := range e.backlog.groups {
@@ -171,6 +207,9 @@ func (e *Engine) Summary() Summary {
 		server := summary.Servers[key.server]
 		server.countsOf(state).add(g, !counted[key])
 		summary.Total.countsOf(state).add(g, !counted[key])
+		if state == StateWaiting && !e.isQueuedLocked(g) {
+			server.Failed.add(g, true)
+		}
 		summary.Servers[key.server], counted[key] = server, true
 		if _, configured := e.servers.byName[key.server]; configured && g.hold != holdLost && g.hold != HoldCancelled {
 			unsent[studyState{server: key.server, study: g.study}] = true
@@ -180,6 +219,40 @@ func (e *Engine) Summary() Summary {
 	summary.Fault = e.faultLocked()
 	summary.JobsBeingRead = e.sender.countBeingReadLocked(e.jobs.beingReadLocked())
 	return summary
+}
+
+// summarizeArchiveLocked describes a configured destination, except for its groups.
+func (e *Engine) summarizeArchiveLocked(hash string) ServerSummary {
+	archive := e.archiveLocked(hash)
+	server := ServerSummary{Untracked: archive.untracked, IsAutomatic: e.isAutomaticLocked(hash), IsNotShrinking: archive.trend.isNotShrinking()}
+	if o := archive.outage; o != nil {
+		server.Outage = &Outage{Since: o.Since, Cause: o.Cause, Advice: o.Advice, IsRestored: o.isRestored}
+	}
+	studies := map[string]bool{}
+	for o := range e.orders.undelivered(hash) {
+		if e.backlog.groups[groupKey{hash, notHeld, o.Study}] == nil {
+			studies[o.Study] = true
+		}
+		server.Unlisted.Instances += len(o.Images)
+		if server.Unlisted.OldestAt.IsZero() || o.DueAt.Before(server.Unlisted.OldestAt) {
+			server.Unlisted.OldestAt = o.DueAt
+		}
+	}
+	server.Unlisted.Studies = len(studies)
+	server.IsListFull = archive.schedule.IsDown() && e.isListFullLocked(hash) && len(e.orders.waiting[hash]) > 0
+	if since := archive.silentSince(); !since.IsZero() && time.Since(since) >= schedule.SlowJobAge && e.dispatcher.hasWaitingStudyLocked(hash) {
+		server.SilentSince = since
+	}
+	return server
+}
+
+// AwaitLoaded waits for a moment until the stored backlog has been read after a start.
+func (e *Engine) AwaitLoaded(ctx context.Context) {
+	var needsWait bool
+	// If the reading fails, later callers must not wait too.
+	if e.withLock(func() { needsWait = !e.loaded && time.Since(e.startedAt) < time.Minute }); needsWait {
+		e.worker.awaitRounds(ctx, actionTimeout, func() bool { return e.loaded })
+	}
 }
 
 func (s *ServerSummary) countsOf(state State) *Counts {

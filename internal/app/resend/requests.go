@@ -22,6 +22,11 @@ type Progress struct {
 	// JobsBeingRead counts the failed jobs that will add to Requested. The resend is complete when
 	// both this and Remaining are zero.
 	JobsBeingRead int
+	// IsReadingQueue says that images of Forward that were due may still add to Requested. The resend is not
+	// complete then either.
+	IsReadingQueue bool
+	// HasReadQueue says that IsReadingQueue has been true, so that a caller may be following this progress.
+	HasReadQueue bool
 
 	Confirmed      int
 	AlreadyPresent int // The archive had instances with the same UIDs from another source.
@@ -36,20 +41,26 @@ type openRequest struct {
 	jobs      []*job // These jobs had failed before the request, but were not yet settled.
 }
 
-// beginRequest marks the selected items, which the worker then sends.
-func (s *sender) beginRequest(selection Selection) (Selected, error) {
+// beginRequest marks the selected items, which the worker then sends. Unless it names a study, it also
+// waits for the images of Forward that were due at dueUntil.
+func (s *sender) beginRequest(selection Selection, dueUntil time.Time) (Selected, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.stopping {
 		return Selected{}, ErrStopping
 	}
-	if s.remainingLocked() == 0 && len(s.openRequests) == 0 {
+	if s.remainingLocked() == 0 && len(s.openRequests)+len(s.awaited.requests) == 0 {
 		s.progress = Progress{StartedAt: time.Now()}
 	}
 	s.progress.Error = ""
 	request := openRequest{selection: selection, at: time.Now()}
 	request.jobs = slices.DeleteFunc(s.jobs.beingReadLocked(), func(j *job) bool { return !s.maySelectLocked(selection, j) })
 	selected := s.requestSelectionLocked(request)
+	if selection.Study == "" {
+		for _, hash := range s.selectForwardsLocked(selection) {
+			selected.Queued += s.awaited.beginLocked(hash, dueUntil)
+		}
+	}
 	if s.isOpenLocked(request) && len(s.openRequests) < maxOpenRequests {
 		s.openRequests = append(s.openRequests, request)
 		selected.JobsBeingRead = s.countBeingReadLocked(request.jobs)
@@ -62,10 +73,7 @@ func (s *sender) requestSelectionLocked(request openRequest) Selected {
 	var count selectionCounter
 	for _, g := range s.selectGroupsLocked(request.selection) {
 		state, hold := s.stateOfLocked(g)
-		items := slices.DeleteFunc(request.selection.itemsOf(g), func(it *item) bool {
-			isNewerThanRequest := it.sentAt.After(request.at) || !it.wantedAt.Before(request.at)
-			return !it.sending.isIdle() || isNewerThanRequest || s.jobs.isBeingSentLocked(it)
-		})
+		items := slices.DeleteFunc(request.selection.itemsOf(g), func(it *item) bool { return !s.appliesLocked(request, it) })
 		if state == StateLost || len(items) == 0 {
 			continue
 		}
@@ -74,13 +82,33 @@ func (s *sender) requestSelectionLocked(request openRequest) Selected {
 			count.LeftHeld++
 			continue
 		}
-		for _, it := range s.backlog.move(items, to, notHeld, g.Cause) {
+		count.add(g, len(items))
+		if keepsSchedule := s.isQueuedLocked(g) && g.isUntried() && request.selection.Study+request.selection.Job == ""; keepsSchedule {
+			continue // See queueWait.
+		}
+		items = s.backlog.move(items, to, notHeld, g.Cause)
+		for _, it := range items {
+			if it.sending.reason == notRequested {
+				s.awaited.releaseLocked(it)
+				s.progress.Requested++
+			}
 			s.requestLocked(it, requestManual)
 		}
-		count.add(g, len(items))
+		if request.selection.Study != "" {
+			s.prioritizeLocked(items[0].group)
+		}
 	}
-	s.progress.Requested += count.Instances
 	return count.Selected
+}
+
+// appliesLocked reports whether a request has yet to act on an item. Naming a study also speeds up the
+// items that are already on their way.
+func (s *sender) appliesLocked(request openRequest, it *item) bool {
+	if it.sentAt.After(request.at) || !it.wantedAt.Before(request.at) {
+		return false
+	}
+	isOnItsWay := !it.sending.isIdle() && s.servers.has(it.group.To)
+	return s.isIdleLocked(it) || isOnItsWay && request.selection.Study != ""
 }
 
 func (s *sender) repeatOpenRequestsLocked() {

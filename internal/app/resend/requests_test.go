@@ -8,7 +8,7 @@ import (
 func TestResend_AppliesToFailedJobsThatAreStillBeingRead(t *testing.T) {
 	for name, prepare := range map[string]func(*member) (release func()){
 		"slow database": func(m *member) func() {
-			m.locked(func() { m.orthanc.instanceDelay = time.Second })
+			m.locked(func() { m.orthanc.instanceDelay = 5 * time.Second })
 			return func() {}
 		},
 		"late event": (*member).holdEvents,

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/resend/journal"
+	"orthanc-oauth/internal/app/resend/schedule"
 )
 
 // The key of a journal record consists of one of these kinds and further fields, joined by slashes.
@@ -24,6 +25,14 @@ func recordKey(fields ...string) string { return strings.Join(fields, "/") }
 
 func groupRecordKey(k groupKey) string {
 	return recordKey(groupRecord, k.hash, string(k.hold), k.study)
+}
+
+// outageHold makes the record of an outage look like a group without items. Older versions ignore such a
+// group, whereas they would report an unknown kind of record as damage.
+const outageHold Hold = "outage"
+
+func outageRecordKey(hash string) string {
+	return groupRecordKey(groupKey{hash: hash, hold: outageHold})
 }
 
 func itemRecordKey(it *item) string {
@@ -125,6 +134,12 @@ func (r *restorer) restoreRecordLocked(key []string, value json.RawMessage) (val
 			return false
 		}
 		r.noteOwnHeadersLocked(fields[0], at)
+	case kind == groupRecord && len(fields) == 3 && Hold(fields[1]) == outageHold:
+		var stored outage
+		if json.Unmarshal(value, &stored) != nil {
+			return false
+		}
+		r.restoreOutageLocked(&stored)
 	case kind == groupRecord && len(fields) == 3:
 		var details groupDetails
 		if json.Unmarshal(value, &details) != nil || details.To.Hash != fields[0] {
@@ -168,7 +183,7 @@ func (g *group) setDetails(details groupDetails) {
 	if details.Since.IsZero() || details.Since.After(g.Since) {
 		details.Since = g.Since
 	}
-	if details.NextAttemptAt.After(now.Add(maxStudyDelay)) {
+	if details.NextAttemptAt.After(now.Add(schedule.MaxRetryDelay)) {
 		details.NextAttemptAt = now.Add(retryDelay)
 	}
 	g.groupDetails = details

@@ -1,13 +1,18 @@
 package resend
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
+	"strings"
 	"time"
 
+	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/resend/schedule"
 	"orthanc-oauth/internal/app/resend/upload"
 )
 
@@ -19,22 +24,28 @@ const (
 	minRequestedBatches = 16
 	// batchPriority lets the jobs of users, whose default is 0, go first.
 	batchPriority = -1
+	// urgentPriority lets a study that an operator has named overtake the engine's other jobs.
+	urgentPriority = 0
 )
 
 // submission is a job that the engine submits itself, for a batch or for an order.
 type submission struct {
 	id        string // The value of upload.BatchHeader, which begins with the hash of the destination.
 	createdAt time.Time
-	job       *job        // It is nil until Orthanc has accepted the job.
-	uploads   *jobUploads // It is nil until the job has begun its upload.
+	turn      schedule.Turn // It is zero for a job that was requested.
+	job       *job          // It is nil until Orthanc has accepted the job.
+	uploads   *jobUploads   // It is nil until the job has begun its upload.
 }
+
+func (s *submission) isFor(hash string) bool { return strings.HasPrefix(s.id, hash) }
 
 // batch is one resend job. Its items belong to one group, and their sendState names the batch.
 type batch struct {
 	submission
-	group   *group
-	half    *half // It is nil unless the items are one half of a batch that has failed.
-	request requestKind
+	group    *group
+	half     *half // It is nil unless the items are one half of a batch that has failed.
+	request  requestKind
+	priority int
 
 	files       map[string]string // It holds the FileUUID that each instance had at the submission.
 	mayBeStored bool              // The archive may already have all of the instances; see upload.Policy.
@@ -49,28 +60,28 @@ type sender struct {
 	labels   *labelSync
 	metadata *studyMetadata
 	orders   *orderQueue
+	awaited  *queueWait
 
 	batches      map[string]*batch // by the value of upload.BatchHeader
 	requested    []*group          // These groups have items that are to be sent now.
 	openRequests []openRequest
-	progress     Progress
 }
 
-func newSender(s *state, jobs *jobTable, tracker *jobTracker, labels *labelSync, metadata *studyMetadata, orders *orderQueue) *sender {
-	return &sender{state: s, jobs: jobs, tracker: tracker, labels: labels, metadata: metadata, orders: orders, batches: map[string]*batch{}}
+func newSender(s *state, jobs *jobTable, tracker *jobTracker, labels *labelSync, metadata *studyMetadata, orders *orderQueue, awaited *queueWait) *sender {
+	return &sender{state: s, jobs: jobs, tracker: tracker, labels: labels, metadata: metadata, orders: orders, awaited: awaited, batches: map[string]*batch{}}
 }
 
 // requestLocked has a waiting item sent as soon as possible.
 func (s *sender) requestLocked(it *item, kind requestKind) {
 	it.sending.request(kind)
-	if !it.group.queued {
-		it.group.queued = true
+	if !it.group.isRequested {
+		it.group.isRequested = true
 		s.requested = append(s.requested, it.group)
 	}
 }
 
-// submitBatches starts jobs for the items that are requested or due.
-func (s *sender) submitBatches(ctx context.Context) error {
+// submitRequested starts jobs for the items that are requested.
+func (s *sender) submitRequested(ctx context.Context) error {
 	s.cancelUnneededJobs(false)
 	s.withLock(s.repeatOpenRequestsLocked)
 	for ctx.Err() == nil {
@@ -79,19 +90,28 @@ func (s *sender) submitBatches(ctx context.Context) error {
 		if b == nil {
 			break
 		}
-		if err := s.runRecovering("submit a resend job", func() error { return s.submitBatch(b) }); err != nil {
-			s.failBatch(b, err)
-		}
+		s.startBatch(b)
 	}
 	return nil
+}
+
+// startBatch submits the job of a batch, or records why that has failed.
+func (s *sender) startBatch(b *batch) {
+	if err := s.runRecovering("submit a resend job", func() error { return s.submitBatch(b) }); err != nil {
+		s.failBatch(b, err)
+	}
 }
 
 func (s *sender) nextBatchLocked() *batch {
 	if s.stopping {
 		return nil
 	}
-	for i := 0; i < len(s.requested) && len(s.batches) < max(minRequestedBatches, 2*s.cfg.ConcurrentJobs); {
+	limit := max(minRequestedBatches, 2*s.cfg.ConcurrentJobs)
+	for i := 0; i < len(s.requested); {
 		g := s.requested[i]
+		if len(s.batches) >= limit && (!g.isUrgent || len(s.batches) >= 2*limit) { // Urgent groups come first.
+			break
+		}
 		if time.Now().Before(g.blockedUntil) {
 			i++
 			continue
@@ -104,27 +124,56 @@ func (s *sender) nextBatchLocked() *batch {
 		if pending {
 			i++
 		} else {
-			g.queued = false
+			g.isRequested = false
+			g.isUrgent = false
 			s.requested = slices.Delete(s.requested, i, i+1)
 		}
 	}
-	g := s.nextDueGroupLocked()
-	if g == nil {
-		return nil
-	}
-	var items []*item
-	for _, it := range g.items {
-		if s.isIdleLocked(it) {
-			items = append(items, it)
+	return nil
+}
+
+// prioritizeLocked moves a requested group ahead of all others.
+func (s *sender) prioritizeLocked(g *group) {
+	g.isUrgent = true
+	s.requested = slices.Insert(slices.DeleteFunc(s.requested, func(other *group) bool { return other == g }), 0, g)
+}
+
+// loadLocked describes the automatic jobs of a destination.
+func (s *sender) loadLocked(hash string) schedule.Load {
+	load := schedule.Load{Limit: schedule.JobLimit(s.cfg.ConcurrentJobs, len(s.servers.forwards))}
+	open := slices.Collect(s.orders.submissions())
+	for _, b := range s.batches {
+		if b.request != requestManual {
+			open = append(open, &b.submission)
 		}
 	}
-	return s.newBatchLocked(g, items)
+	for _, own := range open {
+		if isPaused := own.job != nil && own.job.Paused; own.isFor(hash) && !isPaused {
+			load.OpenSince = append(load.OpenSince, own.createdAt)
+		}
+	}
+	return load
+}
+
+// idleItemsLocked yields the items of a group that are left to the schedule.
+func (s *sender) idleItemsLocked(g *group) iter.Seq[*item] {
+	return func(yield func(*item) bool) {
+		for _, it := range g.items {
+			if s.isIdleLocked(it) && !yield(it) {
+				return
+			}
+		}
+	}
+}
+
+func (s *sender) isIdleLocked(it *item) bool {
+	return it.sending.isIdle() && !s.jobs.isBeingSentLocked(it)
 }
 
 // reviewRequestsLocked ends the requests that have lost their server, and returns requested items that can
 // be sent now in one job. Pending reports whether the group has any requested items.
 func (s *sender) reviewRequestsLocked(g *group) (items []*item, pending bool) {
-	hasRoom := s.hasRoomLocked(g.hash)
+	hasRoom := s.archiveLocked(g.hash).schedule.HasRoom(time.Now(), s.loadLocked(g.hash))
 	for _, it := range g.items {
 		if !s.servers.has(g.To) && it.sending.phase != phaseInBatch {
 			it.sending.finish() // The configuration has changed since the request.
@@ -146,14 +195,17 @@ func (s *sender) reviewRequestsLocked(g *group) (items []*item, pending bool) {
 // newBatchLocked takes the items that were tried longest ago, so that one instance that always
 // fails does not keep back the rest of a large study.
 func (s *sender) newBatchLocked(g *group, items []*item) *batch {
-	slices.SortFunc(items, func(a, b *item) int { return a.sentAt.Compare(b.sentAt) })
+	slices.SortFunc(items, func(a, b *item) int { return cmp.Or(a.sentAt.Compare(b.sentAt), cmp.Compare(a.serial, b.serial)) })
 	b := &batch{submission: submission{id: g.hash + "-" + rand.Text(), createdAt: time.Now()}, group: g, half: items[0].sending.half}
 	for _, it := range items[:min(len(items), maxBatchSize)] {
 		it.sending.joinBatch(b)
 		b.request = max(b.request, it.sending.reason)
 	}
 	g.batches++
-	s.archiveLocked(g.hash).isResendsTurn = false
+	b.priority = batchPriority
+	if g.isUrgent {
+		b.priority = urgentPriority
+	}
 	s.batches[b.id] = b
 	return b
 }
@@ -164,7 +216,7 @@ func (s *sender) submitBatch(b *batch) error {
 	if s.capabilities().usesLeases() && !s.metadata.acquireLease(b) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		b.group.blockedUntil = time.Now().Add(leasePollInterval)
+		b.group.blockedUntil = time.Now().Add(orthanc.LeasePollInterval)
 		s.abandonBatchLocked(b)
 		return nil
 	}
@@ -175,7 +227,7 @@ func (s *sender) submitBatch(b *batch) error {
 	if !s.cfg.IsRegistered(to.Server) {
 		return errors.New("the server is not registered with the DICOMweb plugin; run orthanc-oauth doctor")
 	}
-	id, err := s.client.SubmitStow(s.cfg.ServersURI+"/"+to.Server, ids, batchPriority, map[string]string{upload.BatchHeader: b.id})
+	id, err := s.client.SubmitStow(s.cfg.ServersURI+"/"+to.Server, ids, b.priority, map[string]string{upload.BatchHeader: b.id})
 	if err != nil {
 		return err
 	}
@@ -212,7 +264,7 @@ func (s *sender) verifyBatch(b *batch) (ids []string, err error) {
 	b.files = map[string]string{}
 	b.mayBeStored = true
 	for _, it := range b.items() {
-		if s.stopping || s.jobs.hasActiveJobLocked(it) {
+		if s.stopping || s.jobs.hasActiveJobLocked(b.group.hash, it.instance) {
 			it.sending.leaveBatch()
 			continue
 		}
@@ -247,7 +299,7 @@ func (s *sender) failBatch(b *batch, err error) {
 	}
 	if s.backlog.groups[g.groupKey] == g {
 		g.Cause = cause
-		s.scheduleRetryLocked(g, true, nil)
+		s.scheduleRetryLocked(g, &b.submission, true, nil)
 	}
 	s.finishBatchLocked(b)
 }
@@ -309,10 +361,17 @@ func (s *sender) cancelUnneededJobs(includingUploads bool) {
 func (s *sender) isSubmitting() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, b := range s.batches {
-		if b.job == nil {
-			return true
+	return slices.ContainsFunc(slices.Collect(s.allSubmissionsLocked()), func(own *submission) bool { return own.job == nil })
+}
+
+// allSubmissionsLocked yields the submissions of the batches and of the orders.
+func (s *sender) allSubmissionsLocked() iter.Seq[*submission] {
+	return func(yield func(*submission) bool) {
+		for _, b := range s.batches {
+			if !yield(&b.submission) {
+				return
+			}
 		}
+		s.orders.submissions()(yield)
 	}
-	return slices.ContainsFunc(s.orders.in(orderSubmitted), func(o *order) bool { return o.job == nil })
 }

@@ -22,7 +22,7 @@ func (m *member) checkSendStates() {
 		}
 	}
 	for _, g := range s.backlog.groups {
-		if g.batches != openBatches[g] || g.queued != slices.Contains(s.requested, g) {
+		if g.batches != openBatches[g] || g.isRequested != slices.Contains(s.requested, g) {
 			m.Fatalf("study %s has %d open batches: %+v", g.study, openBatches[g], g)
 		}
 		for _, it := range g.items {
@@ -43,7 +43,7 @@ func brokenInvariant(s *sender, it *item) (number int) {
 		return 2
 	case (state.batch != nil) != (state.phase == phaseInBatch), state.batch != nil && s.batches[state.batch.id] != state.batch:
 		return 3
-	case state.reason != notRequested && !it.group.queued:
+	case state.reason != notRequested && !it.group.isRequested:
 		return 4
 	case state.phase != phaseAwaitingOther:
 		return 0

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"orthanc-oauth/internal/app/resend/schedule"
 	"orthanc-oauth/internal/app/resend/upload"
 )
 
@@ -49,7 +50,7 @@ func TestAutomatic_DeliversSoonAfterALongOutage(t *testing.T) {
 		}
 		before := m.uploadCount()
 		m.wait(time.Hour)
-		if probes := m.uploadCount() - before; probes < 10 || probes > int(time.Hour/maxBackoff) {
+		if probes := m.uploadCount() - before; probes < 10 || probes > int(time.Hour/schedule.MaxPause) {
 			m.Errorf("%d probes in the second hour of the outage", probes)
 		}
 		m.setDown(false)
@@ -62,7 +63,7 @@ func TestAutomatic_UsesAtMostHalfOfTheWorkers(t *testing.T) {
 		m.fail(numbered("s%d", 20)...)
 		m.wait(retryDelay - time.Second)
 		m.hang("")
-		m.wait(slowBatchAfter / 2)
+		m.wait(schedule.SlowJobAge / 2)
 		if m.locked(func() {}); m.orthanc.running < 1 || m.orthanc.running > 3 {
 			m.Errorf("%d jobs are running", m.orthanc.running)
 		}
@@ -87,7 +88,7 @@ func TestAutomatic_NoStudyDelaysTheOthers(t *testing.T) {
 			m.failBadStudies(upload.Result{Failed: true, Unavailable: true})
 			m.send("bad")
 		}, 0},
-		"a study that hangs":           {func(m *member) { m.fail("bad"); m.hang("bad") }, slowBatchAfter},
+		"a study that hangs":           {func(m *member) { m.fail("bad"); m.hang("bad") }, schedule.SlowJobAge},
 		"a study that Orthanc rejects": {func(m *member) { m.fail("bad"); m.locked(func() { m.orthanc.unsendable = "bad.1" }) }, 0},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"orthanc-oauth/internal/app/resend/upload"
 )
 
 // Server is a configured OAuth server.
@@ -127,58 +125,4 @@ func (s serverSet) successorOf(old destination) (destination, bool) {
 	}
 	to, found := s.byName[old.Server]
 	return to, found
-}
-
-// archiveState is what the engine has learned about one destination.
-type archiveState struct {
-	confirmedAt  time.Time // The archive last confirmed a whole upload at this time.
-	storedAt     time.Time // It last stored an image at this time.
-	failedAt     time.Time // An upload last failed at this time.
-	ownHeadersAt time.Time // A job last sent its own HttpHeaders at about this time. The journal keeps it.
-	untracked    int       // The number of failed jobs since the start whose instances are unknown.
-
-	isResendsTurn bool // The last job that the engine has submitted was an order.
-	failedJobs    int  // The number of the engine's own jobs that have failed since confirmedAt.
-	backoff       time.Duration
-	backoffUntil  time.Time
-}
-
-// record notes the result of an upload.
-func (a *archiveState) record(result upload.Result, at time.Time) {
-	for _, outcome := range result.Images {
-		if outcome == upload.OutcomeStored {
-			a.storedAt = at
-			break
-		}
-	}
-	if result.Failed {
-		a.failedAt = at
-		return
-	}
-	a.confirmedAt = at
-	a.failedJobs = 0
-	a.backoff = 0
-	a.backoffUntil = time.Time{}
-}
-
-// ownHeadersMemory is how long other jobs are suspected of having their own HttpHeaders too.
-const ownHeadersMemory = 7 * 24 * time.Hour
-
-// suspectsOwnHeaders reports whether a job whose upload is unknown may have its own HttpHeaders.
-func (a *archiveState) suspectsOwnHeaders(j *job) bool {
-	return j.SubmittedAt.Before(a.ownHeadersAt.Add(ownHeadersMemory))
-}
-
-func (s *state) archiveLocked(hash string) *archiveState {
-	if s.archives[hash] == nil {
-		s.archives[hash] = &archiveState{}
-	}
-	return s.archives[hash]
-}
-
-func (s *state) noteOwnHeadersLocked(hash string, at time.Time) {
-	if archive := s.archiveLocked(hash); at.Sub(archive.ownHeadersAt) > time.Hour { // This spares most writes.
-		archive.ownHeadersAt = at
-		s.journal.Put(recordKey(archiveRecord, hash), at)
-	}
 }

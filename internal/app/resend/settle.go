@@ -16,6 +16,7 @@ type settler struct {
 	uploads *uploadLog
 	labels  *labelSync
 	sender  *sender
+	orders  *orderQueue
 }
 
 // settleJobs enters the results of the jobs that have ended into the backlog. A job that cannot be
@@ -40,8 +41,9 @@ func (s *settler) settleJobs(ctx context.Context) error {
 // if the proxy has yet to report the result of the job's upload.
 func (s *settler) settleJob(j *job) (settled bool, err error) {
 	s.withLock(func() {
-		if j.order != nil && j.end == endCancelled {
-			j.end = endVanished // Cancelling drops a user's own job. An order's images must stay listed, as held.
+		// Cancelling drops a user's own job. With Forward, every image is meant to arrive, so it is held.
+		if isForwarded := j.order != nil || j.Resend && s.servers.forwards[j.To.Hash]; isForwarded && j.end == endCancelled {
+			j.end = endVanished
 		}
 	})
 	result := settlement{settler: s, job: j}

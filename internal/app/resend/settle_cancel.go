@@ -20,13 +20,19 @@ func (s *settlement) applyCancel() {
 		return
 	}
 	s.log.Info("a resend job was cancelled, so its images are removed from the list of unsent studies", "server", j.To.Server, "job", j.id)
+	s.holdRestOfStudy(resent)
+}
+
+// holdRestOfStudy holds the items of a group that no job is sending, after one of its jobs was cancelled.
+func (s *settlement) holdRestOfStudy(g *group) {
 	var rest []*item
-	for _, it := range resent.items {
+	for _, it := range g.items {
 		if it.sending.batch == nil {
+			s.progress.countFailed(it)
 			rest = append(rest, it)
 		}
 	}
 	if len(rest) > 0 {
-		s.logHeld(s.backlog.move(rest, j.To, HoldCancelled, causeCancelled)[0].group)
+		s.logHeld(s.backlog.move(rest, s.job.To, HoldCancelled, causeCancelled)[0].group)
 	}
 }

@@ -1,5 +1,11 @@
 package resend
 
+import (
+	"time"
+
+	"orthanc-oauth/internal/app/resend/upload"
+)
+
 // updateResentItems records that a resend job has not delivered items of the backlog. Items that
 // were dropped in the meantime do not come back.
 func (s *settlement) updateResentItems(undelivered []string) {
@@ -23,7 +29,7 @@ func (s *settlement) updateResentItems(undelivered []string) {
 	s.continueFailedItems(g, byHold)
 	for hold, items := range byHold {
 		for _, it := range items {
-			s.sender.progress.countFailed(it)
+			s.progress.countFailed(it)
 		}
 		switch hold {
 		case holdLost:
@@ -35,6 +41,9 @@ func (s *settlement) updateResentItems(undelivered []string) {
 		default:
 			s.logHeld(s.backlog.move(items, j.To, hold, s.cause())[0].group)
 		}
+	}
+	if j.Cancelled {
+		s.holdRestOfStudy(g)
 	}
 }
 
@@ -90,6 +99,29 @@ func (s *settlement) continueFailedItems(g *group, byHold map[Hold][]*item) {
 	// The failure of the whole batch has already counted as an attempt.
 	isCounted := s.job.batch != nil && s.job.batch.half != nil && s.job.batch.half.other != nil
 	if s.job.ranToEnd() && !isCounted {
-		s.sender.scheduleRetryLocked(g, len(byHold[notHeld]) > 0, s.evidence.failure())
+		s.sender.scheduleRetryLocked(g, s.job.submission(), len(byHold[notHeld]) > 0, s.evidence.failure())
+	}
+}
+
+// scheduleRetryLocked sets the next attempt of a group after its resend job has failed, and tells the
+// archive's schedule unless the study itself is at fault. StillWaiting is false if all of the job's
+// instances have become held or lost. For own and result, see describeFailureLocked.
+func (s *sender) scheduleRetryLocked(g *group, own *submission, stillWaiting bool, result *upload.Result) {
+	now, archive := time.Now(), &s.archiveLocked(g.hash).schedule
+	failure := s.describeFailureLocked(g.hash, own, result)
+	failure.IsFirst = g.isUntried()
+	failure.PreviousAt = g.AttemptedAt
+	failure.PreviousDelay = g.NextAttemptAt.Sub(g.AttemptedAt)
+	g.Attempts++
+	if stillWaiting {
+		g.AttemptedAt = now
+		g.NextAttemptAt = now.Add(archive.DelayAfter(failure))
+	}
+	if !archive.IsDown() {
+		g.Queued = nil
+	}
+	s.backlog.saveGroup(g)
+	if stillWaiting && !archive.BlamesStudy(failure) {
+		archive.RecordFailedJob(now, failure)
 	}
 }

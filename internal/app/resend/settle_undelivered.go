@@ -90,11 +90,7 @@ func (s *settlement) recordInstance(id string, info *orthanc.Instance, touched m
 	g := s.backlog.ensureGroup(j.To, hold, info.Study)
 	if !touched[g] {
 		touched[g] = true
-		g.Cause = cause
-		g.NextAttemptAt = time.Now().Add(retryDelay)
-		if j.order != nil {
-			g.NextAttemptAt = time.Now().Add(orderRetryDelay)
-		}
+		s.scheduleGroup(g, cause)
 		s.backlog.saveGroup(g)
 	}
 	added := s.replaceItems(existing, g, id, details)
@@ -103,6 +99,19 @@ func (s *settlement) recordInstance(id string, info *orthanc.Instance, touched m
 	}
 	if hold == notHeld && s.deservesImmediateRetry() {
 		s.sender.requestLocked(added, requestImmediate)
+	}
+}
+
+// scheduleGroup sets the cause and the next attempt of a group that instances of the job are about to enter.
+func (s *settlement) scheduleGroup(g *group, cause string) {
+	switch {
+	case s.job.order != nil && g.hold == notHeld:
+		s.scheduleOrderGroup(g, cause)
+	case g.Queued != nil && s.archiveLocked(g.hash).schedule.IsDown(): // A user's attempt must not delay the study.
+	default:
+		g.Cause = cause
+		g.Queued = nil
+		g.NextAttemptAt = time.Now().Add(retryDelay)
 	}
 }
 

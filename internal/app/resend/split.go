@@ -63,7 +63,7 @@ func (s *settlement) continueInHalves(items []*item, hold Hold) bool {
 		h.hold = hold
 		h.cause = s.cause()
 	default:
-		s.sender.scheduleRetryLocked(items[0].group, true, failure)
+		s.sender.scheduleRetryLocked(items[0].group, &j.batch.submission, true, failure)
 		s.sender.halveLocked(items, true)
 	}
 	return true

@@ -65,7 +65,8 @@ type Result struct {
 	Studies  int                   `json:"studies,omitempty"`  // how many studies were resent, dropped or acknowledged
 	Progress *admin.ResendProgress `json:"progress,omitempty"` // the progress of the instance's resend at the time of the response
 
-	JobsBeingRead int `json:"jobs_being_read,omitempty"` // failed jobs whose images the instance will also resend
+	JobsBeingRead   int `json:"jobs_being_read,omitempty"`  // failed jobs whose images the instance will also resend
+	QueuedInstances int `json:"queued_instances,omitempty"` // due images of Forward that are not listed, and that Progress includes
 
 	label string // describes a success for which "done" would be misleading
 }
@@ -76,11 +77,16 @@ func LabelStudies(request apiclient.Request[Result], labelIfSelected string) api
 	return func(ctx context.Context, c *apiclient.Client, instance string) Result {
 		outcome := request(ctx, c, instance)
 		outcome.label = labelIfSelected
-		if outcome.Studies == 0 && outcome.JobsBeingRead == 0 {
+		if !outcome.hasSelected() {
 			outcome.label = "nothing to do"
 		}
 		return outcome
 	}
+}
+
+// hasSelected reports whether the action has applied to any images.
+func (outcome Result) hasSelected() bool {
+	return outcome.Studies > 0 || outcome.JobsBeingRead > 0 || outcome.QueuedInstances > 0
 }
 
 // Succeeded implements apiclient.Result.
@@ -105,9 +111,10 @@ func SendWithBody(ctx context.Context, c *apiclient.Client, instance, route stri
 		Data struct {
 			reply.ErrorBody
 			admin.TestResult
-			Studies, Sent int // Older instances report only Sent.
-			Progress      *admin.ResendProgress
-			JobsBeingRead int `json:"jobs_being_read"`
+			Studies, Sent   int // Older instances report only Sent.
+			Progress        *admin.ResendProgress
+			JobsBeingRead   int `json:"jobs_being_read"`
+			QueuedInstances int `json:"queued_instances"`
 		}
 	}
 	err = json.NewDecoder(io.LimitReader(res.Body, apiclient.MaxResponseBytes)).Decode(&response)
@@ -126,6 +133,7 @@ func SendWithBody(ctx context.Context, c *apiclient.Client, instance, route stri
 		outcome.Studies = max(response.Data.Studies, response.Data.Sent)
 		outcome.Progress = response.Data.Progress
 		outcome.JobsBeingRead = response.Data.JobsBeingRead
+		outcome.QueuedInstances = response.Data.QueuedInstances
 	default:
 		outcome.Result = &result
 		if result.Archive != nil {

@@ -28,11 +28,11 @@ func FollowResend(cmd *cobra.Command, client *apiclient.Client, started Result, 
 	case progress == nil && started.Studies > 0:
 		printLine("this instance is too old to report progress; check on the Jobs page of Orthanc Explorer whether the uploads succeed")
 		return false
-	case progress == nil, !progress.IsRunning() && started.Studies == 0 && started.JobsBeingRead == 0: // Any progress belongs to an earlier resend.
+	case progress == nil, !progress.IsRunning() && !started.hasSelected(): // Any progress belongs to an earlier resend.
 		return true
 	}
 	for {
-		if line := progress.String(); line != lastLine {
+		if line := progress.String(); line != lastLine && line != "" {
 			printLine(line)
 			lastLine = line
 		}
@@ -45,7 +45,7 @@ func FollowResend(cmd *cobra.Command, client *apiclient.Client, started Result, 
 			return false
 		}
 	}
-	if arrived = progress.Confirmed+progress.AlreadyPresent >= progress.Requested; !arrived {
+	if arrived = progress.Confirmed+progress.AlreadyPresent >= progress.Requested && progress.Error == ""; !arrived {
 		printLine("some images did not arrive; run orthanc-oauth unsent to see why")
 	}
 	return arrived

@@ -4,6 +4,7 @@ package journal
 
 import (
 	"encoding/json"
+	"errors"
 	"slices"
 	"sync"
 )
@@ -11,6 +12,9 @@ import (
 // pageSize is the size at which a page takes no further records. Orthanc can only replace
 // a whole property, so small pages keep the cost of a change independent of the size of the backlog.
 const pageSize = 8 << 10
+
+// ErrClosed is returned by Flush for changes that came after Close, and so will never be stored.
+var ErrClosed = errors.New("the list of unsent studies has been closed, because Orthanc is stopping")
 
 // Journal holds the records of this process. Changes take effect in memory, and
 // Flush writes the pages that they have touched.
@@ -118,6 +122,9 @@ func (j *Journal) Flush(shared bool) error {
 	hasChanges := dirty || headerIsStale || len(removals) > 0 || j.checkpointDue
 	j.mu.Unlock()
 	heartbeat := shared && inUse && j.slot.needsHeartbeat()
+	if j.closed && hasChanges {
+		return ErrClosed
+	}
 	if j.closed || !hasChanges && !heartbeat {
 		return nil
 	}

@@ -27,11 +27,21 @@ func (c Client) Instance(id string) (*Instance, error) {
 	return &info, err
 }
 
+// bulkFactor is how many images of a series Orthanc describes in about the time of one single lookup.
+const bulkFactor = 10
+
 // LocateInstances looks up instances and their studies. Deleted instances are not in the result.
 func (c Client) LocateInstances(ids []string) (map[string]*Instance, error) {
 	found := make(map[string]*Instance, len(ids))
+	wanted := make(map[string]bool, len(ids))
+	for _, id := range ids {
+		wanted[id] = true
+	}
 	studyOfSeries := map[string]string{}
 	for _, id := range ids {
+		if found[id] != nil {
+			continue
+		}
 		info, err := c.Instance(id)
 		if err != nil {
 			return nil, err
@@ -39,19 +49,52 @@ func (c Client) LocateInstances(ids []string) (map[string]*Instance, error) {
 		if info == nil {
 			continue
 		}
+		delete(wanted, id)
 		if studyOfSeries[info.ParentSeries] == "" {
-			var series struct{ ParentStudy string }
-			if err := c.Get("/series/"+info.ParentSeries, &series); errors.Is(err, ErrNotFound) {
+			study, err := c.locateSeries(info.ParentSeries, wanted, found)
+			if errors.Is(err, ErrNotFound) {
 				continue
-			} else if err != nil {
+			}
+			if err != nil {
 				return nil, err
 			}
-			studyOfSeries[info.ParentSeries] = series.ParentStudy
+			studyOfSeries[info.ParentSeries] = study
 		}
 		info.Study = studyOfSeries[info.ParentSeries]
 		found[id] = info
 	}
 	return found, nil
+}
+
+// locateSeries returns the study of a series. If enough of its instances are wanted, it adds them to found
+// with one call, because each single lookup gets slower as Orthanc's database grows.
+func (c Client) locateSeries(id string, wanted map[string]bool, found map[string]*Instance) (study string, err error) {
+	var series struct {
+		ParentStudy string
+		Instances   []string
+	}
+	if err := c.Get("/series/"+id, &series); err != nil {
+		return "", err
+	}
+	size := len(series.Instances)
+	wantedCount := len(slices.DeleteFunc(series.Instances, func(id string) bool { return !wanted[id] }))
+	if wantedCount < 2 || wantedCount*bulkFactor < size {
+		return series.ParentStudy, nil
+	}
+	var instances []struct {
+		ID string
+		Instance
+	}
+	if err := c.Get("/series/"+id+"/instances", &instances); err != nil {
+		return "", err
+	}
+	for _, described := range instances {
+		if info := described.Instance; wanted[described.ID] {
+			info.Study = series.ParentStudy
+			found[described.ID] = &info
+		}
+	}
+	return series.ParentStudy, nil
 }
 
 // FirstExistingInstance returns the first of the instances that Orthanc still has, or a zero value.

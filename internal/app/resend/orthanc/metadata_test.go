@@ -2,7 +2,6 @@ package orthanc_test
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -45,7 +44,7 @@ func (a httpAPI) Do(request orthanc.Request) (orthanc.Response, error) {
 	return orthanc.Response{}, fmt.Errorf("status %d", resp.StatusCode)
 }
 
-func TestReadMetadata_OnlyTheFirstOfTwoWritersSucceeds(t *testing.T) {
+func TestStudyMetadata_KeepsTheChangesOfTwoWriters(t *testing.T) {
 	tools := fleettest.RequireOrthanc(t)
 	for _, checkRevisions := range []bool{false, true} {
 		t.Run(fmt.Sprint("CheckRevisions=", checkRevisions), func(t *testing.T) {
@@ -59,24 +58,24 @@ func TestReadMetadata_OnlyTheFirstOfTwoWritersSucceeds(t *testing.T) {
 				t.Fatal(err)
 			}
 			client := orthanc.NewClient(httpAPI{t: t, client: o.Client})
-			uri := "/studies/" + image.ParentStudy + "/metadata/7948"
+			metadata := orthanc.StudyMetadata[bool]{Client: client, ID: "7948"}
 
 			// The metadata is missing in the first round, and exists in the second.
-			for _, text := range []string{"created", "changed"} {
-				read, err := client.ReadMetadata(uri)
-				if err != nil {
-					t.Fatal(err)
-				}
-				write := orthanc.Request{Method: http.MethodPut, URI: uri, IfMatch: read.ETag, Body: []byte(text)}
-				if _, err := client.Do(write); err != nil {
-					t.Fatalf("the first write of %q: %v", text, err)
-				}
-				write.Body = []byte("rival")
-				if _, err := client.Do(write); !errors.Is(err, orthanc.ErrConflict) {
-					t.Errorf("the write after %q returned %v, want a conflict", text, err)
-				}
-				if stored, err := client.ReadMetadata(uri); err != nil || string(stored.Body) != text {
-					t.Errorf("read %q, %v; want %q", stored.Body, err, text)
+			for _, round := range []string{"created", "changed"} {
+				attempts := 0
+				err := metadata.Update(image.ParentStudy, func(values map[string]bool) bool {
+					if attempts++; attempts == 1 {
+						_ = metadata.Update(image.ParentStudy, func(values map[string]bool) bool {
+							values[round+" by the rival"] = true
+							return true
+						})
+					}
+					values[round] = true
+					return true
+				})
+				stored, readErr := metadata.Read(image.ParentStudy)
+				if err != nil || readErr != nil || !stored[round] || !stored[round+" by the rival"] {
+					t.Errorf("after %d attempts, the metadata is %v; errors: %v, %v", attempts, stored, err, readErr)
 				}
 			}
 		})

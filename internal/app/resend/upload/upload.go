@@ -4,6 +4,7 @@ package upload
 
 import (
 	"context"
+	"time"
 
 	"orthanc-oauth/internal/app/dicomweb"
 )
@@ -25,6 +26,8 @@ type Request struct {
 	// contain secrets, so the digest must never be stored or logged.
 	Headers string
 	Batch   string // The value of BatchHeader.
+	// ActiveAt returns when the proxy last read a part of the upload. It may be nil.
+	ActiveAt func() time.Time
 }
 
 // Policy tells the proxy how to treat an upload.
@@ -77,6 +80,8 @@ type Result struct {
 	Duplicates map[string]int
 
 	Cause         string // One sentence without patient data.
+	Advice        string // It says what an operator can do about the cause.
+	TimedOut      bool   // The archive or its gateway has let the upload wait for too long.
 	Unavailable   bool   // The failure would have hit any other study too.
 	TokenRejected bool   // The only fault was a rejected token, which has been replaced.
 	TooLarge      bool   // The archive has rejected the upload because of its size.

@@ -1,0 +1,359 @@
+package resend
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"orthanc-oauth/internal/app/resend/schedule"
+)
+
+// These tests run the engine with the real package forward.
+
+// dueTime is enough for a study that has just arrived to be sent or listed.
+const dueTime = stableAge + 5*time.Second
+
+func withForwarder(t *testing.T, options orthancOptions, test func(*member)) {
+	t.Helper()
+	options.manual = true
+	options.server = &forwardedPacs
+	withOrthanc(t, options, test)
+}
+
+// receiveInOutage stores studies of one image each while the archive is down.
+func (m *member) receiveInOutage(count int) (images []string) {
+	m.setDown(true)
+	images = numbered("s%02d.1", count)
+	m.receive(images...)
+	m.wait(dueTime)
+	return images
+}
+
+func (m *member) waitingStudies() (studies []string, untried int) {
+	for _, entry := range m.engine.List(m.Context()) {
+		if entry.State == StateWaiting {
+			studies = append(studies, entry.Study)
+		}
+		if entry.IsQueued && entry.Attempts == 0 {
+			untried++
+		}
+	}
+	return studies, untried
+}
+
+// arrivals returns the stored images in the order of their arrival.
+func (s *site) arrivals() (images []string) {
+	s.changeArchive(func(a *fakeArchive) {
+		for _, arrival := range a.stored {
+			images = append(images, strings.TrimPrefix(arrival, pacsURL+" "))
+		}
+	})
+	return images
+}
+
+func TestOutage_ListsEachDueStudyWithoutAnAttempt(t *testing.T) {
+	withForwarder(t, orthancOptions{}, func(m *member) {
+		images := m.receiveInOutage(30)
+		studies, untried := m.waitingStudies()
+		if len(studies) != 30 || untried != 28 || m.uploadCount() != 2 || len(m.failures) > 2 || m.labelCount() != 30 {
+			m.Errorf("%d studies, %d untried, %d uploads, %d failures, %d labels", len(studies), untried, m.uploadCount(), len(m.failures), m.labelCount())
+		}
+		if cause := m.engine.List(m.Context())[15].Cause; cause != "the archive is down" {
+			m.Errorf("the cause is %q", cause)
+		}
+		m.wait(3 * time.Hour)
+		m = m.restartAfter((*member).kill)
+		if queued := m.forwarder.QueuedImages("pacs"); queued != 28 {
+			m.Errorf("after many probes and a restart, %d images count as queued", queued)
+		}
+		if outage := m.engine.Summary().Servers["pacs"].Outage; outage == nil || time.Since(outage.Since) < 3*time.Hour {
+			m.Errorf("after a restart, the outage is %+v", outage)
+		}
+		m.setDown(false)
+		m.wantArrivals(schedule.MaxPause+time.Minute, images...)
+		m.wantBacklog()
+		if m = m.restartAfter((*member).kill); m.engine.Summary().Servers["pacs"].Outage != nil {
+			m.Error("the outage has outlived an upload")
+		}
+	})
+}
+
+func TestOutage_IsListedOnceByAllOrthancsOfADatabase(t *testing.T) {
+	inSite(t, func(s *site) {
+		var fleet []*member
+		for _, name := range []string{"one", "two", "three"} {
+			fleet = append(fleet, s.start(orthancOptions{manual: true, shared: true, identifier: name, host: name, server: &forwardedPacs}))
+		}
+		images := fleet[0].receiveInOutage(30)
+		s.wait(10 * time.Second)
+		for _, m := range fleet {
+			if studies, _ := m.waitingStudies(); len(studies) != 30 {
+				m.Errorf("%s lists %v", m.orthanc.host, studies)
+			}
+		}
+		if _, err := fleet[1].engine.Drop(s.Context(), Selection{Study: "s15"}); err != nil {
+			s.Fatal(err)
+		}
+		s.setDown(false)
+		progress := fleet[2].resendAndWait()
+		if progress.Confirmed != 29 || progress.Requested != 29 {
+			s.Errorf("the progress is %+v", progress)
+		}
+		s.wantArrivals(longWait, slices.Delete(images, 15, 16)...)
+	})
+}
+
+func TestOutage_StopsListingAtTheBound(t *testing.T) {
+	withForwarder(t, orthancOptions{}, func(m *member) {
+		m.engine.withLock(func() { m.engine.backlog.waitingLimit = 10 })
+		images := m.receiveInOutage(30)
+		summary := m.engine.Summary().Servers["pacs"]
+		if summary.Waiting.Studies != 10 || summary.Unlisted.Studies != 20 || !summary.IsListFull || m.forwarder.QueuedImages("pacs") != 28 {
+			m.Errorf("the summary is %+v", summary)
+		}
+		m = m.restartAfter((*member).stop)
+		m.setDown(false)
+		m.wantArrivals(longWait, images...)
+	})
+}
+
+func TestOutage_ReportsAListedStudyThatIsDeleted(t *testing.T) {
+	withForwarder(t, orthancOptions{}, func(m *member) {
+		m.receiveInOutage(3)
+		m.delete("s01")
+		m.wait(2 * time.Second)
+		m.wantBacklog("waiting s00.1", "lost s01.1", "waiting s02.1")
+	})
+}
+
+func TestQueue_NewestAndOldestTakeTurnsAndNothingIsListed(t *testing.T) {
+	withForwarder(t, orthancOptions{}, func(m *member) {
+		m.receive(numbered("s%02d.1", 100)...)
+		m.wait(stableAge + 3*time.Second)
+		if arrived := m.arrivals(); len(arrived) < 4 || !slices.Contains(arrived[:4], "s99.1") || !slices.Contains(arrived[:4], "s00.1") {
+			m.Errorf("the first arrivals are %v", arrived)
+		}
+		m.receive("urgent.1")
+		m.wait(stableAge + 3*time.Second)
+		if !slices.Contains(m.arrivals(), "urgent.1") || len(m.arrivals()) > 50 {
+			m.Errorf("these have arrived: %v", m.arrivals())
+		}
+		m.wantBacklog()
+		if m.wait(time.Minute); len(m.arrivals()) != 101 || m.labelCount() > 0 {
+			m.Errorf("%d arrivals, %d labels", len(m.arrivals()), m.labelCount())
+		}
+	})
+}
+
+// The moments are spread over all phases of the pauses, and begin right behind the bad studies.
+func TestProbe_AGoodStudyArrivesWithinFiveMinutes(t *testing.T) {
+	moments := []time.Duration{0, 7 * time.Second, 50 * time.Second, 4 * time.Minute, 17 * time.Minute}
+	if !testing.Short() {
+		for at := 31 * time.Minute; at <= 4*time.Hour; at += 29*time.Minute + 47*time.Second {
+			moments = append(moments, at)
+		}
+	}
+	for _, status := range []string{"500", "502", "504"} {
+		for _, count := range []int{2, 22} {
+			t.Run(fmt.Sprintf("%d studies with status %s", count, status), func(t *testing.T) {
+				for _, moment := range moments {
+					withForwarder(t, orthancOptions{}, func(m *member) {
+						m.failByName()
+						m.receive(numbered(status+"-%d.1", count)...)
+						m.wait(moment)
+						m.receive("good.1")
+						m.wantArrivals(stableAge+5*time.Minute, "good.1")
+					})
+				}
+			})
+		}
+	}
+}
+
+func TestProbe_AStreamOfBadStudiesKeepsNoOlderStudyBack(t *testing.T) {
+	withForwarder(t, orthancOptions{}, func(m *member) {
+		m.failByName()
+		images := m.receiveInOutage(5)
+		m.setDown(false)
+		for _, image := range numbered("502-%d.1", 60) {
+			m.receive(image)
+			m.wait(10 * time.Second)
+		}
+		m.wantArrivals(0, images...)
+	})
+}
+
+func TestTimeout_DelaysTheWholeStudyAndIsReported(t *testing.T) {
+	withForwarder(t, orthancOptions{}, func(m *member) {
+		m.failByName()
+		m.receive(numbered("hang-1.%d", 2*MaxOrderSize)...)
+		m.wait(dueTime)
+		m.receive("good.1")
+		if m.wait(dueTime); !m.engine.Summary().Servers["pacs"].SilentSince.IsZero() {
+			m.Error("the upload counts as silent within a minute")
+		}
+		if m.wait(time.Minute); m.engine.Summary().Servers["pacs"].SilentSince.IsZero() {
+			m.Error("the silent upload is not reported")
+		}
+		m.wantArrivals(uploadTimeout-time.Minute, "good.1")
+		if m.wait(retryDelay - time.Minute); m.uploadCount() != 2 {
+			m.Errorf("%d uploads, want no second attempt within five minutes", m.uploadCount())
+		}
+		if m.wait(time.Minute); m.uploadCount() != 3 {
+			m.Errorf("%d uploads, want a second attempt after five minutes", m.uploadCount())
+		}
+	})
+}
+
+// resendAndWait does what the command resend --wait does.
+func (m *member) resendAndWait() Progress {
+	m.Helper()
+	if _, err := m.engine.Resend(m.Context(), Selection{}); err != nil {
+		m.Fatal(err)
+	}
+	for range 1000 {
+		if p := m.engine.Progress(); p.Remaining+p.JobsBeingRead == 0 && !p.IsReadingQueue {
+			return p
+		}
+		m.wait(roundInterval)
+	}
+	m.Fatalf("the resend does not end: %+v", m.engine.Progress())
+	return Progress{}
+}
+
+func TestResend_WaitsForTheQueue(t *testing.T) {
+	for name, c := range map[string]struct {
+		prepare           func(*member)
+		confirmed, failed int
+	}{
+		"after an outage":  {func(m *member) { m.receiveInOutage(30); m.wait(time.Hour); m.setDown(false) }, 30, 0},
+		"during an outage": {func(m *member) { m.receiveInOutage(30); m.wait(time.Hour) }, 0, 30},
+		"beyond the bound": {func(m *member) {
+			m.engine.withLock(func() { m.engine.backlog.waitingLimit = 10 })
+			m.receiveInOutage(30)
+			m.setDown(false)
+		}, 30, 0},
+		"behind an import with a bad study": {func(m *member) {
+			release := m.hang("")
+			time.AfterFunc(dueTime+2*time.Second, release)
+			m.failByName()
+			m.receive(append(numbered("s%d.1", 29), "502-1.1")...)
+			m.wait(dueTime)
+			m.receive("later.1")
+		}, 29, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withForwarder(t, orthancOptions{}, func(m *member) {
+				c.prepare(m)
+				p := m.resendAndWait()
+				if p.Requested != 30 || p.Confirmed != c.confirmed || p.Failed != c.failed || len(m.arrivals()) < c.confirmed {
+					m.Errorf("the progress is %+v, and %d images have arrived", p, len(m.arrivals()))
+				}
+			})
+		})
+	}
+}
+
+func TestResend_KeepsForwardingsLimitUnlessAStudyIsNamed(t *testing.T) {
+	withForwarder(t, orthancOptions{workers: 4}, func(m *member) {
+		m.receiveInOutage(30)
+		m.setDown(false)
+		m.resend(Selection{}, 30)
+		m.wait(2 * time.Second)
+		m.hang("")
+		before := m.orthanc.submitted
+		if m.wait(10 * time.Second); m.orthanc.submitted-before > 2 || m.orthanc.running != 2 {
+			m.Errorf("%d further jobs, of which %d are running", m.orthanc.submitted-before, m.orthanc.running)
+		}
+		before = m.uploadCount()
+		m.resend(Selection{Study: "s15"}, 1)
+		if m.wait(time.Second); m.uploadCount() != before+1 {
+			m.Error("the named study waits for the others")
+		}
+	})
+}
+
+func TestResend_SendsANamedStudyBeforeOtherRequests(t *testing.T) {
+	withOrthanc(t, orthancOptions{manual: true, workers: 1}, func(m *member) {
+		m.fail(numbered("s%02d", 60)...)
+		m.resend(Selection{}, 60)
+		var last string
+		m.engine.withLock(func() { last = m.engine.sender.requested[len(m.engine.sender.requested)-1].study })
+		m.resend(Selection{Study: last}, 1)
+		if m.wait(2 * time.Second); !slices.Contains(m.arrivals(), last+".1") {
+			m.Errorf("%s is not among %v", last, m.arrivals())
+		}
+		if m.wait(time.Minute); m.engine.Progress().Requested != 60 || m.engine.Progress().Confirmed != 60 {
+			m.Errorf("the progress is %+v", m.engine.Progress())
+		}
+	})
+}
+
+func TestActions_SayThatAStudyIsOnlyQueued(t *testing.T) {
+	withForwarder(t, orthancOptions{}, func(m *member) {
+		m.hang("")
+		m.receive("first.1", "due.1", "last.1")
+		m.wait(dueTime)
+		m.receive("arriving.1")
+		m.wait(time.Second)
+		for study, isQueued := range map[string]bool{"due": true, "arriving": true, "unknown": false} {
+			_, resendErr := m.engine.Resend(m.Context(), Selection{Study: study})
+			_, dropErr := m.engine.Drop(m.Context(), Selection{Study: study})
+			if !errors.Is(resendErr, ErrNoMatch) || errors.Is(resendErr, ErrOnlyQueued) != isQueued || errors.Is(dropErr, ErrOnlyQueued) != isQueued {
+				m.Errorf("study %s: %v, and %v", study, resendErr, dropErr)
+			}
+		}
+	})
+}
+
+func TestDrop_RemovesAQueuedStudyOnlyByName(t *testing.T) {
+	withForwarder(t, orthancOptions{}, func(m *member) {
+		m.receiveInOutage(5)
+		if selected, _ := m.engine.Drop(m.Context(), Selection{Server: "pacs"}); selected.Studies != 2 || selected.LeftQueued != 3 {
+			m.Errorf("by server: %+v", selected)
+		}
+		if selected, _ := m.engine.Drop(m.Context(), Selection{Study: "s02"}); selected.Studies != 1 {
+			m.Errorf("by name: %+v", selected)
+		}
+		m.configure(Server{Name: "pacs", URL: pacsURL})
+		if selected, _ := m.engine.Drop(m.Context(), Selection{Server: "pacs"}); selected.Studies != 2 {
+			m.Errorf("without Forward: %+v", selected)
+		}
+		m.setDown(false)
+		m.restartAfter((*member).kill).wantArrivals(longWait)
+	})
+}
+
+func TestCancel_HoldsTheImagesOfAResendJobWithForward(t *testing.T) {
+	for name, cancel := range map[string]func(*member, *fakeJob){"HTTP": (*member).cancelOverHTTP, "script": (*member).cancelByScript} {
+		t.Run(name, func(t *testing.T) {
+			withForwarder(t, orthancOptions{}, func(m *member) {
+				m.receiveInOutage(1)
+				release := m.hang("")
+				m.wait(time.Minute)
+				cancel(m, m.runningJob())
+				release()
+				m.wait(10 * time.Second)
+				m.wantBacklog("cancelled s00.1")
+			})
+		})
+	}
+}
+
+func TestTrend_TellsAQueueThatShrinksFromOneThatDoesNot(t *testing.T) {
+	for perSecond, want := range map[int]bool{1: false, 3: true} {
+		withForwarder(t, orthancOptions{}, func(m *member) {
+			m.receive(numbered("old%d.1", 500)...)
+			for second := range 350 {
+				m.receive(numbered(fmt.Sprintf("new%d-%%d.1", second), perSecond)...)
+				m.wait(time.Second)
+			}
+			if got := m.engine.Summary().Servers["pacs"]; got.IsNotShrinking != want || got.Unlisted.Studies == 0 {
+				m.Errorf("with %d studies a second, the summary is %+v", perSecond, got)
+			}
+		})
+	}
+}

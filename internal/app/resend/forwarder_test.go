@@ -1,0 +1,23 @@
+package resend_test
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"orthanc-oauth/internal/app/forward"
+	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/app/resend/orthanc"
+)
+
+type forwarder struct{ *forward.Forwarder }
+
+func (f forwarder) Kill() { _ = f.Close(context.Background()) }
+
+func (f forwarder) QueuedImages(server string) int { return f.Status()[server].Images }
+
+func init() {
+	resend.NewForwarder = func(api orthanc.API, engine *resend.Engine, log *slog.Logger, stableAge time.Duration) resend.Forwarder {
+		return forwarder{forward.New(forward.Config{Orthanc: api, Engine: engine, Log: log, StableAge: stableAge})}
+	}
+}
