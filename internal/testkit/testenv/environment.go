@@ -4,12 +4,17 @@ import (
 	"os"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 )
 
-// clearedEnv marks an environment that ClearEnvironment has cleared. A test that runs its own
-// binary again may give the child variables, and the child's TestMain must not remove them.
-const clearedEnv = "ORTHANC_OAUTH_TEST_CLEARED"
+const (
+	// childPrefix begins the names of the variables that only tests set. A test binary that finds one
+	// was started by a test, which may have given it other variables that must not be removed.
+	childPrefix = "ORTHANC_OAUTH_TEST_"
+	// clearedEnv gives every child such a variable, unless its test replaces the whole environment.
+	clearedEnv = childPrefix + "CLEARED"
+)
 
 var (
 	// keptVariables matches the variables that steer the tests, and those that the go command needs
@@ -28,7 +33,7 @@ var (
 // has a variable that the product learns to read later. It also sets the time zone, the umask and
 // the temporary folder.
 func ClearEnvironment() {
-	if os.Getenv(clearedEnv) != "" {
+	if slices.ContainsFunc(os.Environ(), func(assignment string) bool { return strings.HasPrefix(assignment, childPrefix) }) {
 		return
 	}
 	for _, assignment := range os.Environ() {

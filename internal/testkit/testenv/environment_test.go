@@ -15,7 +15,9 @@ func TestMain(m *testing.M) {
 // clearAgain calls ClearEnvironment as a new test binary would, with the given variables set.
 func clearAgain(t *testing.T, variables map[string]string) {
 	t.Helper()
-	t.Setenv(clearedEnv, "")
+	if err := os.Unsetenv(clearedEnv); err != nil {
+		t.Fatal(err)
+	}
 	for name, value := range variables {
 		t.Setenv(name, value)
 	}
