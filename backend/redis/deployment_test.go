@@ -253,8 +253,9 @@ func TestDeployment_Cluster(t *testing.T) {
 	if err := m.PingMasters(t.Context()); err != nil {
 		t.Error(err)
 	}
-	beginMovingSlot(nodes, prefix+"{"+key+"}")
-	_, _ = m.Get(t.Context(), key) // The slot's owner redirects the read with ASK.
+	unusedKey := strings.Repeat("e", 64)
+	beginMovingSlot(nodes, prefix+"{"+unusedKey+"}")
+	_, _ = m.Get(t.Context(), unusedKey) // The slot's owner has none of the keys, so it redirects with ASK.
 	for _, n := range nodes {
 		wantNothingDenied(t, n)
 	}
