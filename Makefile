@@ -118,7 +118,7 @@ suite-orthanc-versions: deps build before
 suite-bench: deps build
 suite-containers: deps build before
 suite-outages suite-windows: deps $(PLUGIN)
-suite-forward suite-forward-load: deps $(BINARY) $(PLUGIN)
+suite-forward suite-forward-load: deps $(BINARY) $(PLUGIN) before
 suite-resend suite-resend-load: deps $(PLUGIN) before
 suite-redis-versions: deps
 suite-foreign: $(BINARY) $(BIN)/ec2-metadata-mock-$(EC2_MOCK)

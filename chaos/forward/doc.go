@@ -2,9 +2,10 @@
 // Orthancs.
 //
 // Modalities send images by C-STORE while Orthanc, its database, its disk and its archives fail, with the
-// setting (setting_test.go) and with the script (restarts_test.go). verify must find exactly the images
-// that an archive lacks (verify_test.go). All three are measured with many studies (setting_scale_test.go
-// and scale_test.go).
+// setting (setting_test.go) and with the script (restarts_test.go). An outage must list
+// each study (outage_test.go), and no image may be left out in silence (gaps_test.go). verify must find exactly
+// the images that an archive lacks (verify_test.go). All three are measured with many studies
+// (setting_scale_test.go and scale_test.go).
 //
 //	make chaos SUITE=forward
 //	make figures SUITE=forward-load

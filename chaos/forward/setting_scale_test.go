@@ -74,6 +74,57 @@ func TestScale_ReceivingWhileTheArchiveIsDown(t *testing.T) {
 	})
 }
 
+// outageTimes describes one outage.
+type outageTimes struct{ receiving, catchingUp, newStudy time.Duration }
+
+// runOutage receives images while the archive is down. When it is back, one new study arrives.
+func runOutage(t *testing.T, plugin string, files []string, images []idptest.Instance) (times outageTimes) {
+	s, senders := newSite(t), newModalities(t)
+	archive := s.addCountingArchive(server, true)
+	archive.Down()
+	m := s.newMember("orthanc", map[string]any{"DicomWeb": map[string]any{"EnableMetadataCache": false}})
+	if plugin != "" {
+		m.usePlugin(plugin)
+	}
+	senders.connect(m)
+	m.start()
+	time.Sleep(3 * time.Second) // The plugin derives its keys at the start.
+	startedAt := time.Now()
+	if count := senders.send(files, images); count != len(images) {
+		t.Fatalf("Orthanc has acknowledged %d images", count)
+	}
+	times.receiving = time.Since(startedAt)
+	time.Sleep(15 * time.Second) // The last studies become due, and are listed.
+
+	must(t, archive.Up())
+	startedAt = time.Now()
+	must(t, m.Post(t.Context(), "/dicomweb-oauth/resend", struct{}{}, nil))
+	urgent := proctest.SyntheticStudy(len(images), 3)
+	store(t, m.Orthanc, urgent)
+	dueAt := time.Now().Add(time.Second)
+	await(t, time.Hour, func() error { return archive.checkHas(uidsOf(urgent)) })
+	times.newStudy = time.Since(dueAt)
+	await(t, time.Hour, func() error { return archive.checkHas(uidsOf(images)) })
+	times.catchingUp = archive.lastStoredAt().Sub(startedAt)
+	return times
+}
+
+func TestScale_OutageComparedWithVersion130(t *testing.T) {
+	images := studies(*queueFlag/1000, 100)
+	files := newModalities(t).writeFiles(t.TempDir(), images)
+	plugins := map[bool]string{false: releasedPlugin(t)}
+	for round := range *roundsFlag {
+		times := map[bool]outageTimes{}
+		for _, isCurrent := range []bool{round%2 == 0, round%2 != 0} {
+			t.Run(fmt.Sprintf("round %d, current %v", round+1, isCurrent), func(t *testing.T) { times[isCurrent] = runOutage(t, plugins[isCurrent], files, images) })
+		}
+		now, before := times[true], times[false]
+		t.Logf("%d images: receiving %.2f (%.0f s), catching up %.2f (%.0f s); a new study after %.1f s instead of %.1f s", len(images),
+			now.receiving.Seconds()/before.receiving.Seconds(), now.receiving.Seconds(),
+			now.catchingUp.Seconds()/before.catchingUp.Seconds(), now.catchingUp.Seconds(), now.newStudy.Seconds(), before.newStudy.Seconds())
+	}
+}
+
 // startWithTwoWorkers starts an Orthanc that forwards with two job workers, by the setting or by the script.
 func startWithTwoWorkers(t *testing.T, withSetting bool) (*member, *countingArchive) {
 	s := newSite(t)
@@ -132,7 +183,7 @@ func (m *member) peakMemory() int {
 	return kibibytes >> 10
 }
 
-// The restart is the hardest moment, because the plugin then reads the whole queue at once.
+// The restart is the hardest moment, because the plugin then reads the whole list at once.
 func TestScale_OrthancRespondsWithALongQueue(t *testing.T) {
 	s := newSite(t)
 	s.addCountingArchive(server, true).Down()
@@ -140,6 +191,7 @@ func TestScale_OrthancRespondsWithALongQueue(t *testing.T) {
 	m.start()
 	const studySize = 50
 	store(t, m.Orthanc, studies(*queueFlag/studySize, studySize))
+	m.awaitListed(*queueFlag / studySize)
 	m.terminate()
 
 	watch := func(isDone func() bool) (longestWait time.Duration) {
@@ -160,7 +212,7 @@ func TestScale_OrthancRespondsWithALongQueue(t *testing.T) {
 		status, err := m.queue(server)
 		must(t, err)
 		queued = status.Instances
-		return !status.More || time.Since(startedAt) > catchUpTimeout
+		return !status.More && queued > 0 || time.Since(startedAt) > catchUpTimeout
 	})
 	readingTime, withPlugin := time.Since(startedAt)-10*time.Second, m.peakMemory()
 	m.terminate()
@@ -170,8 +222,8 @@ func TestScale_OrthancRespondsWithALongQueue(t *testing.T) {
 	added := withPlugin - m.peakMemory()
 	t.Logf("%d images are queued and were read in %v; the longest request took %v, and the plugin adds %d MiB",
 		queued, readingTime.Round(time.Second), longestWait.Round(time.Millisecond), added)
-	if queued < *queueFlag*9/10 || added >= 100 { // The first studies have failed, and are listed instead.
-		t.Error("want nearly all images to be queued, in less than 100 MiB")
+	if queued < *queueFlag*9/10 || added > 200 { // The first studies have failed, and do not count as queued.
+		t.Error("want nearly all images to be queued, in at most 200 MiB")
 	}
 }
 

@@ -39,8 +39,7 @@ func (s *site) newReceiver(name string, senders *modalities, database *proctest.
 	// Filling this cache holds a lock that Orthanc needs in order to stop, which then takes minutes under load.
 	m.config.Settings["DicomWeb"] = map[string]any{"EnableMetadataCache": false}
 	if database != nil {
-		m.config.Settings["PostgreSQL"] = database.OrthancSettings()
-		m.config.Plugins = append(m.config.Plugins, filepath.Join(filepath.Dir(s.tools.DicomWeb), "libOrthancPostgreSQLIndex.so"))
+		m.useDatabase(database)
 	}
 	senders.connect(m)
 	return m

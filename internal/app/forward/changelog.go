@@ -114,8 +114,7 @@ type changeLog struct {
 	completeAt time.Time
 	isBehind   bool
 
-	// See compareWithEnd. Nothing is read while the end is replaced.
-	mayBeRenumbered, isEndReplaced bool
+	mayBeRenumbered bool // See compareWithEnd.
 }
 
 func newChangeLog(client orthanc.Client, outOfOrder bool, stored position) *changeLog {
@@ -159,8 +158,8 @@ func (l *changeLog) readNew(ctx context.Context, hasRoom func() bool, accept fun
 		if err != nil {
 			return err
 		}
-		if err := l.compareWithEnd(page); err != nil || l.isEndReplaced {
-			return err
+		if isReplaced, err := l.compareWithEnd(page); err != nil || isReplaced {
+			return err // Reading on would raise the known end, and so destroy the evidence.
 		}
 		unread := slices.DeleteFunc(page.Changes, func(e logEntry) bool { return e.Seq <= l.top })
 		entries := slices.DeleteFunc(slices.Clone(unread), func(e logEntry) bool { return e.Seq > l.end })
@@ -196,7 +195,7 @@ func (l *changeLog) peekAtEnd() error {
 	if err != nil {
 		return err
 	}
-	if err := l.compareWithEnd(page); err != nil || l.mayBeRenumbered {
+	if _, err := l.compareWithEnd(page); err != nil || l.mayBeRenumbered {
 		return err
 	}
 	l.raiseKnownEnd(newest)
@@ -286,7 +285,6 @@ func (l *changeLog) rewind(end logEnd) {
 	l.top = min(l.top, seq)
 	l.knownEnd = end
 	l.mayBeRenumbered = false
-	l.isEndReplaced = false
 	l.gaps = slices.DeleteFunc(l.gaps, func(g gap) bool { return g.first() > seq })
 	for i, g := range l.gaps {
 		l.gaps[i].seqRange = seqRange{g.first(), min(g.last(), seq)}

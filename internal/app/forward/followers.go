@@ -208,7 +208,7 @@ func (set *followerSet) checkLog(f *follower, stored position) error {
 		if err != nil || found == nil {
 			return err
 		}
-		set.log.Warn("Orthanc's database uses the numbers of old changes again; forwarding continues, but may have skipped images", "server", f.server.Name,
+		set.log.Warn("the database uses the numbers of old changes again; forwarding continues, but may have skipped images", "server", f.server.Name,
 			"hint", "run orthanc-oauth unsent to see how to check the archive, and how to acknowledge this")
 		f.handleRenumbering(found)
 	}

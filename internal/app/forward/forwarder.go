@@ -203,7 +203,7 @@ func (f *Forwarder) runRound(ctx context.Context) (err error) {
 	err = errPanicked
 	defer taskgroup.Recover(f.cfg.Log, "forwarder")
 	// Reading on with the old servers would queue images that arrived after Forward was turned off.
-	if err := f.applyAssignment(); err != nil || obstacle(f.cfg.Engine.Capabilities()).Text != "" {
+	if err := f.applyAssignment(); err != nil {
 		return err
 	}
 	offerErr := f.followers.takeOffers()

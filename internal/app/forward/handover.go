@@ -51,7 +51,7 @@ func (set *followerSet) offerQueues() error {
 // takeOffers follows the ranges that stopped Orthancs have offered.
 func (set *followerSet) takeOffers() error {
 	labels := set.cfg.Engine.LabelsInUse()
-	if !set.isLoaded || slices.Equal(labels, set.handledLabels) {
+	if !set.isLoaded || slices.Equal(labels, set.handledLabels) { // An Orthanc that cannot forward loads nothing.
 		return nil
 	}
 	err := newHandovers(set.client).Take(labels, func(_ string, ranges []position) error { return set.adopt(ranges) })

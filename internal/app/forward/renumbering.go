@@ -33,7 +33,7 @@ type logEnd struct {
 
 // compareWithEnd checks a page of new changes against the known end of the log. It sets mayBeRenumbered if
 // that change has been replaced, or if the newest Seq that the database has written is lower.
-func (l *changeLog) compareWithEnd(page logPage) error {
+func (l *changeLog) compareWithEnd(page logPage) (isReplaced bool, err error) {
 	for _, entry := range page.Changes {
 		if entry.Seq < l.knownEnd.seq {
 			continue
@@ -43,23 +43,21 @@ func (l *changeLog) compareWithEnd(page logPage) error {
 			l.knownEnd.date = date
 		}
 		l.mayBeRenumbered = entry.Seq == l.knownEnd.seq && date.After(l.knownEnd.date)
-		l.isEndReplaced = l.mayBeRenumbered
-		return nil
+		return l.mayBeRenumbered, nil
 	}
 	if !page.Done {
-		return nil
+		return false, nil
 	}
 	if len(page.Changes) > 0 { // Only an empty page has the newest Seq that was written.
-		var err error
 		if page, err = readPage(l.client, l.knownEnd.seq, 1); err != nil {
-			return err
+			return false, err
 		}
 	}
 	l.mayBeRenumbered = page.Last < l.knownEnd.seq
 	if !l.mayBeRenumbered && l.knownEnd.date.IsZero() {
 		l.knownEnd.date = time.Now().Truncate(time.Second)
 	}
-	return nil
+	return false, nil
 }
 
 // findRenumbering returns nil unless the log has a change that proves a renumbering.

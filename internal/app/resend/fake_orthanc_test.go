@@ -36,7 +36,8 @@ type fakeDatabase struct {
 	mu          sync.Mutex
 	down        bool
 	instances   map[string]*fakeInstance
-	metadata    map[string]string // by URI; the text also serves as its ETag
+	everStored  map[string]map[string]bool // by study. It spares a search of all instances.
+	metadata    map[string]string          // by URI; the text also serves as its ETag
 	studyLabels map[studyLabel]bool
 	properties  map[string]map[int]string // by DatabaseServerIdentifier
 	serial      int
@@ -67,8 +68,8 @@ func (d *fakeDatabase) expandLocked(resource string) (ids []string) {
 	if d.instances[resource] != nil {
 		return []string{resource}
 	}
-	for id := range d.instances {
-		if studyOf(id) == resource {
+	for id := range d.everStored[resource] {
+		if d.instances[id] != nil {
 			ids = append(ids, id)
 		}
 	}
@@ -220,6 +221,7 @@ type fakeJob struct {
 	headers            map[string]string
 	state              orthanc.JobState
 	priority           int
+	gate               chan struct{} // If it is not nil, the job's upload waits until it is closed.
 	cancelled, paused  bool
 	reported           bool // The content is visible.
 	position           int  // Instances before it have been read, and are skipped by the next run.
@@ -483,6 +485,15 @@ func (o *fakeOrthanc) completeLocked(j *fakeJob, state orthanc.JobState) {
 // run makes the job's upload through the engine's hook, as the proxy does.
 func (o *fakeOrthanc) run(j *fakeJob) {
 	time.Sleep(time.Millisecond)
+	o.db.mu.Lock()
+	gate := j.gate
+	o.db.mu.Unlock()
+	if gate != nil {
+		select {
+		case <-gate:
+		case <-o.cut:
+		}
+	}
 	o.db.mu.Lock()
 	read := j.instances[j.position:]
 	if j.readLimit > 0 {

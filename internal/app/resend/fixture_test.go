@@ -41,6 +41,7 @@ func inSite(t *testing.T, test func(*site)) {
 			db:      &fakeDatabase{instances: map[string]*fakeInstance{}, metadata: map[string]string{}, studyLabels: map[studyLabel]bool{}, properties: map[string]map[int]string{}},
 			archive: &fakeArchive{closed: make(chan struct{}), hang: map[string]chan struct{}{}},
 		}
+		s.db.everStored = map[string]map[string]bool{}
 		defer time.Sleep(time.Second) // The last jobs end meanwhile.
 		defer close(s.archive.closed)
 		test(s)
@@ -187,6 +188,10 @@ func (s *site) store(names ...string) {
 			if s.db.instances[id] != nil {
 				s.db.eraseChanges(id)
 			}
+			if s.db.everStored[studyOf(id)] == nil {
+				s.db.everStored[studyOf(id)] = map[string]bool{}
+			}
+			s.db.everStored[studyOf(id)][id] = true
 			s.db.logNewInstance(id)
 			s.db.instances[id] = &fakeInstance{file: s.db.nextID("file-"), labels: map[string]bool{}, receivedAt: time.Now()}
 		}

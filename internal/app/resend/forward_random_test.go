@@ -99,7 +99,9 @@ func (h *forwardHistory) add(options orthancOptions) {
 func (h *forwardHistory) applyRandomEvent() {
 	index := h.random.IntN(len(h.fleet))
 	m := h.fleet[index]
-	switch event := h.random.IntN(100); {
+	event := h.random.IntN(100)
+	h.Logf("%s: event %d on Orthanc %d, after %d studies", time.Now().Format(time.TimeOnly), event, index, h.studies)
+	switch {
 	case event < 22:
 		h.receive(m, "good")
 	case event < 34:
@@ -207,7 +209,7 @@ func (h *forwardHistory) changeURLDuringSubmission(m *member) {
 	h.reload(moved)
 }
 
-// startLongUserJob has a user's job hang with an image that is about to be due.
+// startLongUserJob has a user's job occupy a worker, with an image that is about to be due.
 func (h *forwardHistory) startLongUserJob(m *member) {
 	if h.endUserJob != nil {
 		h.endUserJob()
@@ -215,9 +217,9 @@ func (h *forwardHistory) startLongUserJob(m *member) {
 	}
 	image := h.receive(m, "good")[0]
 	h.excused[image] = true
-	h.excused[slowStudy+".1"] = true
-	h.endUserJob = h.hang(slowStudy)
-	m.submit("pacs", nil, slowStudy, image)
+	gate := make(chan struct{})
+	h.endUserJob = func() { close(gate) }
+	h.locked(func() { m.orthanc.submitLocked("pacs", nil, []string{image}).gate = gate })
 }
 
 // deleteWhenStable acts as a script in OnStableStudy, which can be a little faster than the plugin.
@@ -286,7 +288,9 @@ func (h *forwardHistory) checkGoodStudyArrives() {
 	isMissing := func(image string) bool { return !h.arrived[h.server.URL+" "+image] }
 	limit := stableAge + 5*time.Minute + h.slowJobs
 	if !h.await(limit, func() bool { return !slices.ContainsFunc(images, isMissing) }) {
-		h.Fatalf("%v has not reached a working archive within %v", images, limit)
+		m := h.fleet[0]
+		h.Fatalf("%v has not reached a working archive within %v; its entries are %+v, and the summary is %+v",
+			images, limit, m.listed(Selection{Study: studyOf(images[0])}), m.engine.Summary().Servers["pacs"])
 	}
 }
 

@@ -6,9 +6,10 @@ import (
 )
 
 const (
-	// LeaseDuration is how long a lease lasts, and LeaseRenewal how often its holder writes it again.
+	// LeaseDuration is how long a lease lasts.
 	LeaseDuration = 45 * time.Second
-	LeaseRenewal  = LeaseDuration / 3
+	// LeaseRenewal is how often its holder writes it again.
+	LeaseRenewal = LeaseDuration / 3
 	// LeasePollInterval is how often a study is tried while another Orthanc has its lease.
 	LeasePollInterval = 3 * time.Second
 

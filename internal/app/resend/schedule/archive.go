@@ -17,8 +17,9 @@ import (
 )
 
 const (
-	// MinPause and MaxPause bound the pause between two probes, which doubles.
+	// MinPause is the first pause between two probes.
 	MinPause = 15 * time.Second
+	// MaxPause bounds the pause, which doubles.
 	MaxPause = 4 * time.Minute
 	// SlowJobAge is the age at which an open job stops blocking the next one after a failure.
 	SlowJobAge = time.Minute

@@ -1,0 +1,154 @@
+//go:build chaos
+
+package forward
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/testkit/fleettest"
+	"orthanc-oauth/internal/testkit/proctest"
+)
+
+func TestSetting_AReplacedOrthancHandsOverItsQueue(t *testing.T) {
+	for name, startsFirst := range map[string]bool{"the new one starts first": true, "the old one stops first": false} {
+		t.Run(name, func(t *testing.T) {
+			s := newSite(t)
+			archive := s.addCountingArchive(server, true)
+			database := fleettest.StartPostgres(t, s.fleet)
+			old := s.newMember("old", map[string]any{"StableAge": 3600}).useDatabase(database)
+			replacement := s.newMember("new", nil).useDatabase(database)
+			old.start()
+			images := studies(8, 2)
+			store(t, old.Orthanc, images)
+			time.Sleep(time.Second) // A start sends the images of its own second.
+			if startsFirst {
+				replacement.start()
+			}
+			old.terminate()
+			if !startsFirst {
+				replacement.start()
+			}
+			await(t, time.Minute, func() error { return archive.checkHas(uidsOf(images)) })
+			replacement.awaitQueued(server, 0)
+			old.start()
+			old.awaitQueued(server, 0)
+			if _, duplicates := archive.count(); duplicates > 0 {
+				t.Errorf("%d duplicates", duplicates)
+			}
+		})
+	}
+}
+
+func (s *site) startWithScript(script string) *member {
+	file, err := s.fleet.WriteFile("route.lua", []byte(script))
+	must(s.t, err)
+	m := s.newMember("orthanc", map[string]any{"LuaScripts": []string{file}, "StableAge": 3})
+	m.start()
+	return m
+}
+
+func TestSetting_AStudyThatAScriptDeletesWhenStableArrivesOrIsLost(t *testing.T) {
+	s := newSite(t)
+	archive := s.addCountingArchive(server, true)
+	m := s.startWithScript("function OnStableStudy(id) RestApiDelete('/studies/' .. id) end")
+	uids := map[string][]string{}
+	for number := range 24 {
+		images := proctest.SyntheticStudy(number, 3)
+		uids[store(t, m.Orthanc, images)[0].ParentStudy] = uidsOf(images)
+		time.Sleep(370 * time.Millisecond) // The studies become stable at all phases of the plugin's rounds.
+	}
+	await(t, time.Minute, func() error {
+		list, err := m.unsent()
+		for _, entry := range list.Studies {
+			if entry.State == resend.StateLost {
+				delete(uids, entry.Study)
+			}
+		}
+		for study, wanted := range uids {
+			if archive.checkHas(wanted) != nil {
+				return fmt.Errorf("study %s has neither arrived nor is lost", study)
+			}
+		}
+		return err
+	})
+}
+
+func (m *member) deleteStudy(id string) {
+	request, err := http.NewRequestWithContext(m.site.t.Context(), http.MethodDelete, m.Base+"/studies/"+id, nil)
+	must(m.site.t, err)
+	response, err := m.HTTP.Do(request)
+	must(m.site.t, err)
+	must(m.site.t, response.Body.Close())
+}
+
+// forwardStudy stores a study, waits until it has arrived and is marked, and returns its id.
+func (m *member) forwardStudy(archive *countingArchive, number, size int) string {
+	m.site.t.Helper()
+	images := proctest.SyntheticStudy(number, size)
+	study := store(m.site.t, m.Orthanc, images)[0].ParentStudy
+	await(m.site.t, time.Minute, func() error { return archive.checkHas(uidsOf(images)) })
+	await(m.site.t, time.Minute, func() error { return m.Get(m.site.t.Context(), "/studies/"+study+"/metadata/7948", new(any)) })
+	return study
+}
+
+func TestSetting_DeletingTheNewestStudyCausesNoAlarm(t *testing.T) {
+	for name, orthancs := range map[string]int{"SQLite": 1, "PostgreSQL": 2} {
+		t.Run(name, func(t *testing.T) {
+			s := newSite(t)
+			archive := s.addCountingArchive(server, true)
+			m := s.startMembers(orthancs)[0]
+			m.forwardStudy(archive, 1, 2)
+			newest := m.forwardStudy(archive, 2, 10)
+			var before, after struct{ Last int64 }
+			must(t, m.Get(t.Context(), "/changes?last", &before))
+			time.Sleep(5 * time.Second) // The other Orthanc reads the mark meanwhile.
+			m.deleteStudy(newest)
+			must(t, m.Get(t.Context(), fmt.Sprint("/changes?since=", before.Last+1000), &after))
+			if after.Last < before.Last || after.Last >= before.Last+1000 {
+				t.Errorf("an empty page has %d in Last, want the newest Seq that was written, at least %d", after.Last, before.Last)
+			}
+			m.terminate()
+			m.start()
+			m.forwardStudy(archive, 3, 2)
+			m.awaitListed(0)
+			if _, duplicates := archive.count(); duplicates > 0 {
+				t.Errorf("%d duplicates", duplicates)
+			}
+		})
+	}
+}
+
+// PostgreSQL's sequence is set as MySQL before 8 sets it at each restart.
+func TestSetting_ContinuesWhenTheDatabaseNumbersItsChangesAgain(t *testing.T) {
+	s := newSite(t)
+	archive := s.addCountingArchive(server, true)
+	database := fleettest.StartPostgres(t, s.fleet)
+	m := s.newMember("orthanc", nil).useDatabase(database)
+	m.start()
+	m.forwardStudy(archive, 1, 2)
+	for round, restarts := range []bool{false, true} {
+		m.deleteStudy(m.forwardStudy(archive, 10+round, 40))
+		if restarts {
+			m.terminate()
+		}
+		time.Sleep(2 * time.Second) // No database restarts faster.
+		_, err := database.QueryNumber(t.Context(), "SELECT setval('changes_seq_seq', (SELECT max(seq) FROM changes))")
+		must(t, err)
+		if restarts {
+			m.start()
+		}
+		m.forwardStudy(archive, 20+round, 5)
+		if entry := m.awaitListed(1).Studies[0]; entry.UnknownJobs != 1 || !strings.Contains(entry.Cause, "numbers of old changes") {
+			t.Errorf("the entry is %+v", entry)
+		}
+		must(t, m.Post(t.Context(), "/dicomweb-oauth/unsent/acknowledge", map[string]string{"server": server, "study": resend.Unknown}, nil))
+	}
+	if _, duplicates := archive.count(); duplicates > 0 {
+		t.Errorf("%d duplicates", duplicates)
+	}
+}

@@ -1,0 +1,187 @@
+//go:build chaos
+
+package forward
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/testkit/fleettest"
+	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/testkit/testenv"
+)
+
+var releasedFlag = flag.String("forward.released", "../../build/before/c818448b/libOrthancDicomWebOAuth.so", "the plugin of version 1.3.0")
+
+func releasedPlugin(t *testing.T) string {
+	t.Helper()
+	path, err := filepath.Abs(*releasedFlag)
+	must(t, err)
+	if _, err := os.Stat(path); err != nil {
+		testenv.SkipOrFail(t, "needs the plugin of version 1.3.0, from make before: %v", err)
+	}
+	return path
+}
+
+// usePlugin selects the build for the next start.
+func (m *member) usePlugin(path string) { m.config.Plugins[1] = path }
+
+// useDatabase selects PostgreSQL for the next start.
+func (m *member) useDatabase(database *proctest.Postgres) *member {
+	m.config.Settings["PostgreSQL"] = database.OrthancSettings()
+	m.config.Plugins = append(m.config.Plugins, filepath.Join(filepath.Dir(m.site.tools.DicomWeb), "libOrthancPostgreSQLIndex.so"))
+	return m
+}
+
+func (m *member) unsent() (admin.UnsentList, error) {
+	var response struct{ Data admin.UnsentList }
+	err := m.Get(m.site.t.Context(), "/dicomweb-oauth/unsent", &response)
+	return response.Data, err
+}
+
+// awaitListed waits until the list has a number of entries, and returns them.
+func (m *member) awaitListed(count int) (list admin.UnsentList) {
+	m.site.t.Helper()
+	await(m.site.t, catchUpTimeout, func() (err error) {
+		if list, err = m.unsent(); err == nil && list.Total != count {
+			err = fmt.Errorf("%s lists %d studies, want %d: %+v", m.Name, list.Total, count, list.Studies[:min(3, len(list.Studies))])
+		}
+		return err
+	})
+	return list
+}
+
+// resendAndWait runs the command, and returns its exit code and its output.
+func (m *member) resendAndWait() (exitCode int, output string) {
+	process, err := m.site.fleet.Start(proctest.Spec{
+		Name: fmt.Sprintf("resend%d", len(m.site.fleet.Processes())), Path: m.site.binary, Args: []string{"resend", "--wait", m.Base},
+	})
+	must(m.site.t, err)
+	select {
+	case <-process.Done():
+	case <-time.After(catchUpTimeout):
+		m.site.t.Fatalf("resend --wait does not end:\n%s", process.Log(4000))
+	}
+	return process.ExitCode(), process.Log(4000)
+}
+
+func TestSetting_AnOutageListsEachStudyOnce(t *testing.T) {
+	for name, orthancs := range map[string]int{"SQLite": 1, "PostgreSQL": 3} {
+		t.Run(name, func(t *testing.T) {
+			s := newSite(t)
+			archive := s.addCountingArchive(server, true)
+			archive.Down()
+			members := s.startMembers(orthancs)
+			const count, size = 30, 3
+			images := studies(count, size)
+			stored := store(t, members[0].Orthanc, images)
+			for _, m := range members {
+				m.awaitListed(count)
+			}
+			await(t, time.Minute, func() error { return members[0].checkLabelledStudies(count) })
+			if code, output := members[0].resendAndWait(); code != 1 {
+				t.Errorf("during the outage, resend --wait exits with %d:\n%s", code, output)
+			}
+
+			last := members[orthancs-1]
+			must(t, last.Post(t.Context(), "/dicomweb-oauth/unsent/drop", admin.UnsentSelection{Study: stored[10*size].ParentStudy}, nil))
+			wanted := uidsOf(slices.Delete(images, 10*size, 11*size))
+			must(t, archive.Up())
+			if code, output := last.resendAndWait(); code != 0 || archive.checkHas(wanted) != nil {
+				t.Errorf("resend --wait exits with %d, and %v:\n%s", code, archive.checkHas(wanted), output)
+			}
+			for _, m := range members {
+				m.awaitListed(0)
+				m.awaitQueued(server, 0)
+			}
+			if images, duplicates := archive.count(); images != len(wanted) {
+				t.Errorf("the archive has %d images, want %d", images, len(wanted))
+			} else {
+				t.Logf("%d images have arrived, with %d duplicates", images, duplicates)
+			}
+		})
+	}
+}
+
+// startMembers starts one Orthanc on SQLite, or several on PostgreSQL.
+func (s *site) startMembers(count int) (members []*member) {
+	var database *proctest.Postgres
+	if count > 1 {
+		database = fleettest.StartPostgres(s.t, s.fleet)
+	}
+	for i := range count {
+		m := s.newMember(fmt.Sprint("orthanc-", i+1), nil)
+		if database != nil {
+			m.useDatabase(database)
+		}
+		m.start()
+		members = append(members, m)
+	}
+	return members
+}
+
+func (m *member) checkLabelledStudies(want int) error {
+	var labels, found []string
+	if err := m.Get(m.site.t.Context(), "/tools/labels", &labels); err != nil || len(labels) != 1 || !strings.HasPrefix(labels[0], "unsent-") {
+		return fmt.Errorf("the labels are %v; error: %w", labels, err)
+	}
+	err := m.Post(m.site.t.Context(), "/tools/find", map[string]any{"Level": "Study", "Query": struct{}{}, "Labels": labels}, &found)
+	if err == nil && len(found) != want {
+		err = fmt.Errorf("%d studies have the label, want %d", len(found), want)
+	}
+	return err
+}
+
+// Each version begins an outage, and the other one ends it. On PostgreSQL, both run side by side.
+func TestSetting_AnOutageSurvivesAnUpgradeAndARollback(t *testing.T) {
+	for name, c := range map[string]struct{ isUpgrade, isShared bool }{
+		"upgrade": {true, false}, "rollback": {false, false}, "both on PostgreSQL": {false, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSite(t)
+			archive := s.addCountingArchive(server, true)
+			archive.Down()
+			first, second := s.plugin, releasedPlugin(t)
+			listed := 12
+			if c.isUpgrade {
+				first, second = second, first
+				listed = 2
+			}
+			m := s.newMember("orthanc", nil)
+			m.usePlugin(first)
+			var database *proctest.Postgres
+			if c.isShared {
+				database = fleettest.StartPostgres(t, s.fleet)
+				m.useDatabase(database)
+			}
+			m.start()
+			if c.isShared {
+				other := s.newMember("other", nil).useDatabase(database)
+				other.usePlugin(second)
+				other.start()
+			}
+			images := studies(14, 3)
+			store(t, m.Orthanc, images[:12*3])
+			m.awaitListed(listed)
+			store(t, m.Orthanc, images[12*3:]) // These are still queued.
+			if !c.isShared {
+				m.terminate()
+				m.usePlugin(second)
+				m.start()
+			}
+			must(t, archive.Up())
+			await(t, catchUpTimeout, func() error { return archive.checkHas(uidsOf(images)) })
+			m.awaitListed(0)
+			if log := m.Log(1 << 20); strings.Contains(log, "damaged") {
+				t.Errorf("the log reports damage:\n%s", log)
+			}
+		})
+	}
+}
