@@ -59,7 +59,7 @@ func findSection(root map[string]any) (*configDocument, error) {
 	case len(googleAccounts(root)) > 0:
 		doc.section = jsonObject{keyPath{path: topLevelSectionPath}, map[string]any{}}
 	default:
-		if advice := slices.Concat(near, misplacedServerAdvice(root)); len(advice) > 0 {
+		if advice := slices.Concat(near, misplacedServerAdvice(root, nestedSectionPath)); len(advice) > 0 {
 			return nil, misplacedSectionError{fmt.Errorf("%w; %s", errNoSection, advice[0])}
 		}
 		return nil, fmt.Errorf(`%w; run "orthanc-oauth init" to create one`, errNoSection)

@@ -100,12 +100,13 @@ func dicomWebServerURLs(servers map[string]any) map[string]string {
 
 // misplacedServerAdvice returns a message for each OAuth server that was put into DicomWeb.Servers
 // by mistake. Orthanc would send requests to such a server without a token. These servers are
-// recognized by keys that Orthanc's own servers never have.
-func misplacedServerAdvice(root map[string]any) (advice []string) {
+// recognized by keys that Orthanc's own servers never have. The message names sectionPath as the
+// place for the server, because a configuration cannot have the section at both paths.
+func misplacedServerAdvice(root map[string]any, sectionPath string) (advice []string) {
 	servers := objectAt(root, "DicomWeb", "Servers")
 	for _, name := range slices.Sorted(maps.Keys(servers)) {
 		if key := firstOAuthKey(jsonObject{values: objectAt(servers, name)}); key != "" {
-			advice = append(advice, fmt.Sprintf("server %q in DicomWeb.Servers has the OAuth setting %q, which has no effect there; move the server to %s.Servers", name, key, nestedSectionPath))
+			advice = append(advice, fmt.Sprintf("server %q in DicomWeb.Servers has the OAuth setting %q, which has no effect there; move the server to %s.Servers", name, key, sectionPath))
 		}
 	}
 	return advice
@@ -156,7 +157,8 @@ func warnPythonPlugin(c *checker, root map[string]any) {
 }
 
 // warnOrthanc warns about settings outside the section that have surprising effects on this plugin.
-func warnOrthanc(c *checker, cfg *Config, root map[string]any) {
+func warnOrthanc(c *checker, cfg *Config, doc *configDocument) {
+	root := doc.root
 	o, at := cfg.Orthanc, keyPath{path: "DicomWeb"}
 	if !o.DicomWebEnabled {
 		c.warn(at.child("Enable"), "Orthanc's DICOMweb plugin is disabled, so the OAuth servers cannot be used; set this to true")
@@ -186,7 +188,7 @@ func warnOrthanc(c *checker, cfg *Config, root map[string]any) {
 		warnUnusableCAFile(c, o.HTTPSCACertificates, cfg.Servers)
 	}
 	warnPythonPlugin(c, root)
-	for _, advice := range misplacedServerAdvice(root) {
+	for _, advice := range misplacedServerAdvice(root, doc.section.path.path) {
 		c.warn(keyPath{}, "%s", advice)
 	}
 }

@@ -94,7 +94,7 @@ func readDocument(c *checker, doc *configDocument) *Config {
 		if cfg.IdleReason == "" {
 			cfg.Orthanc.TakenOver = findPythonPluginServers(cfg.Orthanc, cfg.Servers)
 			cfg.settings.addOrthanc(cfg.Orthanc)
-			warnOrthanc(c, cfg, doc.root)
+			warnOrthanc(c, cfg, doc)
 		}
 	}
 	if len(c.errs) == 0 {

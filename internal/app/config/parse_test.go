@@ -405,6 +405,14 @@ func TestParse_RelativeFilesAreFoundInTheConfigurationFolder(t *testing.T) {
 	}
 }
 
+func TestParse_AdviceForAMisplacedServerNamesTheSectionInUse(t *testing.T) {
+	cfg := mustParse(t, `{"DicomWeb": {"Servers": {"cloud": {"Url": "http://b/", "ClientId": "x"}}},
+		"DicomWebOAuth": {"Servers": {"pacs": {`+minimalServer+`}}}}`, Options{})
+	if got := warningsOf(cfg); !strings.HasSuffix(got, "move the server to DicomWebOAuth.Servers") {
+		t.Errorf("warnings\n%s", got)
+	}
+}
+
 func TestParse_WarnsOfAnOAuthServerAmongOrthancsOwn(t *testing.T) {
 	cfg := mustParse(t, `{"DicomWeb": {"Servers": {"own": ["http://a/"], "cloud": {"Url": "http://b/", "ClientId": "x"}},
 		"OAuth": {"Servers": {"pacs": {`+minimalServer+`}}}}}`, Options{})
