@@ -89,3 +89,22 @@ func TestInitUpdate_DoesNotOfferTheSecretForAnotherEndpoint(t *testing.T) {
 		t.Errorf("the secret is in %s:\n%s", file, screen)
 	}
 }
+
+func TestInit_DoesNotOfferTheSecretOfARenamedServer(t *testing.T) {
+	t.Parallel()
+	e := newInitEnv(t)
+	e.writeFile("archive.secret", initSecret)
+	e.writeFile("oauth.json", `{"DicomWebOAuth": {"Servers": {"renamed": {"Url": "`+e.archive+`", "TokenEndpoint": "`+e.token+`",
+		"ClientId": "orthanc", "ClientSecretFile": "archive.secret"}}}}`)
+	other := e.startServer(http.NotFoundHandler())
+	const newSecret = "canary-the-secret-of-the-other-provider"
+	screen := e.updateAtTerminal(
+		[]string{"generic", "--with", "secret", "--url", e.archive, "--token-endpoint", other}, dialogTurn{"Client ID", "orthanc\n"},
+		dialogTurn{"Scopes", "\n"}, dialogTurn{"Audience", "\n"}, dialogTurn{"Client secret (not shown", "\n"}, dialogTurn{"Client secret (not shown): ", newSecret + "\n"},
+		dialogTurn{"Press Enter to test", "\x03"},
+	)
+	file, _ := e.writtenSection().Servers["archive"]["ClientSecretFile"].(string)
+	if e.readFile(filepath.Base(file)) != newSecret+"\n" || e.readFile("archive.secret") != initSecret {
+		t.Errorf("the secret is in %s:\n%s", file, screen)
+	}
+}

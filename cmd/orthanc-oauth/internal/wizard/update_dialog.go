@@ -130,10 +130,20 @@ func (d *configDraft) secretToKeep(q setup.Question, file string) (place string,
 	}
 	// With all values as flags, this is the command that init prints after a mistake in one of them.
 	isForAnotherClient := d.dialog != nil && d.askOptional && !d.keepsClient()
-	if isForAnotherClient || !machine.FileExists(file) {
+	isAnotherServersSecret := d.prompter != nil && d.belongsToAnotherServer(file)
+	if isForAnotherClient || isAnotherServersSecret || !machine.FileExists(file) {
 		return "", nil
 	}
 	return file, setup.Answers{q.Name: file}
+}
+
+// belongsToAnotherServer reports whether another server uses file with another token endpoint or
+// client. A renamed server still has the file that init chose for its old name.
+func (d *configDraft) belongsToAnotherServer(file string) bool {
+	previous := d.previousConfig()
+	return slices.ContainsFunc(previous.ServerNames(), func(server string) bool {
+		return server != d.Server && d.serverUsesFile(previous, server, file) && !previous.HasSameClient(server, d.method, d.answers)
+	})
 }
 
 // confirmRemovals asks about each setting that the update would remove, unless the user has removed
