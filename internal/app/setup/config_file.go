@@ -112,6 +112,26 @@ func (f ConfigFile) CheckMethodChange(name string, p Provider, m AuthMethod) err
 	return nil
 }
 
+// alternativeKeys maps a setting that init writes to the settings that cannot be combined with it.
+var alternativeKeys = map[string][]string{
+	"ClientSecretFile": {"ClientSecret"},
+	"ClientSecretEnv":  {"ClientSecret"},
+	"TokenEndpoint":    {"Issuer", "FhirBase", "SmartConfiguration"},
+}
+
+// CheckAlternatives returns an error if the named server has a setting that an update would keep,
+// although it writes an alternative to that setting.
+func (f ConfigFile) CheckAlternatives(name string, m AuthMethod, a Answers) error {
+	for _, written := range slices.Sorted(maps.Keys(m.serverSettings(a))) {
+		for _, key := range alternativeKeys[written] {
+			if _, isReplaced := m.Settings[key]; !isReplaced && f.server(name).member(key) != nil {
+				return fmt.Errorf("server %q has the setting %s, but init writes %s instead; edit the server in the file yourself, or remove %s and run init again", name, key, written, key)
+			}
+		}
+	}
+	return nil
+}
+
 // WithServer returns the file with the server that the answers describe. If the server exists, the
 // method's settings are replaced and its other settings stay. Existing peers are replaced only if
 // replacePeers is true.

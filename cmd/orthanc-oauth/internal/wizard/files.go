@@ -1,6 +1,7 @@
 package wizard
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -212,7 +213,8 @@ func (d *configDraft) existingTextWithServer() (string, error) {
 	}
 	switch conf, err := d.validateEdit(edited); {
 	case err != nil:
-		return "", err
+		// For a pair of alternatives, err would describe a conflict that the user's file does not have.
+		return "", cmp.Or(d.existing.CheckAlternatives(d.Server, d.method, d.answers), err)
 	case conf == nil:
 	case slices.ContainsFunc(conf.Servers, func(s config.Server) bool { return s.Name == d.Server }):
 		d.conf = conf // the test then uses the file's other settings too, such as a proxy
