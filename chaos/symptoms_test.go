@@ -48,7 +48,7 @@ var selfExplainingSymptoms = map[string][]string{
 	},
 	"The archive answers 429, 500, 503 or 507": {
 		`request failed ... cause="the archive is overloaded or down for maintenance (STOW returned HTTP 503)" ...`,
-		`retry later, and check the archive's log or status page`,
+		`ask the archive's operator, or check its log or status page`,
 	},
 	"A login page arrives instead of DICOM": {
 		`request failed ... error="AUTH-001: server \"archive\" responded with a 302 redirect to https://login.invalid:443, ...`,

@@ -12,7 +12,7 @@ import (
 
 const waitHelp = `Orthanc sends the studies in the background. At a terminal, or with --wait, the command then
 shows the progress until the resend has finished. Pressing Ctrl-C does not stop the resend;
-orthanc-oauth unsent also shows the progress. The resend includes failed jobs that the plugin is
+orthanc-oauth unsent also shows its progress. The resend includes failed jobs that the plugin is
 still reading. For a server with Forward, it also waits for the queued images that were due
 when it began.`
 

@@ -30,7 +30,7 @@ func runAtWidth(t *testing.T, width int, args ...string) commandResult {
 
 const (
 	outageCause  = "a gateway in front of the archive cannot reach it (STOW returned HTTP 502)"
-	outageAdvice = "check that the archive itself is running; then resend a study; this message clears after the next successful upload"
+	outageAdvice = "check that the archive itself is running; then send a study again; this message clears after the next successful upload"
 )
 
 // startInstanceInAnOutage starts the admin routes of an instance that has failed to send 30 studies.
@@ -99,7 +99,7 @@ func TestScreens_FitTheTerminalAndNameACauseOnce(t *testing.T) {
 				if command == "doctor" { // Each instance has its own report.
 					wantCauses = len(instances)
 				}
-				causes := strings.Count(strings.Join(strings.Fields(got.out), " "), outageCause)
+				causes := strings.Count(unwrapped(got.out), outageCause[1:]) // It may begin a sentence.
 				if causes != wantCauses || strings.Contains(got.out, first) != (len(instances) > 1) || got.code != runCommand(t, "", args...).code {
 					t.Errorf("%v at %d columns: code %d, the cause %d times\n%s", args, width, got.code, causes, got.out)
 				}
@@ -135,7 +135,7 @@ func TestScreens_WideShowsTheTableOfAPipe(t *testing.T) {
 func TestScreens_SayWhatTheyLeaveOut(t *testing.T) {
 	t.Parallel()
 	instance := startInstanceInAnOutage(t)
-	if out := runAtWidth(t, 80, "unsent", instance).out; !strings.HasPrefix(out, "Waiting, 30 studies for pacs: ") || !strings.Contains(out, "and 10 more; add --wide") {
+	if out := runAtWidth(t, 80, "unsent", instance).out; !strings.Contains(out, "\nWaiting, 30 studies for pacs\n") || !strings.Contains(out, "and 10 more; add --wide") {
 		t.Error(out)
 	}
 	out := runAtWidth(t, 80, "failures", instance).out

@@ -11,7 +11,8 @@ func newStatusCommand() *cobra.Command {
 	return apiclient.NewReportCommand(&cobra.Command{
 		Use:   "status [URL...]",
 		Short: "Show the health of running instances",
-		Long: `Status shows the health, members and tokens of instances (plugins and sidecars).
+		Long: `Status shows the health, members and tokens of instances (plugins and sidecars). For each
+archive, it says how many studies are waiting, why, and whether you have to do anything.
 
 If Orthanc requires a login, pass --user and --password-file. For a sidecar, pass --token-file.
 

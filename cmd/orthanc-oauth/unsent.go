@@ -26,20 +26,23 @@ func newUnsentCommand() *cobra.Command {
 	var withDetails bool
 	cmd := opts.ConfigureCommand(&cobra.Command{
 		Use:   "unsent [URL...]",
-		Short: "List studies whose upload failed; resend or drop single ones",
+		Short: "List studies that have not arrived; resend or drop single ones",
 		Long: `Unsent lists the studies that Orthanc was asked to send and that the archive has not
 confirmed, oldest first. Only the plugin keeps this list; a sidecar does not see Orthanc's jobs.
 
 STATE is one of:
-  waiting  The next resend sends the study. With "Resend": true, that happens automatically.
+  waiting  The next resend sends the study. With Forward or "Resend": true, that is automatic.
   held     The study is not resent automatically, for example because the archive rejected it
            or the job was cancelled. Decide whether to resend or drop it.
   lost     The images can no longer be sent, usually because they were deleted or modified.
            The entry stays until you acknowledge it.
 
 STUDY is Orthanc's ID of the study. IMAGES (INSTANCES in a pipe) counts its images that have not
-arrived, and AGE is the time since the first failure. With --details, the command also reads each
+arrived, and AGE is the time since the first failure, or since the study was due if it has only
+waited for its archive. With --details, the command also reads each
 study's accession number and date from Orthanc, with your credentials.
+
+The output also names the label that these studies have in Orthanc Explorer 2.
 
 An empty list means that no failed job is known. It does not cover a study that never got a job.
 To compare Orthanc with the archive, run orthanc-oauth verify SERVER.`,

@@ -18,6 +18,7 @@ import (
 // scriptedBacklog reports fixed entries and a sequence of progress, and records the actions.
 type scriptedBacklog struct {
 	entries        []resend.Entry
+	servers        map[string]resend.ServerSummary
 	selectsNothing bool // every action finds no study
 	jobsBeingRead  int
 	capabilities   resend.Capabilities
@@ -27,9 +28,11 @@ type scriptedBacklog struct {
 	actions  []string
 }
 
+func (b *scriptedBacklog) AwaitLoaded(context.Context) {}
+
 func (b *scriptedBacklog) List(context.Context) []resend.Entry { return slices.Clone(b.entries) }
 func (b *scriptedBacklog) Summary() resend.Summary {
-	return resend.Summary{JobsBeingRead: b.jobsBeingRead}
+	return resend.Summary{Servers: b.servers, JobsBeingRead: b.jobsBeingRead}
 }
 func (b *scriptedBacklog) Capabilities() resend.Capabilities { return b.capabilities }
 func (b *scriptedBacklog) IsConfigured(name string) bool     { return name == "pacs" }

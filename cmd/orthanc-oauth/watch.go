@@ -24,7 +24,7 @@ func newWatchCommand() *cobra.Command {
 		Use:   "watch [URL...]",
 		Short: "Show a live table of whether uploads work",
 		Long: `Watch shows a live table of instances (plugins and sidecars), with one row for each instance.
-Below the table, it lists current problems and what to do.
+Below the table, it describes the situation of each archive, as status does.
 
 ` + imagesColumnHelp + `
 NEXT EXPIRY is when the instance's next token expires. Tokens are renewed before that.

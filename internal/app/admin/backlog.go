@@ -14,6 +14,7 @@ import (
 // Backlog is the list of studies that have not reached their archive. [resend.Engine] implements
 // it and documents the methods.
 type Backlog interface {
+	AwaitLoaded(context.Context)
 	List(context.Context) []resend.Entry
 	Summary() resend.Summary
 	Progress() resend.Progress
@@ -85,8 +86,10 @@ type UnsentList struct {
 	Backlog     *BacklogStatus `json:"backlog,omitempty"`
 	Limitations []Limitation   `json:"limitations,omitempty"`
 
-	// Forward describes the queues of the selected servers that have Forward, by name. Queued images are
-	// not in Studies.
+	// Situation is the part of Status.Situation that concerns the selected servers.
+	Situation []Notice `json:"situation,omitempty"`
+
+	// Forward describes the queues of the selected servers that have Forward, by name.
 	Forward map[string]*ForwardStatus `json:"forward,omitempty"`
 }
 
@@ -105,6 +108,11 @@ type UnsentStudy struct {
 	Attempts    int          `json:"attempts"`
 	NextAttempt time.Time    `json:"next_attempt,omitzero"`
 	Sending     bool         `json:"sending"`
+
+	Commands []string `json:"commands,omitempty"` // the commands that carry out Advice, if the study is unknown
+	Label    string   `json:"label,omitempty"`    // the label that the study has in Orthanc
+	Queued   bool     `json:"queued,omitempty"`   // it waits only for the archive of a server with Forward
+	Gap      bool     `json:"gap,omitempty"`      // Forward may have skipped images; no job has failed
 }
 
 // Limitation is a part of resending that does not work with this Orthanc.
@@ -155,7 +163,7 @@ func StatusOfBacklog(b Backlog, summary resend.Summary) *BacklogStatus {
 		Waiting: CountsOf(total.Waiting), Held: CountsOf(total.Held), Lost: CountsOf(total.Lost), UntrackedJobs: total.Untracked,
 		NeedsAttention: total.Held.Studies > 0 || total.Lost.Studies > 0 || IsOverdue(total.Waiting) || summary.Fault != nil,
 		Automatic:      capabilities.Automatic, Progress: progressOf(b),
-		JobsBeingRead: summary.JobsBeingRead, Limitations: relevantLimitations(capabilities, total),
+		JobsBeingRead: summary.JobsBeingRead, Limitations: relevantLimitations(capabilities, summary),
 	}
 	if capabilities.Known {
 		status.TracksFailedJobs = &capabilities.TracksFailedJobs
@@ -165,8 +173,9 @@ func StatusOfBacklog(b Backlog, summary resend.Summary) *BacklogStatus {
 
 // relevantLimitations returns the limitations that matter for the current list. The doctor and the
 // log explain all of them; repeating them with every list would hide the advice that is needed.
-func relevantLimitations(c resend.Capabilities, total resend.ServerSummary) (relevant []Limitation) {
-	if total.Lost.UnknownStudies == 0 { // No job has been lost at a restart.
+func relevantLimitations(c resend.Capabilities, summary resend.Summary) (relevant []Limitation) {
+	total := summary.Total
+	if total.Lost.UnknownStudies == summary.Gaps { // No job has been lost at a restart.
 		c.TracksQueuedJobs = true
 		c.FixedIdentifier = true
 	}
@@ -271,11 +280,21 @@ func Count(n int, singular, plural string) string {
 }
 
 func unsentStudyOf(e resend.Entry) UnsentStudy {
-	return UnsentStudy{
+	study := UnsentStudy{
 		Server: e.Server, Study: e.Study, State: e.State, Hold: e.Hold, Instances: len(e.Instances), UnknownJobs: e.UnknownJobs,
 		Since: e.Since.UTC(), AgeSeconds: ageInSeconds(e.Since), Cause: e.Cause, Advice: adviceFor(e),
 		Attempts: e.Attempts, NextAttempt: e.NextAttemptAt.UTC(), Sending: e.Sending,
+		Label: e.Label, Queued: e.IsQueued, Gap: e.IsGap,
 	}
+	if needsVerify(e) {
+		study.Commands = verifyCommands(e.Server)
+	}
+	return study
+}
+
+// needsVerify reports whether only a comparison with the archive can show what an entry stands for.
+func needsVerify(e resend.Entry) bool {
+	return e.State == resend.StateLost && e.Study == "" && e.UnknownJobs > 0
 }
 
 // adviceByHold explains the decision that a held study needs. The table is read-only.
@@ -292,14 +311,16 @@ var adviceByHold = map[resend.Hold]string{
 
 func adviceFor(e resend.Entry) string {
 	switch {
-	case e.State == resend.StateLost && e.Study == "" && e.UnknownJobs > 0:
-		return "run orthanc-oauth verify SERVER to find the studies that the archive lacks, and send those again; then acknowledge this entry"
+	case needsVerify(e):
+		return "run " + verifyCommands(e.Server)[0] + " to find the studies that the archive lacks, and send those again; then acknowledge this entry"
 	case e.State == resend.StateLost:
 		return "check whether the archive has these images; if not, send them again from their source (or send the new study, if it was modified in Orthanc); then acknowledge the loss"
 	case e.State == resend.StateHeld:
 		return adviceByHold[e.Hold]
 	case e.Sending:
 		return ""
+	case e.IsQueued:
+		return "the study is sent automatically when the archive works and its turn has come"
 	case e.NextAttemptAt.IsZero():
 		return "resend the study once the cause of the failure is fixed"
 	}

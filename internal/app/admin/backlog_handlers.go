@@ -44,7 +44,9 @@ func (a *adminHandler) serveUnsent(w http.ResponseWriter, r *http.Request) {
 	entries = slices.DeleteFunc(entries, func(e resend.Entry) bool {
 		return filter.Server != "" && server != e.Server || filter.State != "" && filter.State != e.State
 	})
-	list := UnsentList{Studies: []UnsentStudy{}, Total: len(entries), Backlog: StatusOfBacklog(backlog, backlog.Summary())}
+	assessment := a.assess(r.Context())
+	list := UnsentList{Studies: []UnsentStudy{}, Total: len(entries), Backlog: StatusOfBacklog(backlog, assessment.Backlog)}
+	list.Situation = slices.DeleteFunc(assessment.Notices, func(n Notice) bool { return filter.Server != "" && !slices.Contains(n.Servers, server) })
 	entries = entries[min(offset, len(entries)):]
 	for _, e := range entries[:min(limit, len(entries))] {
 		list.Studies = append(list.Studies, unsentStudyOf(e))
@@ -53,7 +55,7 @@ func (a *adminHandler) serveUnsent(w http.ResponseWriter, r *http.Request) {
 		list.Limitations = append(list.Limitations, Limitation(l))
 	}
 	list.Forward = map[string]*ForwardStatus{}
-	for _, s := range a.cfg.Servers(r.Context()) {
+	for _, s := range assessment.Servers {
 		if s.Forward != nil && (filter.Server == "" || filter.Server == s.Name) {
 			list.Forward[s.Name] = s.Forward
 		}
@@ -207,14 +209,15 @@ func (a *adminHandler) resendStudies(ctx context.Context, selection resend.Selec
 	if selected.LeftHeld > 0 {
 		addNote(Count(selected.LeftHeld, "held study was", "held studies were")+" not sent", "see orthanc-oauth unsent")
 	}
-	total := backlog.Summary().Total
+	assessment := a.assess(ctx)
+	total := assessment.Backlog.Total
 	if total.Lost.Studies > 0 {
 		addNote(DescribeLost(total.Lost)+" and cannot be resent", "see orthanc-oauth unsent")
 	}
-	if queued := a.describeQueued(ctx, selection.Server); queued != "" && selection.Study == "" {
+	if queued := assessment.describeQueued(selection.Server); queued != "" && selection.Study == "" {
 		addNote(queued, "see orthanc-oauth status")
 	}
-	for _, l := range relevantLimitations(backlog.Capabilities(), total) {
+	for _, l := range relevantLimitations(backlog.Capabilities(), assessment.Backlog) {
 		addNote("note: "+l.Text, l.Advice)
 	}
 	result.Summary = strings.Join(parts, "; ")
@@ -233,7 +236,7 @@ func (a *adminHandler) dropStudies(ctx context.Context, selection resend.Selecti
 		result.Notes = append(result.Notes, left)
 		result.Summary += "; " + left + " (drop each with --study, or turn Forward off first)"
 	}
-	if queued := a.describeQueued(ctx, selection.Server); queued != "" && selection.Study == "" {
+	if queued := a.assess(ctx).describeQueued(selection.Server); queued != "" && selection.Study == "" {
 		result.Notes = append(result.Notes, queued)
 		result.Summary += "; " + queued + " (to list them, turn Forward off)"
 	}

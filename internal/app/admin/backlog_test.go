@@ -21,6 +21,8 @@ type fakeBacklog struct {
 	act          func(resend.Selection) (resend.Selected, error) // handles all three actions; may be nil
 }
 
+func (b *fakeBacklog) AwaitLoaded(context.Context) {}
+
 func (b *fakeBacklog) List(context.Context) []resend.Entry { return slices.Clone(b.entries) }
 func (b *fakeBacklog) Summary() resend.Summary             { return b.summary }
 func (b *fakeBacklog) Progress() resend.Progress           { return resend.Progress{} }

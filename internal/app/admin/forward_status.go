@@ -1,10 +1,10 @@
 package admin
 
 import (
-	"context"
 	"time"
 
 	"orthanc-oauth/internal/app/forward"
+	"orthanc-oauth/internal/app/resend"
 )
 
 // ForwardStatus describes forwarding to a server that has the setting Forward.
@@ -16,27 +16,37 @@ type ForwardStatus struct {
 	OverdueSeconds  int64 `json:"overdue_seconds"`            // since the first queued image should have been sent
 	ArrivingStudies int   `json:"arriving_studies,omitempty"` // studies with queued images that are not due yet
 
+	ArrivingInstances int `json:"arriving_instances,omitempty"` // the images of ArrivingStudies that are not due yet
+	DeletedInstances  int `json:"deleted_instances"`            // new images since the start that were deleted before they were due
+
 	Text    string `json:"text"`              // the fields above as a sentence
 	Problem string `json:"problem,omitempty"` // why forwarding needs an operator; the status is then degraded
 	Advice  string `json:"do,omitempty"`
+
+	limitation   resend.Limitation // the problem, unless that is only a delay
+	hasForwarded bool
 }
 
 // StatusOfForwarding converts the times of a queue into ages, and describes it.
 func StatusOfForwarding(s forward.Status) *ForwardStatus {
 	status := &ForwardStatus{
-		Working:         s.IsWorking,
-		Instances:       s.Images,
-		More:            s.HasMore,
-		OldestSeconds:   ageInSeconds(s.OldestAt),
-		OverdueSeconds:  ageInSeconds(s.DueAt),
-		ArrivingStudies: s.ArrivingStudies,
-		Problem:         s.Problem.Text,
-		Advice:          s.Problem.Advice,
+		Working:           s.IsWorking,
+		Instances:         s.Images,
+		More:              s.HasMore,
+		OldestSeconds:     ageInSeconds(s.OldestAt),
+		OverdueSeconds:    ageInSeconds(s.DueAt),
+		ArrivingStudies:   s.ArrivingStudies,
+		ArrivingInstances: s.ArrivingImages,
+		DeletedInstances:  s.DeletedImages,
+		limitation:        s.Problem,
+		hasForwarded:      s.HasForwarded,
+		Problem:           s.Problem.Text,
+		Advice:            s.Problem.Advice,
 	}
 	status.Text = status.describe()
 	if status.Working && status.isOverdue() {
 		status.Problem = "forwarding is overdue by " + FormatSeconds(status.OverdueSeconds)
-		status.Advice = "if uploads fail, fix the cause, and the images are then sent automatically; if uploads are only slow, check the network, or raise Orthanc's ConcurrentJobs"
+		status.Advice = "run orthanc-oauth status to see why" // Assess replaces this if it knows the cause.
 	}
 	return status
 }
@@ -65,14 +75,13 @@ func (s *ForwardStatus) describe() string {
 
 // describeQueued says how many studies are queued for one server or for all without being listed, or returns
 // "" if none is. An action on the list of unsent studies must not seem to cover them.
-func (a *adminHandler) describeQueued(ctx context.Context, server string) string {
+func (a Assessment) describeQueued(server string) string {
 	var parts []string
-	backlog := a.cfg.Backlog.Summary()
-	for _, s := range a.cfg.Servers(ctx) {
+	for _, s := range a.Servers {
 		if s.Forward == nil || server != "" && server != s.Name {
 			continue
 		}
-		if studies := s.Forward.ArrivingStudies + backlog.Servers[s.Name].Unlisted.Studies; studies > 0 {
+		if studies := s.Forward.ArrivingStudies + a.Backlog.Servers[s.Name].Unlisted.Studies; studies > 0 {
 			parts = append(parts, Count(studies, "study", "studies")+" for "+s.Name)
 		}
 	}

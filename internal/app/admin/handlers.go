@@ -42,8 +42,15 @@ func (a *adminHandler) serveStatus(w http.ResponseWriter, r *http.Request) {
 	reply.JSON(w, a.cfg.Version, code, s)
 }
 
+func (a *adminHandler) assess(ctx context.Context) Assessment {
+	if a.cfg.Backlog != nil {
+		a.cfg.Backlog.AwaitLoaded(ctx)
+	}
+	return Assess(a.cfg.Backlog, func() []ServerStatus { return a.cfg.Servers(ctx) })
+}
+
 func (a *adminHandler) serveServers(w http.ResponseWriter, r *http.Request) {
-	a.respondOK(w, map[string][]ServerStatus{"servers": append([]ServerStatus{}, a.cfg.Servers(r.Context())...)})
+	a.respondOK(w, map[string][]ServerStatus{"servers": a.assess(r.Context()).Servers})
 }
 
 func (a *adminHandler) serveCluster(w http.ResponseWriter, r *http.Request) {
@@ -175,7 +182,7 @@ func (a *adminHandler) testTokenAndArchive(ctx context.Context, name string) (Te
 		return result, err
 	}
 	result.AddProbe(a.cfg.Probe(ctx, name))
-	for _, s := range a.cfg.Servers(ctx) {
+	for _, s := range a.assess(ctx).Servers {
 		if s.Name == name {
 			result.AddServerProblem(s.Problem)
 		}

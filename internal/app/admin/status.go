@@ -42,6 +42,9 @@ type Status struct {
 
 	Instance string `json:"instance,omitempty"` // the name of this instance
 
+	// Situation says whether studies reach each server, and what to do. Version 1.3.0 and older lack it.
+	Situation []Notice `json:"situation,omitempty"`
+
 	Notes []string `json:"notes,omitempty"` // what an operator should know, although it does not affect Status
 
 	Backlog             *BacklogStatus     `json:"backlog,omitempty"`              // nil in a sidecar
@@ -146,6 +149,9 @@ type TestResult struct {
 	// TokenCached says that a test has made no token request, and so has not sent the secret.
 	TokenCached bool `json:"token_cached,omitempty"`
 
+	// ResentAutomatically is set if the last upload failed; see ServerProblem.
+	ResentAutomatically bool `json:"resent_automatically,omitempty"`
+
 	Summary string             `json:"summary,omitempty"` // covers both the token and the archive
 	Archive *proxy.ProbeResult `json:"archive,omitempty"` // nil if the archive was not probed
 }
@@ -164,6 +170,7 @@ func (t *TestResult) AddServerProblem(worst *ServerProblem) {
 		return
 	}
 	t.Status, t.Summary = "failure", t.Summary+", but the last upload failed: "+worst.Cause
+	t.ResentAutomatically = worst.ResentAutomatically
 	t.Archive.Troubleshooting = append(t.Archive.Troubleshooting, worst.Advice)
 }
 

@@ -44,6 +44,8 @@ type ServerProblem struct {
 
 	// QueriesOnly says that only queries have failed, so it is unknown whether uploads would.
 	QueriesOnly bool `json:"queries_only,omitempty"`
+	// ResentAutomatically says that failed uploads to the server are sent again without a request.
+	ResentAutomatically bool `json:"resent_automatically,omitempty"`
 }
 
 // Effect describes what fails because of the problem.
@@ -71,6 +73,9 @@ func (p *ServerProblem) String() string {
 	}
 	return text
 }
+
+// Reason returns the entry of Status.Reasons for a server that has the problem.
+func (p *ServerProblem) Reason(server string) string { return "server " + server + ": " + p.String() }
 
 // WorstProblem returns the first of ProblemsOf, or nil.
 func WorstProblem(s *ServerStatus) *ServerProblem {

@@ -23,6 +23,7 @@ import (
 
 func TestBacklog_DegradesOnlyIfAnOperatorIsNeeded(t *testing.T) {
 	t.Parallel()
+	n, _ := startNode(t, newTestEnv(t).configSection(secretFile(t, oldSecret), nil))
 	aged := func(age time.Duration) resend.Counts {
 		return resend.Counts{Studies: 2, OldestAt: time.Now().Add(-age)}
 	}
@@ -30,23 +31,42 @@ func TestBacklog_DegradesOnlyIfAnOperatorIsNeeded(t *testing.T) {
 		server resend.ServerSummary
 		state  doctor.State
 	}{
-		"2 studies have not arrived (oldest: 5 min)":              {resend.ServerSummary{Waiting: aged(5 * time.Minute)}, doctor.StateNote},
-		"2 studies have not arrived (oldest: 16 min)":             {resend.ServerSummary{Waiting: aged(16 * time.Minute)}, doctor.StateFailed},
-		"2 unsent studies are held":                               {resend.ServerSummary{Held: aged(0)}, doctor.StateFailed},
-		"2 unsent studies are lost":                               {resend.ServerSummary{Lost: aged(0)}, doctor.StateFailed},
-		"unsent images from unknown studies are lost":             {resend.ServerSummary{Lost: resend.Counts{Studies: 1, UnknownStudies: 1}}, doctor.StateFailed},
-		"1 unsent study and images from unknown studies are lost": {resend.ServerSummary{Lost: resend.Counts{Studies: 2, UnknownStudies: 1}}, doctor.StateFailed},
-		"1 upload job has failed":                                 {resend.ServerSummary{Untracked: 1}, doctor.StateNote},
+		"2 studies (0 images) are waiting for pacs":                 {resend.ServerSummary{Waiting: aged(5 * time.Minute)}, doctor.StateNote},
+		"2 studies (0 images) are waiting":                          {resend.ServerSummary{Waiting: aged(16 * time.Minute)}, doctor.StateFailed},
+		"2 studies (0 images) for pacs are held":                    {resend.ServerSummary{Held: aged(0)}, doctor.StateFailed},
+		"2 studies (0 images) for pacs are lost":                    {resend.ServerSummary{Lost: aged(0)}, doctor.StateFailed},
+		"Images from unknown studies for pacs are lost":             {resend.ServerSummary{Lost: resend.Counts{Studies: 1, UnknownStudies: 1}}, doctor.StateFailed},
+		"1 study and images from unknown studies for pacs are lost": {resend.ServerSummary{Lost: resend.Counts{Studies: 2, UnknownStudies: 1}}, doctor.StateFailed},
+		"1 upload job for pacs failed":                              {resend.ServerSummary{Untracked: 1}, doctor.StateNote},
 	} {
-		summary := resend.Summary{Servers: map[string]resend.ServerSummary{"pacs": c.server, "idle": {}}}
-		findings := backlogFindings(summary)
-		if len(findings) != 1 || findings[0].State != c.state || !strings.HasPrefix(findings[0].Observed, "server pacs: "+want) {
+		assessment := assessWith(c.server, nil)
+		findings := backlogFindings(assessment)
+		if len(findings) != 1 || findings[0].State != c.state || !strings.HasPrefix(findings[0].Observed, want) {
 			t.Errorf("want %q as %s, got %+v", want, c.state, findings)
 		}
-		if reasons := backlogReasons(summary); (len(reasons) > 0) != (c.state == doctor.StateFailed) {
-			t.Errorf("%s: the reasons are %q", want, reasons)
+		status := n.statusOf(assessment)
+		isDegraded := status.Status == admin.Degraded && len(status.Reasons) == 1
+		if isDegraded != (c.state == doctor.StateFailed) || len(status.OtherReasons) > 0 {
+			t.Errorf("%s: the status is %+v", want, status)
 		}
 	}
+}
+
+// fixedBacklog has only a summary.
+type fixedBacklog struct {
+	admin.Backlog
+	summary resend.Summary
+}
+
+func (b fixedBacklog) Summary() resend.Summary         { return b.summary }
+func (fixedBacklog) Capabilities() resend.Capabilities { return resend.Capabilities{} }
+
+// assessWith returns the situation of a server "pacs" whose uploads work, and of an idle one.
+func assessWith(unsent resend.ServerSummary, queue *admin.ForwardStatus) admin.Assessment {
+	backlog := fixedBacklog{summary: resend.Summary{Servers: map[string]resend.ServerSummary{"pacs": unsent, "idle": {}}}}
+	return admin.Assess(backlog, func() []admin.ServerStatus {
+		return []admin.ServerStatus{{Name: "idle"}, {Name: "pacs", Forward: queue}}
+	})
 }
 
 // unreachableOrthanc fails every call of the resend engine.
@@ -79,7 +99,7 @@ func TestBacklog_SaysThatResendingIsNotWorking(t *testing.T) {
 	if status.Status != admin.Degraded || !strings.Contains(fmt.Sprint(status.OtherReasons), want) || !status.Backlog.NeedsAttention {
 		t.Errorf("status: %+v", status)
 	}
-	if findings := n.checkBacklog(t.Context()); len(findings) != 1 || findings[0].State != doctor.StateFailed || !strings.HasPrefix(findings[0].Observed, want) {
+	if findings := n.checkBacklog(n.assess(t.Context())); len(findings) != 1 || findings[0].State != doctor.StateFailed || !strings.HasPrefix(findings[0].Observed, want) {
 		t.Errorf("doctor: %+v", findings)
 	}
 	registry := prometheus.NewRegistry()

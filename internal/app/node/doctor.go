@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/problem"
@@ -35,12 +36,20 @@ func (n *Node) doctorChecks() []doctor.Check {
 			doctor.Check{Group: group, Name: "credential expiry", Run: s.checkExpiries},
 		)
 	}
+	var once sync.Once
+	var assessment admin.Assessment
+	withAssessment := func(check func(admin.Assessment) []doctor.Finding) func(context.Context) []doctor.Finding {
+		return func(ctx context.Context) []doctor.Finding {
+			once.Do(func() { assessment = n.assess(ctx) })
+			return check(assessment)
+		}
+	}
 	if len(n.forwardStatus()) > 0 {
-		all = append(all, doctor.Check{Group: findingForward, Name: findingForward, Run: n.checkForwarding})
+		all = append(all, doctor.Check{Group: findingForward, Name: findingForward, Run: withAssessment(checkForwarding)})
 	}
 	all = append(all, n.jobSettingChecks()...)
 	if n.cfg.Resend != nil {
-		all = append(all, doctor.Check{Group: groupResend, Name: findingResend, Run: n.checkBacklog})
+		all = append(all, doctor.Check{Group: groupResend, Name: findingResend, Run: withAssessment(n.checkBacklog)})
 	}
 	all = append(all, n.backend.doctorChecks(n)...)
 	all = append(all, doctor.DiskChecks(n.currentState().conf.Orthanc.StorageDirectory)...)
@@ -181,7 +190,7 @@ func (n *Node) checkToken(ctx context.Context, s *serverState) []doctor.Finding 
 
 // transferFindings reports why uploads to a server are failing or will soon fail.
 func (n *Node) transferFindings(ctx context.Context, s *serverState) (findings []doctor.Finding) {
-	for _, st := range n.serverStatus(ctx) {
+	for _, st := range n.assess(ctx).Servers {
 		if t := st.Problem; t != nil && st.Name == s.conf.Name {
 			findings = append(findings, doctor.Finding{Name: "images", State: doctor.StateFailed, Observed: t.Effect() + ": " + t.Cause, Fix: t.Advice})
 		}

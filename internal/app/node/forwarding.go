@@ -1,8 +1,6 @@
 package node
 
 import (
-	"context"
-	"maps"
 	"slices"
 
 	"orthanc-oauth/internal/app/admin"
@@ -34,26 +32,21 @@ func (n *Node) forwardStatus() map[string]*admin.ForwardStatus {
 	return all
 }
 
-// forwardReasons returns the reasons why forwarding degrades the status.
-func forwardReasons(servers []admin.ServerStatus) (reasons []string) {
-	for _, s := range servers {
-		if f := s.Forward; f != nil && f.Problem != "" {
-			reasons = append(reasons, "server "+s.Name+": "+f.Problem+"; "+f.Advice)
-		}
+// isAboutForwarding reports whether a notice describes the queue of a server with Forward, and not the
+// studies that have failed.
+func isAboutForwarding(notice admin.Notice, servers []admin.ServerStatus) bool {
+	switch notice.Kind {
+	case admin.NoticeHeld, admin.NoticeLost, admin.NoticeUntracked, admin.NoticeKeepsFailing, admin.NoticeRetrying, admin.NoticeListFull:
+		return false
 	}
-	return reasons
+	return slices.ContainsFunc(servers, func(s admin.ServerStatus) bool { return s.Forward != nil && slices.Contains(notice.Servers, s.Name) })
 }
 
 // checkForwarding reports the queue of each server with Forward.
-func (n *Node) checkForwarding(context.Context) (findings []doctor.Finding) {
-	all := n.forwardStatus()
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		status, prefix := all[name], "server "+name+": "
-		if status.Working {
-			findings = append(findings, doctor.Finding{Name: findingForward, State: doctor.StateOK, Observed: prefix + status.Text})
-		}
-		if status.Problem != "" {
-			findings = append(findings, doctor.Finding{Name: findingForward, State: doctor.StateFailed, Observed: prefix + status.Problem, Fix: status.Advice})
+func checkForwarding(assessment admin.Assessment) (findings []doctor.Finding) {
+	for _, notice := range assessment.Notices {
+		if isAboutStudies(notice) && isAboutForwarding(notice, assessment.Servers) {
+			findings = append(findings, findingOf(findingForward, notice))
 		}
 	}
 	return findings

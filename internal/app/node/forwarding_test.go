@@ -2,6 +2,7 @@ package node
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -10,16 +11,40 @@ import (
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/forward"
+	"orthanc-oauth/internal/app/resend"
 )
 
 func TestForwarding_DegradesOnlyIfAnImageIsOverdue(t *testing.T) {
 	t.Parallel()
-	for overdue, want := range map[time.Duration]string{-time.Minute: "", 5 * time.Minute: "", 20 * time.Minute: "server pacs: forwarding is overdue by 20 min; "} {
-		status := admin.StatusOfForwarding(forward.Status{IsWorking: true, Images: 3, OldestAt: time.Now().Add(-time.Hour), DueAt: time.Now().Add(-overdue)})
-		reasons := strings.Join(forwardReasons([]admin.ServerStatus{{Name: "manual"}, {Name: "pacs", Forward: status}}), "")
-		wantText := map[bool]string{true: "new images are forwarded", false: "forwarding is behind"}[want == ""]
-		if !strings.HasPrefix(reasons, want) || (reasons == "") != (want == "") || status.Text != wantText+"; 3 images are queued (oldest: 60 min)" {
-			t.Errorf("overdue by %v: the reasons are %q, and the status is %+v", overdue, reasons, status)
+	n, _ := startNode(t, newTestEnv(t).configSection(secretFile(t, oldSecret), nil))
+	for overdue, want := range map[time.Duration]doctor.State{0: doctor.StateOK, 5 * time.Minute: doctor.StateNote, 20 * time.Minute: doctor.StateFailed} {
+		dueAt := time.Now().Add(-overdue)
+		queue := admin.StatusOfForwarding(forward.Status{IsWorking: true, Images: 3, OldestAt: time.Now().Add(-time.Hour), DueAt: dueAt})
+		assessment := assessWith(resend.ServerSummary{IsAutomatic: true, Unlisted: resend.Counts{Studies: 1, Instances: 3, OldestAt: dueAt}}, queue)
+		status, findings := n.statusOf(assessment), checkForwarding(assessment)
+		isOverdue := want == doctor.StateFailed
+		if (status.Status == admin.Degraded) != isOverdue || (len(status.OtherReasons) == 1) != isOverdue || (queue.Problem != "") != isOverdue {
+			t.Errorf("overdue by %v: the status is %+v, and the queue %+v", overdue, status, queue)
+		}
+		wantText := map[bool]string{false: "new images are forwarded", true: "forwarding is behind"}[isOverdue]
+		if queue.Text != wantText+"; 3 images are queued (oldest: 60 min)" {
+			t.Errorf("overdue by %v: the queue says %q", overdue, queue.Text)
+		}
+		if len(findings) != 1 || findings[0].State != want || !strings.Contains(findings[0].Observed, "1 study (3 images)") {
+			t.Errorf("overdue by %v: the doctor says %+v", overdue, findings)
+		}
+	}
+}
+
+func TestForwarding_DeletedImagesAreANoteOnlyIfNoneWasForwarded(t *testing.T) {
+	t.Parallel()
+	n, _ := startNode(t, newTestEnv(t).configSection(secretFile(t, oldSecret), nil))
+	for hasForwarded, want := range map[bool]doctor.State{true: doctor.StateOK, false: doctor.StateNote} {
+		assessment := assessWith(resend.ServerSummary{}, admin.StatusOfForwarding(forward.Status{IsWorking: true, DeletedImages: 72, HasForwarded: hasForwarded}))
+		findings := checkForwarding(assessment)
+		i := slices.IndexFunc(findings, func(f doctor.Finding) bool { return strings.Contains(f.Observed, "72 new images were deleted") })
+		if status := n.statusOf(assessment); i < 0 || findings[i].State != want || status.Status != admin.Healthy {
+			t.Errorf("forwarded %t: the status is %s, and the doctor says %+v", hasForwarded, status.Status, findings)
 		}
 	}
 }
@@ -35,7 +60,7 @@ func TestForwarding_ASidecarSaysThatItCannot(t *testing.T) {
 	if status := n.status(t.Context()); status.Status != admin.Degraded || !strings.Contains(fmt.Sprint(status.OtherReasons), config.SidecarCannotForward) {
 		t.Errorf("status: %+v", status)
 	}
-	if findings := n.checkForwarding(t.Context()); len(findings) != 1 || findings[0].State != doctor.StateFailed {
+	if findings := checkForwarding(n.assess(t.Context())); len(findings) != 1 || findings[0].State != doctor.StateFailed {
 		t.Errorf("doctor: %+v", findings)
 	}
 }

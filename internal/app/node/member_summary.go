@@ -38,7 +38,7 @@ type memberSummary struct {
 
 func (n *Node) memberSummary(ctx context.Context) memberSummary {
 	return memberSummary{
-		sending:  n.transferStatus(n.serverStatus(ctx)).State,
+		sending:  n.transferStatus(n.assessAtOnce(ctx).Servers).State,
 		starting: n.hasPendingKeys(),
 	}
 }

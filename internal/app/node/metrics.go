@@ -36,6 +36,8 @@ var (
 	forwardQueued = newGaugeDesc("orthanc_oauth_forward_queued_instances", "DICOM instances that are queued for a server with Forward.", "server")
 	forwardOldest = newGaugeDesc("orthanc_oauth_forward_oldest_age_seconds", "Seconds since the oldest queued DICOM instance arrived; 0 if there is none.", "server")
 
+	forwardDeleted = prometheus.NewDesc("orthanc_oauth_forward_deleted_instances_total", "New DICOM instances that were deleted before they were due, and so were not forwarded.", []string{"server"}, nil)
+
 	unsentStudies   = newGaugeDesc("orthanc_oauth_unsent_studies", "Studies that the archive has not confirmed, by state: waiting, held or lost. Plugin only.", "server", "state")
 	unsentInstances = newGaugeDesc("orthanc_oauth_unsent_instances", "DICOM instances that the archive has not confirmed, by state. Plugin only.", "server", "state")
 	unsentOldest    = newGaugeDesc("orthanc_oauth_unsent_oldest_age_seconds", "Seconds since the first failure of the oldest unsent study, by state; 0 if there is none. Plugin only.", "server", "state")
@@ -47,7 +49,7 @@ var (
 func (c statusCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		tokenValid, tokenExpires, tokenFailing, lastSuccess, archiveOK, configInfo, healthy, buildInfo,
-		forwardOK, forwardQueued, forwardOldest,
+		forwardOK, forwardQueued, forwardOldest, forwardDeleted,
 		credentialExpiry, unsentStudies, unsentInstances, unsentOldest, untrackedJobs, resendOK,
 	} {
 		ch <- d
@@ -61,10 +63,11 @@ func (c statusCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 	state := c.node.currentState()
 	emit(configInfo, 1, state.conf.Fingerprint())
-	status, servers := c.node.statusWithServers(context.Background())
+	assessment := c.node.assess(context.Background())
+	status := c.node.statusOf(assessment)
 	emit(healthy, boolToFloat(status.Status == admin.Healthy))
 	emit(buildInfo, 1, Version, runtime.Version())
-	for _, s := range servers {
+	for _, s := range assessment.Servers {
 		emit(tokenValid, boolToFloat(s.TokenValid), s.Name)
 		emit(tokenExpires, float64(s.ExpiresIn), s.Name)
 		emit(tokenFailing, boolToFloat(s.LastErrorCode != ""), s.Name)
@@ -78,12 +81,13 @@ func (c statusCollector) Collect(ch chan<- prometheus.Metric) {
 			emit(forwardOK, boolToFloat(f.Problem == ""), s.Name)
 			emit(forwardQueued, float64(f.Instances), s.Name)
 			emit(forwardOldest, float64(f.OldestSeconds), s.Name)
+			ch <- prometheus.MustNewConstMetric(forwardDeleted, prometheus.CounterValue, float64(f.DeletedInstances), s.Name)
 		}
 		for _, e := range s.CredentialExpiries {
 			emit(credentialExpiry, float64(e.Expires.Unix()), s.Name, e.Kind)
 		}
 	}
-	backlog := c.node.backlogSummary()
+	backlog := assessment.Backlog
 	if c.node.cfg.Resend != nil {
 		emit(resendOK, boolToFloat(backlog.Fault == nil))
 	}

@@ -24,20 +24,37 @@ func (n *Node) transferStatus(servers []admin.ServerStatus) *admin.SendingSummar
 }
 
 func (n *Node) status(ctx context.Context) admin.Status {
-	s, _ := n.statusWithServers(ctx)
-	return s
+	return n.statusOf(n.assess(ctx))
 }
 
-// statusWithServers returns the status of the node and the server statuses on which it is based.
-func (n *Node) statusWithServers(ctx context.Context) (s admin.Status, servers []admin.ServerStatus) {
-	state, backlog := n.currentState(), n.backlogSummary()
-	s = admin.Status{
+// assess returns the situation of the servers. After a start, it waits for the stored backlog, without
+// which an outage would look like a healthy state.
+func (n *Node) assess(ctx context.Context) admin.Assessment {
+	if n.cfg.Resend != nil {
+		n.cfg.Resend.AwaitLoaded(ctx)
+	}
+	return n.assessAtOnce(ctx)
+}
+
+func (n *Node) assessAtOnce(ctx context.Context) admin.Assessment {
+	var backlog admin.Backlog
+	if n.cfg.Resend != nil {
+		backlog = n.cfg.Resend
+	}
+	return admin.Assess(backlog, func() []admin.ServerStatus { return n.serverStatus(ctx) })
+}
+
+// statusOf returns the status of the node, given the situation of its servers.
+func (n *Node) statusOf(assessment admin.Assessment) admin.Status {
+	state, backlog, servers := n.currentState(), assessment.Backlog, assessment.Servers
+	s := admin.Status{
 		Status:            admin.Healthy,
 		Instance:          instanceName(state.conf),
 		TokenManagers:     len(state.servers),
 		ServersConfigured: len(state.servers) + len(state.conf.Disabled),
 		Backend:           n.backend.status(),
 		Members:           len(n.backend.members()),
+		Situation:         assessment.Notices,
 		Unsent:            backlog.Unsent,
 		Notes:             configurationNotes(state.conf),
 		UptimeSeconds:     int64((n.backend.Clock().Now() - time.Duration(n.startedAt.Load())) / time.Second),
@@ -49,13 +66,18 @@ func (n *Node) statusWithServers(ctx context.Context) (s admin.Status, servers [
 		if s.Status != admin.Unhealthy {
 			s.Status = health
 		}
-		s.Reasons = append(s.Reasons, reason)
+		if !slices.Contains(s.Reasons, reason) {
+			s.Reasons = append(s.Reasons, reason)
+		}
 	}
 	if state.reloadErr != nil {
 		degrade(admin.Degraded, describeReloadError(state.reloadErr))
 	}
 	if cause, fix := n.cfg.HostProblem(); cause != "" {
 		degrade(admin.Degraded, cause+"; "+fix)
+		s.Situation = slices.Insert(s.Situation, 0, admin.Notice{
+			Kind: admin.NoticeCannotSend, Level: admin.LevelError, Text: n.transferStatus(servers).Text, Advice: fix, Reasons: []string{cause + "; " + fix},
+		})
 	}
 	for _, reason := range slices.Concat(state.conf.Degraded, n.watcher.unusableFiles()) {
 		degrade(admin.Degraded, reason)
@@ -84,18 +106,22 @@ func (n *Node) statusWithServers(ctx context.Context) (s admin.Status, servers [
 			degrade(admin.Degraded, "server "+src.Name()+": "+st.Asked.String()+"; "+tokens.HintBudget)
 		}
 	}
-	servers = n.serverStatus(ctx)
 	s.Sending = n.transferStatus(servers)
 	if backlog.Fault != nil {
 		f := faultFinding(backlog.Fault)
 		degrade(admin.Degraded, f.Observed+"; "+f.Fix)
 	}
-	for _, reason := range forwardReasons(servers) {
-		degrade(admin.Degraded, reason)
-	}
 	s.OtherReasons = slices.Clone(s.Reasons)
-	for _, reason := range backlogReasons(backlog) { // s.Backlog already shows these, so they are not other reasons
-		degrade(admin.Degraded, reason)
+	for _, notice := range assessment.Notices {
+		if !notice.Degrades {
+			continue
+		}
+		for _, reason := range notice.Reasons {
+			degrade(admin.Degraded, reason)
+		}
+		if isAboutForwarding(notice, servers) && notice.Kind != admin.NoticeCannotSend { // s.Backlog and the servers show the rest.
+			s.OtherReasons = append(s.OtherReasons, notice.Reasons...)
+		}
 	}
 	for _, server := range servers {
 		for _, expiry := range server.CredentialExpiries {
@@ -109,19 +135,23 @@ func (n *Node) statusWithServers(ctx context.Context) (s admin.Status, servers [
 			s.OtherReasons = append(s.OtherReasons, reason)
 		}
 		for i, t := range admin.ProblemsOf(&server) {
+			if i == 0 {
+				t = server.Problem // Its advice is complete.
+			}
 			health := admin.Degraded
 			if t.Side == problem.SideToken && !t.StillWorks {
 				health = admin.Unhealthy
 			}
-			degrade(health, "server "+server.Name+": "+t.String())
+			degrade(health, t.Reason(server.Name))
 			if i > 0 { // the first problem is already shown in the server's own status
-				s.OtherReasons = append(s.OtherReasons, s.Reasons[len(s.Reasons)-1])
+				s.OtherReasons = append(s.OtherReasons, t.Reason(server.Name))
 			}
 		}
 	}
-	return s, servers
+	return s
 }
 
+// serverStatus returns what the proxy and the forwarder know. Reports use assess, which completes it.
 func (n *Node) serverStatus(context.Context) []admin.ServerStatus {
 	servers, jobs := n.currentState().servers, n.unsentJobs()
 	forwarding := n.forwardStatus()

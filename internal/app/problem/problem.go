@@ -60,6 +60,10 @@ type Problem struct {
 	Result         Result        // the transfer's "result" label in metrics
 }
 
+// HintSendAgain is the advice for a request that may succeed if it is repeated. It is a hint of its own,
+// so that it can be left out for an upload that is resent automatically.
+const HintSendAgain = "send the request again"
+
 // SetCause sets the cause and replaces the advice.
 func (p *Problem) SetCause(cause string, advice ...string) { p.Cause, p.Hints = cause, advice }
 

@@ -68,9 +68,9 @@ func networkProblem(err error) *problem.Problem {
 		f.Code, f.Message = problem.CodeTLS, "the TLS connection to the archive failed"
 		f.ApplyHint("the TLS connection to the archive failed: " + tlsHint(err))
 	case errors.Is(err, tcpwatch.ErrLocalAddrLost):
-		f.SetCause("this machine's IP address changed during the request", "send the request again; if this happens often, check this machine's network connection")
+		f.SetCause("this machine's IP address changed during the request", problem.HintSendAgain, "if this happens often, check this machine's network connection")
 	case errors.Is(err, errBodyPanicked):
-		f.SetCause("an internal error stopped the upload", "send the study again, and report this bug with the log")
+		f.SetCause("an internal error stopped the upload", problem.HintSendAgain, "report this bug with the log")
 	case !netutil.IsDial(err):
 		f.Message, f.Err = "the archive did not send a complete response", redactTransportError(err)
 		f.Hints = []string{hintSchemeAndPort, "check the logs of the archive, and of any proxy or firewall in front of it"}
@@ -151,7 +151,7 @@ func cancellationProblem(ctx context.Context) *problem.Problem {
 	late, stalled := timeoutProblem("the archive did not respond in time", cause), timeoutProblem("the transfer stalled", cause)
 	switch {
 	case errors.Is(cause, errClosing):
-		return &problem.Problem{Code: problem.CodeInternal, Message: cause.Error(), Hints: []string{"send the request again after the restart"}, Status: http.StatusServiceUnavailable, Result: problem.ResultClosing}
+		return &problem.Problem{Code: problem.CodeInternal, Message: cause.Error(), Hints: []string{"wait for the restart", problem.HintSendAgain}, Status: http.StatusServiceUnavailable, Result: problem.ResultClosing}
 	case errors.Is(cause, errProbeTimeout):
 		return late
 	case errors.Is(cause, errNoResponse):
@@ -166,7 +166,7 @@ func cancellationProblem(ctx context.Context) *problem.Problem {
 		return stalled
 	case errors.Is(cause, errCallerStalled):
 		stalled.Side = "" // The archive is not at fault if the caller has stalled.
-		stalled.Hints = []string{"check the program that sent the request and its network connection, then send the request again"}
+		stalled.Hints = []string{"check the program that sent the request and its network connection", problem.HintSendAgain}
 		return stalled
 	default:
 		return problem.ClientGone(cause)

@@ -133,6 +133,8 @@ func (t *transfer) describeFailedUpload(f *problem.Problem, refused bool) upload
 		Advice:        f.AdviceLine(),
 		TimedOut:      f.Code == problem.CodeTimeout && t.bytesSent.Load() > 0 || t.remoteStatus == http.StatusGatewayTimeout,
 		Unavailable:   !f.StudySpecific && !isInternalError,
+		ArchiveFails:  t.up.tracker.Record().Archive.Fails(),
+		Origin:        upload.Origin{Side: f.Side, Code: f.Code, RemoteStatus: f.RemoteStatus},
 		TokenRejected: t.job.tokenRejected,
 		TooLarge:      t.remoteStatus == http.StatusRequestEntityTooLarge,
 		Divisible:     len(t.job.named) == 0 && (isInternalError || brokenOffByOrthanc || t.outcomeOfUnnamed(refused) == upload.OutcomeRefused),

@@ -177,6 +177,20 @@ func TestJobUpload_WaitsBrieflyForABusyArchiveOnlyIfItWillBeResent(t *testing.T)
 	}
 }
 
+func TestJobUpload_IsNotToBeSentAgainIfItWillBeResent(t *testing.T) {
+	for _, willBeResent := range []bool{true, false} {
+		observer := newRecordingObserver(upload.Policy{WillBeResent: willBeResent})
+		inVirtualTime(t, acceptOnlyToken("token-2", 1<<40, echoSizeAndChecksum), 0, func(t *testing.T, r *proxyFixture) {
+			r.idp.setDelay(8 * time.Second)
+			r.do(r.newJobUpload())
+			advice := r.proxy.Record("pacs").LastFailure.Advice
+			if !strings.Contains(advice, "doctor") || strings.Contains(advice, "again") == willBeResent {
+				t.Errorf("will be resent: %t; the advice is %q", willBeResent, advice)
+			}
+		}, observer.install, withWaitLimits(WaitLimits{Overloaded: func() bool { return true }}))
+	}
+}
+
 // The Python plugin's address calls the proxy without an HTTP server, and its uploads have no job.
 func TestJobUpload_DoesNotIncludeUploadsOnTheOldAddress(t *testing.T) {
 	observer := newRecordingObserver(upload.Policy{WillBeResent: true})

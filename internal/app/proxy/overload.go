@@ -101,7 +101,7 @@ func (u *upstreamRequest) watchTokenWait() {
 		u.abort(problem.FromTokenError(u.up.Name, &problem.Problem{
 			Code: problem.CodeTimeout, Status: http.StatusServiceUnavailable,
 			Message: "stopped waiting for an access token, because Orthanc is running out of HTTP threads",
-			Hints:   []string{"run orthanc-oauth doctor to find out why the identity provider is slow, then send the request again"},
+			Hints:   []string{"run orthanc-oauth doctor to find out why the identity provider is slow", problem.HintSendAgain},
 		}))
 	})
 }

@@ -91,6 +91,9 @@ func (t *transfer) recordOutcome(r *http.Request, status int, took time.Duration
 		t.up.tracker.RecordSuccess(t.storeResult != nil)
 		return failure, false
 	}
+	if t.job != nil && t.job.WillBeResent {
+		f = withoutAdviceToSendAgain(f)
+	}
 	failure = transfers.Failure{
 		Server: t.server, Operation: t.operation, RequestID: t.id.String(),
 		HTTPStatus: status, RemoteStatus: t.remoteStatus, Millis: took.Milliseconds(),
@@ -104,6 +107,13 @@ func (t *transfer) recordOutcome(r *http.Request, status int, took time.Duration
 		failure.ArchiveText = text.Redacted(append(identifiersIn(t.target), t.credentials.secrets()...))
 	}
 	return t.up.tracker.RecordFailure(failure, f), true
+}
+
+// withoutAdviceToSendAgain returns a copy, because other requests may share the problem.
+func withoutAdviceToSendAgain(f *problem.Problem) *problem.Problem {
+	changed := *f
+	changed.Hints = slices.DeleteFunc(slices.Clone(f.Advice()), func(hint string) bool { return hint == problem.HintSendAgain })
+	return &changed
 }
 
 // explainErrorResponse explains a failure whose response was forwarded to the caller unchanged.

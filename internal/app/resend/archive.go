@@ -14,6 +14,7 @@ type archiveState struct {
 	trend    trend
 
 	storedAt  time.Time // The archive last stored an image at this time.
+	workingAt time.Time // It first stored an image at this time, after the start or after it seemed down.
 	lastCause string    // It says why an upload last failed.
 	outage    *outage   // It is nil if an upload has succeeded since the last failure. The journal keeps it.
 
@@ -31,6 +32,8 @@ type outage struct {
 	groupDetails        // It has To, Since and Cause; see outageRecordKey.
 	Advice       string `json:"advice,omitempty"`
 	IsDown       bool   `json:"down,omitempty"` // See schedule.Archive.IsDown.
+
+	Origin upload.Origin `json:"origin,omitzero"`
 
 	isRestored bool // No upload has ended since the start.
 }
@@ -57,6 +60,9 @@ func (s *state) recordResultLocked(to destination, result upload.Result, now tim
 	archive, hasStored := s.archiveLocked(to.Hash), false
 	for _, outcome := range result.Images {
 		if outcome == upload.OutcomeStored {
+			if archive.storedAt.IsZero() || archive.outage != nil && archive.outage.IsDown {
+				archive.workingAt = now
+			}
 			archive.storedAt = now
 			hasStored = true
 			break
@@ -69,16 +75,17 @@ func (s *state) recordResultLocked(to destination, result upload.Result, now tim
 	if result.Failed {
 		archive.lastCause = cmp.Or(result.Cause, causeUnconfirmed)
 	}
+	hitsAnyStudy := result.Unavailable || archive.schedule.IsDown()
 	switch {
 	case !result.Failed || hasStored:
 		archive.outage = nil
 		s.journal.Remove(outageRecordKey(to.Hash))
-	case result.Unavailable || archive.schedule.IsDown():
+	case hitsAnyStudy || result.ArchiveFails:
 		details := groupDetails{To: to, Since: now, Cause: archive.lastCause}
-		next := &outage{groupDetails: details, Advice: result.Advice}
+		next := &outage{groupDetails: details, Advice: result.Advice, Origin: result.Origin}
 		if archive.outage != nil { // Two failures in a row make the archive count as down.
 			next.Since = archive.outage.Since
-			next.IsDown = true
+			next.IsDown = hitsAnyStudy || archive.outage.IsDown
 		}
 		s.saveOutageLocked(next)
 	}
@@ -88,7 +95,7 @@ func (s *state) saveOutageLocked(o *outage) {
 	archive := s.archiveLocked(o.To.Hash)
 	old := archive.outage
 	archive.outage = o
-	if old == nil || old.Cause != o.Cause || old.IsDown != o.IsDown { // This spares most writes.
+	if old == nil || old.Cause != o.Cause || old.Origin != o.Origin || old.IsDown != o.IsDown { // This spares most writes.
 		s.journal.Put(outageRecordKey(o.To.Hash), o)
 	}
 }
@@ -105,6 +112,12 @@ func (s *state) restoreOutageLocked(o *outage) {
 		archive.lastCause = o.Cause
 		archive.schedule.ResumeOutage(time.Now())
 	}
+}
+
+// isStuck reports whether a resend of a group has failed at a time when the archive stored other studies.
+// A group that failed only during an outage just waits for its next attempt.
+func (a *archiveState) isStuck(g *group) bool {
+	return g.Attempts > 0 && a.storedAt.After(g.Since) && g.AttemptedAt.After(a.workingAt)
 }
 
 // silentSince returns since when all uploads to the archive have waited without a sign of life. It is zero

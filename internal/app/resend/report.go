@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/resend/schedule"
+	"orthanc-oauth/internal/app/resend/upload"
 )
 
 // State says what will happen to unsent instances.
@@ -43,6 +44,8 @@ type Entry struct {
 
 	// IsQueued is true if the study waits only for the archive of a server with Forward.
 	IsQueued bool
+	// IsGap is true for the entry of Engine.ReportGap, whose UnknownJobs are no jobs.
+	IsGap bool
 	// Label is the label that the study has in Orthanc, or "" if it has none.
 	Label string
 }
@@ -62,6 +65,8 @@ type ServerSummary struct {
 	// Untracked counts the failed jobs since the start that are not in the backlog, because the
 	// DICOMweb plugin does not report what they sent.
 	Untracked int
+	// GapCause is the cause of the lost entry that has IsGap set, or "" if there is none.
+	GapCause string
 
 	// The following fields are set only for a configured server, and not in Summary.Total.
 
@@ -71,6 +76,12 @@ type ServerSummary struct {
 	Unlisted Counts
 	// Failed counts the part of Waiting that has failed for a reason other than a known outage.
 	Failed Counts
+	// Stuck counts the part of Failed that fails again although other studies arrive. StuckCause is the
+	// cause of the oldest.
+	Stuck      Counts
+	StuckCause string
+	// Sending counts the part of Waiting whose resend is requested or under way.
+	Sending Counts
 	// IsListFull is true if the archive is down, and Unlisted stays unlisted because of the list's bound.
 	IsListFull bool
 	// Outage is nil unless the latest uploads have failed in a way that would have hit any study.
@@ -85,6 +96,7 @@ type ServerSummary struct {
 type Outage struct {
 	Since         time.Time
 	Cause, Advice string
+	upload.Origin
 	// IsRestored is true if it was stored before the last start, and no upload has ended since.
 	IsRestored bool
 }
@@ -98,6 +110,8 @@ type Summary struct {
 	// Unsent counts the transfers that did not arrive and can be sent again, one per study and
 	// configured server. It includes held studies, unless they were probably cancelled.
 	Unsent int
+	// Gaps is the part of Total.Lost.UnknownStudies that stands for entries with IsGap.
+	Gaps int
 	// JobsBeingRead counts the failed jobs whose instances are not in the backlog yet. While it is
 	// not zero, an empty backlog does not mean that nothing is unsent.
 	JobsBeingRead int
@@ -166,6 +180,7 @@ func (e *Engine) entryOfLocked(g *group) Entry {
 	entry := Entry{
 		Server: g.To.Server, Study: g.study, Instances: slices.Sorted(maps.Keys(g.items)), UnknownJobs: g.UnknownJobs,
 		Since: g.Since, Cause: cmp.Or(g.Cause, causeUnconfirmed), Attempts: g.Attempts, IsQueued: e.isQueuedLocked(g),
+		IsGap: g.isGap(), Sending: g.isBeingSent(),
 	}
 	if e.caps.Labels && g.hold != holdLost {
 		entry.Label = g.label()
@@ -178,13 +193,24 @@ func (e *Engine) entryOfLocked(g *group) Entry {
 			entry.Cause = "the server is no longer configured, so the study cannot be sent; original failure: " + entry.Cause
 		}
 	}
-	for _, it := range g.items {
-		entry.Sending = entry.Sending || !it.sending.isIdle()
-	}
 	if entry.State == StateWaiting && e.isAutomaticLocked(g.hash) && !entry.Sending {
 		entry.NextAttemptAt = e.archiveLocked(g.hash).schedule.NextAttemptAt(e.asStudyLocked(g))
 	}
 	return entry
+}
+
+// isGap reports whether a group comes from ReportGap. Jobs without a study have only one cause.
+func (g *group) isGap() bool {
+	return g.study == "" && g.UnknownJobs > 0 && len(g.items) == 0 && g.Cause != causeUnknownJob
+}
+
+func (g *group) isBeingSent() bool {
+	for _, it := range g.items {
+		if !it.sending.isIdle() {
+			return true
+		}
+	}
+	return false
 }
 
 // Summary counts the backlog without calling Orthanc.
@@ -207,8 +233,12 @@ func (e *Engine) Summary() Summary {
 		server := summary.Servers[key.server]
 		server.countsOf(state).add(g, !counted[key])
 		summary.Total.countsOf(state).add(g, !counted[key])
-		if state == StateWaiting && !e.isQueuedLocked(g) {
-			server.Failed.add(g, true)
+		if state == StateWaiting {
+			e.classifyWaitingLocked(g, &server)
+		}
+		if g.isGap() {
+			server.GapCause = g.Cause
+			summary.Gaps++
 		}
 		summary.Servers[key.server], counted[key] = server, true
 		if _, configured := e.servers.byName[key.server]; configured && g.hold != holdLost && g.hold != HoldCancelled {
@@ -221,12 +251,29 @@ func (e *Engine) Summary() Summary {
 	return summary
 }
 
+// classifyWaitingLocked adds a waiting group to the counts that are parts of Waiting.
+func (e *Engine) classifyWaitingLocked(g *group, server *ServerSummary) {
+	if g.isBeingSent() {
+		server.Sending.add(g, true)
+	}
+	if e.isQueuedLocked(g) {
+		return
+	}
+	server.Failed.add(g, true)
+	if e.archiveLocked(g.hash).isStuck(g) {
+		server.Stuck.add(g, true)
+		if server.Stuck.OldestAt.Equal(g.Since) {
+			server.StuckCause = cmp.Or(g.Cause, causeUnconfirmed)
+		}
+	}
+}
+
 // summarizeArchiveLocked describes a configured destination, except for its groups.
 func (e *Engine) summarizeArchiveLocked(hash string) ServerSummary {
 	archive := e.archiveLocked(hash)
 	server := ServerSummary{Untracked: archive.untracked, IsAutomatic: e.isAutomaticLocked(hash), IsNotShrinking: archive.trend.isNotShrinking()}
 	if o := archive.outage; o != nil {
-		server.Outage = &Outage{Since: o.Since, Cause: o.Cause, Advice: o.Advice, IsRestored: o.isRestored}
+		server.Outage = &Outage{Since: o.Since, Cause: o.Cause, Advice: o.Advice, Origin: o.Origin, IsRestored: o.isRestored}
 	}
 	studies := map[string]bool{}
 	for o := range e.orders.undelivered(hash) {

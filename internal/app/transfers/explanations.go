@@ -19,7 +19,8 @@ func studyProblem(cause, advice string) *problem.Problem {
 	return t
 }
 
-// problemsByStatus explains the statuses of responses that are forwarded to the caller unchanged.
+// problemsByStatus explains the statuses of responses that are forwarded to the caller unchanged. Advice
+// for a passing problem never asks for a resend, because that may be automatic.
 // The table is read-only.
 var problemsByStatus = map[int]*problem.Problem{
 	http.StatusAccepted: studyProblem(
@@ -64,7 +65,7 @@ var problemsByStatus = map[int]*problem.Problem{
 	),
 	http.StatusTooManyRequests: archiveProblem(
 		"the archive's rate limit is exceeded",
-		"retry later with fewer parallel transfers (ConcurrentJobs in Orthanc), or raise the archive's rate limit",
+		"use fewer parallel transfers (ConcurrentJobs in Orthanc), or raise the archive's rate limit",
 	),
 	http.StatusBadGateway: archiveProblem(
 		"a gateway in front of the archive cannot reach it",
@@ -72,7 +73,7 @@ var problemsByStatus = map[int]*problem.Problem{
 	),
 	http.StatusServiceUnavailable: archiveProblem(
 		"the archive is overloaded or down for maintenance",
-		"retry later, and check the archive's log or status page",
+		"ask the archive's operator, or check its log or status page",
 	),
 	http.StatusGatewayTimeout: archiveProblem(
 		"a gateway in front of the archive timed out waiting for the archive",
@@ -97,7 +98,7 @@ const (
 	reasonStudyBeingDeleted = 0xA77A // dcm4chee's conformance statement
 )
 
-var outOfResources = archiveProblem("the archive is out of resources", "free up space in the archive, then send the study again")
+var outOfResources = archiveProblem("the archive is out of resources", "free up space in the archive")
 
 // problemsByFailureReason explains why an archive has not stored an instance, by inclusive ranges
 // of DICOM failure reasons (PS3.18, I.2.2; PS3.4, B.2.3; PS3.7, annex C). The first matching row
@@ -114,11 +115,11 @@ var problemsByFailureReason = []struct {
 	{0xA777, 0xA777, studyProblem("the archive refuses the image; for dcm4chee, this reason means that the patient ID is missing", hintPatient)},
 	{0xA778, 0xA778, studyProblem("the archive refuses the image; for dcm4chee, this reason means that it has the study under another patient ID", hintPatient)},
 	{0xA779, 0xA779, studyProblem("the archive refuses the image; for dcm4chee, this reason means that the patient's details conflict with those that it has", hintPatient)},
-	{reasonStudyBeingDeleted, reasonStudyBeingDeleted, studyProblem("the archive cannot store the image now; for dcm4chee, this reason means that it is deleting the study", "send the study again when the deletion has finished")},
+	{reasonStudyBeingDeleted, reasonStudyBeingDeleted, studyProblem("the archive cannot store the image now; for dcm4chee, this reason means that it is deleting the study", "wait until the deletion has finished")},
 	{0xA77B, 0xA77B, studyProblem("the archive refuses the image; for dcm4chee, this reason means that it has an image with this UID in another study or series", "give the image a new UID, or delete the other image from the archive; then send the study again")},
 	{0xA700, 0xA7FF, outOfResources},
 	{0x0213, 0x0213, outOfResources},
-	{reasonBeingCreated, reasonBeingCreated, studyProblem("another request is still storing this image in the archive", "send the study again later; if the reason stays, an earlier upload has left the image incomplete, so delete it from the archive first")},
+	{reasonBeingCreated, reasonBeingCreated, studyProblem("another request is still storing this image in the archive", "if the reason stays, an earlier upload has left the image incomplete, so delete it from the archive")},
 	{0xA900, 0xA9FF, studyProblem("the image's content does not match its SOP class", "find the image in the archive's log, and have it corrected at the modality that created it")},
 	{0xC122, 0xC122, studyProblem("the archive does not accept the transfer syntax", "enable the transfer syntax in the archive, or transcode the study in Orthanc and send the result")},
 	{0xC000, 0xCFFF, studyProblem("the archive cannot read the image, which may be corrupt", "find the image in the archive's log, and send it from the modality again")},

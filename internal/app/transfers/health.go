@@ -2,7 +2,6 @@ package transfers
 
 import (
 	"net/http"
-	"slices"
 	"sync"
 	"time"
 
@@ -33,6 +32,9 @@ type ArchiveStatus struct {
 	// QueriesOnly says that the failures were all queries or other requests that store nothing. It
 	// is then unknown whether an upload would fail too.
 	QueriesOnly bool `json:"-"`
+
+	// NeedsUpload says that only a successful upload can show that the archive works again.
+	NeedsUpload bool `json:"-"`
 
 	// Problem is the value that the fields above describe. It is set if the archive fails, but not
 	// in a status that was decoded from JSON.
@@ -128,14 +130,18 @@ func (h *archiveHealth) recordFailure(f *problem.Problem, upload bool) {
 	transient := f.Transient && f.RemoteStatus >= http.StatusBadRequest // A login page is not transient: the next token gets it too.
 	switch {
 	case (f.StudySpecific || transient) && (!upload || h.failedUploads < FailedUploadsThreshold):
-	case upload && (f.Code == "" || f.Code == problem.CodeScope || f.Code == problem.CodeTimeout):
-		// The archive is full, does not accept such images, grants only read access, or hangs
-		// during uploads. Queries may still work.
+	case upload && AffectsOnlyUploads(f):
 		h.requestStreak = failureStreak{}
 		h.uploadStreak.add(f, upload)
 	default:
 		h.requestStreak.add(f, upload)
 	}
+}
+
+// AffectsOnlyUploads reports whether queries may work despite the failure of an upload. The archive may
+// be full, refuse such images, grant only read access, or hang during uploads.
+func AffectsOnlyUploads(f *problem.Problem) bool {
+	return f.Code == "" || f.Code == problem.CodeScope || f.Code == problem.CodeTimeout
 }
 
 // hasStored reports whether the archive has stored at least one upload.
@@ -159,14 +165,18 @@ func (h *archiveHealth) statusLocked() ArchiveStatus {
 	case f == nil:
 		return ArchiveStatus{State: ArchiveUnknown}
 	}
-	p := *f // The advice may be extended, and f is shared.
-	if showsUploadStreak {
-		p.Hints = append(slices.Clip(f.Advice()), "then resend a study; this message clears after the next successful upload")
-	}
+	s := StatusOfFailingArchive(f, streak.since)
+	s.Failures = streak.count
+	s.QueriesOnly = !streak.affectsUploads()
+	s.NeedsUpload = showsUploadStreak
+	return s
+}
+
+// StatusOfFailingArchive returns the status of an archive that has had a problem since the given time.
+func StatusOfFailingArchive(p *problem.Problem, since time.Time) ArchiveStatus {
 	s := ArchiveStatus{
-		State: ArchiveRefuses, Problem: &p, Failures: streak.count, Since: streak.since.UTC().Format(time.RFC3339),
-		ErrorCode: p.Code, RemoteStatus: p.RemoteStatus, Reason: p.Detail(), Cause: p.Reason(), Advice: p.AdviceLine(), Hint: f.AdviceLine(),
-		QueriesOnly: !streak.affectsUploads(),
+		State: ArchiveRefuses, Problem: p, Failures: 1, Since: since.UTC().Format(time.RFC3339),
+		ErrorCode: p.Code, RemoteStatus: p.RemoteStatus, Reason: p.Detail(), Cause: p.Reason(), Advice: p.AdviceLine(), Hint: p.AdviceLine(),
 	}
 	if p.RemoteStatus == 0 {
 		s.State = ArchiveUnreachable

@@ -43,14 +43,11 @@ func TestHealth_ReportsTheCauseThatStillApplies(t *testing.T) {
 	}
 }
 
-func TestHealth_UploadFailureAdvisesSendingAStudy(t *testing.T) {
+func TestHealth_UploadFailureNeedsAnUpload(t *testing.T) {
 	const advice = "free up space in the archive"
-	const extended = advice + "; then resend a study; this message clears after the next successful upload"
 	var h archiveHealth
 	h.recordFailure(archiveProblem("full", advice), true)
-	for range 2 { // Reading the status must not change the stored problem.
-		if s := h.statusLocked(); s.Hint != advice || s.Advice != extended || s.Problem.AdviceLine() != extended || s.Reason != "" {
-			t.Errorf("%+v", s)
-		}
+	if s := h.statusLocked(); !s.NeedsUpload || s.Hint != advice || s.Advice != advice || s.Reason != "" {
+		t.Errorf("%+v", s)
 	}
 }

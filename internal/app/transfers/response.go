@@ -73,7 +73,7 @@ func (r Response) bestExplanation() *problem.Problem {
 	case status == http.StatusUnprocessableEntity:
 		explanation = problemsByStatus[http.StatusBadRequest]
 	case status >= http.StatusInternalServerError:
-		explanation = archiveProblem("the archive has an internal error", "see the archive's log for the reason, and retry once the error is fixed")
+		explanation = archiveProblem("the archive has an internal error", "see the archive's log for the reason, or ask its operator")
 	default:
 		explanation = archiveProblem("the archive rejects the request", "see the archive's log for the reason")
 	}
@@ -98,7 +98,7 @@ func explainStoreResult(v *dicomweb.StoreResult, detail *problem.Problem) *probl
 		}
 		return studyProblem(
 			fmt.Sprintf("the archive confirmed %s of the %d images of an upload and reported no error, so the unconfirmed images may not have been stored", confirmed, sent),
-			"check whether the archive has the whole study; if not, see its log for the reason, and send the study again",
+			"check whether the archive has the whole study; if not, see its log for the reason",
 		)
 	}
 	t := *problemsByStatus[http.StatusConflict]

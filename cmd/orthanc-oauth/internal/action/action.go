@@ -192,11 +192,16 @@ func Print(w io.Writer, instances []Result) error {
 }
 
 // addUploadNotes says how to clear the error of an earlier upload. It replaces the advice for that
-// error, such as "retry later", because the cause may have been fixed and no test can show that.
+// error, because the cause may have been fixed and no test can show that.
 func addUploadNotes(t *terminal.Table, outcome Result) {
 	address := ""
 	if outcome.URL != apiclient.DefaultInstance {
 		address = terminal.ShellArg(outcome.URL, "url")
+	}
+	if outcome.Result.ResentAutomatically {
+		t.AddNote("The token works. Only a successful upload clears the error. Waiting studies are sent automatically once its cause is fixed. To see them, run: " +
+			terminal.CommandLine("status", address))
+		return
 	}
 	t.AddNote("The token works. Only a successful upload clears the error. Once its cause is fixed, run: " +
 		terminal.CommandLine("resend", terminal.ShellArg(outcome.Result.Server, "server"), address))

@@ -23,6 +23,9 @@ type reportScreen struct {
 type notice struct {
 	text, fix string
 	instances []string
+
+	commands    []string // They carry out the fix.
+	listCommand string
 }
 
 func newReportScreen(w io.Writer, instanceCount int) *reportScreen {
@@ -49,14 +52,15 @@ func (s *reportScreen) checkResponded(header apiclient.ResultHeader) bool {
 	return header.Error == ""
 }
 
-// addNotice records a notice for the next call of flushNotices.
-func (s *reportScreen) addNotice(url, text, fix string) {
+// addNotice records a notice for the next call of flushNotices. The result is valid until the next call.
+func (s *reportScreen) addNotice(url, text, fix string) *notice {
 	i := slices.IndexFunc(s.pending, func(n notice) bool { return n.text == text && n.fix == fix })
 	if i < 0 {
 		i = len(s.pending)
 		s.pending = append(s.pending, notice{text: text, fix: fix})
 	}
 	s.pending[i].instances = appendIfNew(s.pending[i].instances, url)
+	return &s.pending[i]
 }
 
 // flushNotices adds the recorded notices to the page.
@@ -65,6 +69,13 @@ func (s *reportScreen) flushNotices() {
 		s.AddParagraph(n.text)
 		s.AddDetail("On:  ", s.instanceCell(strings.Join(n.instances, ", ")))
 		s.addFix(n.fix)
+		for _, command := range n.commands {
+			s.AddCommand(command)
+		}
+		if n.listCommand != "" {
+			s.AddDetail("", "To list the studies:")
+			s.AddCommand(n.listCommand)
+		}
 	}
 	s.pending = nil
 }
@@ -74,6 +85,9 @@ func (s *reportScreen) flushNotices() {
 func (s *reportScreen) addFix(fix string) (isNew bool) {
 	switch {
 	case fix == "":
+		return false
+	case strings.HasPrefix(fix, admin.AdviceNone):
+		s.AddDetail("", admin.Capitalize(fix)+".")
 		return false
 	case slices.Contains(s.shownFixes, fix):
 		s.AddDetail("Fix: ", "as above")

@@ -52,7 +52,8 @@ func PrintStatus(w io.Writer, instances []StatusResult) error {
 		if !apiclient.CheckResponded(t, i.ResultHeader) {
 			continue
 		}
-		for _, reason := range slices.Concat(i.Status.Reasons, reminders(i.Status)) {
+		situation := i.Status.Situation
+		for _, reason := range slices.Concat(situationLines(situation), unexplainedReasons(i.Status.Reasons, situation), reminders(i.Status)) {
 			t.AddNote(i.URL + ": " + reason)
 		}
 		head := []string{i.URL, string(i.Status.Status), i.Status.Backend.Name, strconv.Itoa(i.Status.Members)}
@@ -62,7 +63,7 @@ func PrintStatus(w io.Writer, instances []StatusResult) error {
 			if note := failedJobNote(s); note != "" {
 				t.AddNote(i.URL + ": " + note)
 			}
-			if s.Forward != nil {
+			if s.Forward != nil && len(situation) == 0 {
 				t.AddNote(i.URL + ": " + forwardNote(s.Name, s.Forward))
 			}
 		}
@@ -94,7 +95,7 @@ func showStatus(w io.Writer, instances []StatusResult) error {
 		states.AddRow(string(i.Status.Status), screen.instanceCell(i.URL), i.Status.Backend.Name, membersAtTerminal(i.Status))
 		addStatusNotices(screen, i)
 		for _, s := range i.Servers {
-			servers.AddRow(s.Name, archiveStateAtTerminal(s), tokenState(s), screen.instanceCell(i.URL), s.Source, monthlyUsage(s.TokenUsage))
+			servers.AddRow(s.Name, archiveStateAtTerminal(s, i.Status.Situation), tokenState(s), screen.instanceCell(i.URL), s.Source, monthlyUsage(s.TokenUsage))
 		}
 	}
 	screen.AddGrid(states)
@@ -102,7 +103,7 @@ func showStatus(w io.Writer, instances []StatusResult) error {
 	screen.AddGrid(servers)
 	for _, i := range instances {
 		for _, s := range i.Servers {
-			if s.Forward != nil {
+			if s.Forward != nil && len(i.Status.Situation) == 0 {
 				screen.addNotice(i.URL, admin.Capitalize(forwardNote(s.Name, s.Forward)), "")
 			}
 		}
@@ -118,7 +119,10 @@ func showStatus(w io.Writer, instances []StatusResult) error {
 // its Reasons, because those include times, and so differ between instances with the same problem.
 func addStatusNotices(screen *reportScreen, i StatusResult) {
 	notes := slices.Clone(i.Status.Reasons)
-	if hasParts := i.Status.Instance != ""; hasParts { // An idle or older instance reports only Reasons.
+	if situation := i.Status.Situation; len(situation) > 0 {
+		screen.addSituation(i.URL, situation)
+		notes = unexplainedReasons(i.Status.OtherReasons, situation)
+	} else if hasParts := i.Status.Instance != ""; hasParts { // An idle or older instance reports only Reasons.
 		screen.addServerProblems(i.URL, i.Servers)
 		notes = slices.Concat(i.Status.OtherReasons, decisionNotes(i.Status.Backlog))
 	}
@@ -132,7 +136,7 @@ func addStatusNotices(screen *reportScreen, i StatusResult) {
 	}
 }
 
-// decisionNotes describes the unsent studies that need an operator's decision.
+// decisionNotes describes the unsent studies of an older instance that need an operator's decision.
 func decisionNotes(b *admin.BacklogStatus) (notes []string) {
 	if b == nil {
 		return nil
@@ -146,7 +150,7 @@ func decisionNotes(b *admin.BacklogStatus) (notes []string) {
 	return notes
 }
 
-// forwardNote describes the queue of a server with Forward.
+// forwardNote describes the queue of an older instance's server with Forward.
 func forwardNote(server string, f *admin.ForwardStatus) string {
 	return "server " + server + ": " + f.Text
 }
@@ -227,13 +231,15 @@ func archiveState(a transfers.ArchiveStatus) string {
 
 // archiveStateAtTerminal names a failing archive as the command servers does. The notice above the
 // table has the cause.
-func archiveStateAtTerminal(s admin.ServerStatus) string {
+func archiveStateAtTerminal(s admin.ServerStatus, situation []admin.Notice) string {
 	if !s.Archive.Fails() {
 		return s.Archive.State
 	}
 	state := cannotSend
 	if s.Problem != nil && s.Problem.QueriesOnly {
 		state = transferState(s)
+	} else if hasNotice(situation, s.Name, admin.NoticeKeepsFailing) {
+		state = "last one failed"
 	}
 	return state + strings.TrimPrefix(archiveState(s.Archive), s.Archive.State)
 }
@@ -242,13 +248,13 @@ func archiveStateAtTerminal(s admin.ServerStatus) string {
 // degrade an instance yet, but that an operator should know.
 func reminders(s *admin.Status) (notes []string) {
 	if b := s.Backlog; b != nil {
-		if b.Waiting.Studies > 0 {
+		if b.Waiting.Studies > 0 && len(s.Situation) == 0 {
 			notes = append(notes, admin.Count(b.Waiting.Studies, "study is", "studies are")+" waiting to be resent; see orthanc-oauth unsent")
 		}
 		if b.JobsBeingRead > 0 {
 			notes = append(notes, jobsBeingReadNote(b.JobsBeingRead))
 		}
-		if b.UntrackedJobs > 0 {
+		if b.UntrackedJobs > 0 && len(s.Situation) == 0 {
 			notes = append(notes, untrackedJobsNote(b.UntrackedJobs))
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
@@ -91,9 +92,11 @@ func PrintUnsent(w io.Writer, instances []UnsentResult, withDetails bool) error 
 			accession, date := entry.detailCells()
 			cells := []string{i.URL, cmp.Or(s.Server, "unknown"), cmp.Or(s.Study, "unknown"), stateWithHold(s), imageCount(s), admin.FormatSeconds(s.AgeSeconds), nextAttempt(s)}
 			t.AddRow(row(cells, accession, date, s.Cause)...)
-			todo.Add(stateWithHold(s), adviceWithCommand(s))
+			if !i.isExplained(s) {
+				todo.Add(stateWithHold(s), adviceWithCommand(s))
+			}
 		}
-		for _, note := range i.notes() {
+		for _, note := range slices.Concat(situationLines(i.situation()), i.labelNotes(), i.notes()) {
 			t.AddNote(i.URL + ": " + note)
 		}
 		for _, l := range i.relevantLimitations() {
@@ -143,7 +146,42 @@ func (r UnsentResult) relevantLimitations() []admin.Limitation {
 	return r.Backlog.Limitations
 }
 
-// notes describes what the list lacks, the queues of Forward, and the progress of a resend.
+// situation returns the notices to show with the list. Held and lost entries have their own, more exact
+// advice, and the reader already has the list.
+func (r UnsentResult) situation() (notices []admin.Notice) {
+	for _, n := range r.Situation {
+		if n.Kind != admin.NoticeHeld && n.Kind != admin.NoticeLost {
+			n.ListCommand = ""
+			notices = append(notices, n)
+		}
+	}
+	return notices
+}
+
+// isExplained reports whether the situation has the advice for a study.
+func (r UnsentResult) isExplained(s admin.UnsentStudy) bool {
+	return s.State == resend.StateWaiting && len(r.Situation) > 0
+}
+
+// showsCause reports whether a notice about a study's server names the study's cause.
+func (r UnsentResult) showsCause(s admin.UnsentStudy) bool {
+	return slices.ContainsFunc(r.Situation, func(n admin.Notice) bool {
+		return slices.Contains(n.Servers, s.Server) && strings.Contains(n.Text, admin.Capitalize(s.Cause))
+	})
+}
+
+// labelNotes says which archive each label stands for, because Orthanc Explorer 2 shows only a hash.
+func (r UnsentResult) labelNotes() (notes []string) {
+	for _, group := range groupBy(r.Studies, func(s unsentStudy) string { return s.Label }) {
+		if s := group[0]; s.Label != "" {
+			notes = append(notes, fmt.Sprintf("in Orthanc, the %s studies for %s have the label %s", stateWithHold(s.UnsentStudy), s.Server, s.Label))
+		}
+	}
+	return notes
+}
+
+// notes describes what the list lacks, and the progress of a running resend. A finished one is left out,
+// because its counts cover only a part of what has been sent.
 func (r UnsentResult) notes() (notes []string) {
 	if more := r.Total - len(r.Studies); more > 0 {
 		notes = append(notes, fmt.Sprintf("%d more studies are not shown; narrow the list with --server or --state", more))
@@ -151,12 +189,8 @@ func (r UnsentResult) notes() (notes []string) {
 	if r.DetailsError != "" {
 		notes = append(notes, r.DetailsError)
 	}
-	for _, server := range slices.Sorted(maps.Keys(r.Forward)) {
-		f := r.Forward[server]
-		notes = append(notes, forwardNote(server, f))
-		if f.Problem != "" {
-			notes = append(notes, "server "+server+": "+f.Problem+"; "+f.Advice)
-		}
+	if len(r.Situation) == 0 {
+		notes = append(notes, r.olderForwardNotes()...)
 	}
 	b := r.Backlog
 	if b == nil {
@@ -165,11 +199,23 @@ func (r UnsentResult) notes() (notes []string) {
 	if b.JobsBeingRead > 0 && len(r.Studies) > 0 {
 		notes = append(notes, jobsBeingReadNote(b.JobsBeingRead))
 	}
-	if p := b.Progress; p != nil {
+	if p := b.Progress; p != nil && p.IsRunning() {
 		notes = append(notes, "resend of "+p.Started.Local().Format(time.DateTime)+": "+p.String())
 	}
-	if b.UntrackedJobs > 0 {
+	if b.UntrackedJobs > 0 && len(r.Situation) == 0 {
 		notes = append(notes, untrackedJobsNote(b.UntrackedJobs))
+	}
+	return notes
+}
+
+// olderForwardNotes describes the queues of an instance that does not report its situation.
+func (r UnsentResult) olderForwardNotes() (notes []string) {
+	for _, server := range slices.Sorted(maps.Keys(r.Forward)) {
+		f := r.Forward[server]
+		notes = append(notes, forwardNote(server, f))
+		if f.Problem != "" {
+			notes = append(notes, "server "+server+": "+f.Problem+"; "+f.Advice)
+		}
 	}
 	return notes
 }
@@ -190,6 +236,9 @@ func stateWithHold(s admin.UnsentStudy) string {
 }
 
 func imageCount(s admin.UnsentStudy) string {
+	if s.Gap {
+		return "unknown"
+	}
 	if s.UnknownJobs > 0 && s.Instances == 0 {
 		return "unknown (" + admin.Count(s.UnknownJobs, "job", "jobs") + ")"
 	}

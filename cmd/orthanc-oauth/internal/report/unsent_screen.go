@@ -19,6 +19,9 @@ const maxStudiesPerCause = 20
 type unsentRow struct {
 	instance string
 	unsentStudy
+
+	isExplained  bool // A notice above the list has the advice.
+	isCauseShown bool // That notice has the study's cause too.
 }
 
 // showUnsent lists the studies under their state and cause, those that need a decision first.
@@ -27,15 +30,16 @@ func showUnsent(w io.Writer, instances []UnsentResult, withDetails bool) error {
 	var rows []unsentRow
 	for _, i := range instances {
 		if screen.checkResponded(i.ResultHeader) {
+			screen.addSituation(i.URL, i.situation())
 			for _, s := range i.Studies {
-				rows = append(rows, unsentRow{i.URL, s})
+				rows = append(rows, unsentRow{i.URL, s, i.isExplained(s.UnsentStudy), i.showsCause(s.UnsentStudy)})
 			}
 		}
 	}
 	screen.flushNotices()
 	urgency := []resend.State{resend.StateLost, resend.StateHeld, resend.StateWaiting}
 	slices.SortStableFunc(rows, func(a, b unsentRow) int { return slices.Index(urgency, a.State) - slices.Index(urgency, b.State) })
-	for _, group := range groupBy(rows, func(r unsentRow) [2]string { return [2]string{stateWithHold(r.UnsentStudy), r.Cause} }) {
+	for _, group := range groupBy(rows, func(r unsentRow) [2]string { return [2]string{stateWithHold(r.UnsentStudy), r.shownCause()} }) {
 		showUnsentGroup(screen, group, withDetails)
 	}
 	for _, i := range instances {
@@ -45,7 +49,7 @@ func showUnsent(w io.Writer, instances []UnsentResult, withDetails bool) error {
 		if len(i.Studies) == 0 {
 			screen.addNotice(i.URL, admin.Capitalize(i.describeEmptyList()), "")
 		}
-		for _, note := range i.notes() {
+		for _, note := range slices.Concat(i.labelNotes(), i.notes()) {
 			screen.addNotice(i.URL, admin.Capitalize(note), "")
 		}
 		for _, l := range i.relevantLimitations() {
@@ -55,17 +59,33 @@ func showUnsent(w io.Writer, instances []UnsentResult, withDetails bool) error {
 	return screen.finish()
 }
 
+// shownCause returns what follows the heading of a study's group. The cause of a waiting study may be
+// over, and that of a queued one was never its own.
+func (r unsentRow) shownCause() string {
+	switch {
+	case !r.isExplained:
+		return ": " + r.Cause
+	case r.Queued, r.isCauseShown:
+		return ""
+	}
+	return "; last failure: " + r.Cause
+}
+
 // showUnsentGroup shows studies that have the same state and cause.
 func showUnsentGroup(screen *reportScreen, group []unsentRow, withDetails bool) {
 	first := group[0]
 	servers := distinct(group, func(r unsentRow) string { return cmp.Or(r.Server, "an unknown server") })
-	studies := admin.Count(len(distinct(group, func(r unsentRow) string { return r.Study })), "study", "studies")
-	if slices.ContainsFunc(group, func(r unsentRow) bool { return r.Study == "" }) { // Such an entry can stand for many studies.
-		studies = "images"
+	var counts []string
+	for _, ofServer := range groupBy(group, func(r unsentRow) string { return r.Server }) {
+		studies := admin.Count(len(distinct(ofServer, func(r unsentRow) string { return r.Study })), "study", "studies")
+		if slices.ContainsFunc(ofServer, func(r unsentRow) bool { return r.Study == "" }) { // Such an entry can stand for many studies.
+			studies = "images"
+		}
+		counts = append(counts, studies+" for "+servers[len(counts)])
 	}
-	screen.AddParagraph(fmt.Sprintf("%s, %s for %s: %s", admin.Capitalize(string(first.State)), studies, admin.AbbreviateNames(servers), first.Cause))
+	screen.AddParagraph(admin.Capitalize(string(first.State)) + ", " + admin.AbbreviateNames(counts) + first.shownCause())
 	advice := cmp.Or(distinct(group, func(r unsentRow) string { return r.Advice })...)
-	if screen.addFix(advice) {
+	if !first.isExplained && screen.addFix(advice) {
 		for _, command := range distinctCommands(group) {
 			screen.AddCommand(command)
 		}
@@ -110,6 +130,9 @@ func distinctCommands(group []unsentRow) (commands []string) {
 
 // commandsFor returns the commands that carry out the advice for a study.
 func commandsFor(s admin.UnsentStudy) []string {
+	if len(s.Commands) > 0 {
+		return s.Commands
+	}
 	switch s.State {
 	case resend.StateLost:
 		if s.Study == "" {

@@ -121,7 +121,7 @@ func (v watchView) formatAge(at time.Time) string {
 	return age.Truncate(unit).String() + " ago"
 }
 
-// groupProblems returns each distinct problem with the instances that have it.
+// groupProblems returns each distinct problem or notice with the instances that have it.
 func groupProblems(instances []StatusResult) (all []admin.NameGroup) {
 	for _, i := range instances {
 		text := i.Error
@@ -129,6 +129,10 @@ func groupProblems(instances []StatusResult) (all []admin.NameGroup) {
 		case text != "":
 		case i.Status.Status == admin.Idle:
 			text = strings.Join(i.Status.Reasons, "; ")
+		case len(i.Status.Situation) > 0:
+			for _, n := range i.Status.Situation {
+				all = admin.AddToGroup(all, i.URL, n.String())
+			}
 		case i.Status.Sending != nil && !slices.Contains([]admin.SendingState{admin.SendingOK, admin.SendingUnknown}, i.Status.Sending.State):
 			text = JoinNonEmpty(" Fix: ", i.Status.Sending.Text, i.Status.Sending.Advice)
 		}

@@ -34,3 +34,15 @@ func TestWatch_SaysWhyAnInstanceIsIdle(t *testing.T) {
 		t.Errorf("watch shows of an idle instance\n%s", got)
 	}
 }
+
+func TestWatch_ShowsTheSituationInsteadOfTheSummary(t *testing.T) {
+	t.Parallel()
+	status := &admin.Status{
+		Sending:   &admin.SendingSummary{State: admin.SendingStopped, Text: "A summary."},
+		Situation: []admin.Notice{{Text: "2 studies are waiting.", Advice: "ask the operator"}, {Text: "No study is waiting for research."}},
+	}
+	got := (watchView{lastResponseAt: map[string]time.Time{}}).render([]StatusResult{{ResultHeader: apiclient.ResultHeader{URL: "a"}, Status: status}})
+	if !strings.HasSuffix(got, "\na:\n  2 studies are waiting; ask the operator\n\na:\n  No study is waiting for research\n") || strings.Contains(got, "A summary") {
+		t.Error(got)
+	}
+}

@@ -22,11 +22,11 @@ func TestBanner_IsGreenOnlyIfNothingNeedsAttention(t *testing.T) {
 		wantLevel, wantText string
 	}{
 		"healthy":        {func(*nodeScene) {}, "good", "Uploads are working."},
-		"lost study":     {func(s *nodeScene) { s.backlog.entries = undelivered }, "bad", "1 study is lost and can no longer be resent."},
-		"lost job":       {func(s *nodeScene) { s.backlog.entries = []resend.Entry{{State: resend.StateLost, UnknownJobs: 3}} }, "bad", "Images from unknown studies are lost"},
-		"held study":     {func(s *nodeScene) { s.backlog.entries = undelivered[1:] }, "warning", "1 study is held for your decision."},
-		"waiting study":  {func(s *nodeScene) { s.backlog.entries = undelivered[2:] }, "warning", "1 study is waiting to be resent."},
-		"untracked jobs": {func(s *nodeScene) { s.backlog.untracked = 2 }, "warning", "2 upload jobs failed and cannot be resent from here."},
+		"lost study":     {func(s *nodeScene) { s.backlog.entries = undelivered }, "bad", "1 study (4 images) for azure is lost, and can no longer be resent."},
+		"lost job":       {func(s *nodeScene) { s.backlog.entries = []resend.Entry{{State: resend.StateLost, UnknownJobs: 3}} }, "bad", "Images from unknown studies for an unknown server are lost"},
+		"held study":     {func(s *nodeScene) { s.backlog.entries = undelivered[1:] }, "warning", "1 study (12 images) for research is held"},
+		"waiting study":  {func(s *nodeScene) { s.backlog.entries = undelivered[2:] }, "warning", "1 study (212 images) for azure failed earlier"},
+		"untracked jobs": {func(s *nodeScene) { s.backlog.untracked = 2 }, "warning", "2 upload jobs for azure failed"},
 		"job being read": {func(s *nodeScene) { s.backlog.jobsBeingRead = 1 }, "warning", "1 failed job is still being read."},
 		"offline peer":   {func(s *nodeScene) { s.takeLastMemberOffline(time.Hour) }, "warning", "orthanc-3 has been offline since "},
 		"note":           {func(s *nodeScene) { s.status.Notes = []string{"server pacs: new images are not forwarded; enable it"} }, "warning", "Server pacs: new images are not forwarded."},
@@ -60,31 +60,57 @@ func TestBanner_IsGreenOnlyIfNothingNeedsAttention(t *testing.T) {
 	}
 }
 
-func TestBanner_ExplainsTheQueueOfForwarding(t *testing.T) {
-	anHourAgo := time.Now().Add(-time.Hour)
+func TestBanner_ShowsTheSituationOfAServerWithForward(t *testing.T) {
+	recoverArchive := func(s *nodeScene) {
+		s.servers[0].Archive = transfers.ArchiveStatus{State: transfers.ArchiveOK}
+		s.servers[0].LastSent = ago(0)
+	}
+	deliverAll := func(queue forward.Status) func(*nodeScene) {
+		return func(s *nodeScene) {
+			recoverArchive(s)
+			s.backlog.entries = nil
+			s.backlog.progress = resend.Progress{StartedAt: time.Now(), Requested: 6, Confirmed: 6}
+			s.servers[0].Forward = admin.StatusOfForwarding(queue)
+		}
+	}
 	for name, c := range map[string]struct {
-		scene     *nodeScene
-		queue     forward.Status
-		wantLevel string
-		wantText  string
+		change                         func(*nodeScene)
+		wantLevel, wantState, wantText string
 	}{
-		"empty":   {healthyScene(), forward.Status{IsWorking: true}, "good", "New images are forwarded to azure; none is queued."},
-		"flowing": {healthyScene(), forward.Status{IsWorking: true, Images: 120, OldestAt: time.Now()}, "good", "120 images are queued (oldest: "},
-		"outage":  {outageScene(), forward.Status{IsWorking: true, Images: 1200, OldestAt: anHourAgo, DueAt: anHourAgo}, "bad", "1,200 images are queued for azure"},
-		"slow":    {healthyScene(), forward.Status{IsWorking: true, Images: 9, OldestAt: anHourAgo, DueAt: anHourAgo}, "warning", "Forwarding is overdue by 60 min. 9 images are queued"},
-		"broken":  {healthyScene(), forward.Status{Problem: resend.Limitation{Text: "Orthanc is ReadOnly", Advice: "remove Forward"}}, "bad", "New images are not forwarded to azure. Orthanc is ReadOnly."},
+		"outage":      {func(*nodeScene) {}, "bad", "Cannot send", "41 studies (2050 images) are waiting, and will be sent automatically"},
+		"catching up": {recoverArchive, "idle", "Catching up", "Catching up: 41 studies (2050 images) are left for azure."},
+		"too slow": {func(s *nodeScene) {
+			recoverArchive(s)
+			s.backlog.changeAzure = func(azure *resend.ServerSummary) { azure.IsNotShrinking = true }
+		}, "warning", "Too slow", "the backlog has not shrunk"},
+		"all has arrived": {deliverAll(forward.Status{IsWorking: true}), "good", "Sending", "No study is waiting for azure; the last upload was "},
+		"arriving":        {deliverAll(forward.Status{IsWorking: true, ArrivingStudies: 1, ArrivingImages: 120}), "good", "Sending", "1 study (120 images) is arriving"},
+		"deleted":         {deliverAll(forward.Status{IsWorking: true, DeletedImages: 72, HasForwarded: true}), "good", "Sending", "72 new images were deleted before"},
+		"broken": {
+			deliverAll(forward.Status{Problem: resend.Limitation{Text: "Orthanc is ReadOnly", Advice: "remove Forward"}}),
+			"bad", "Sending", "Forward does not work for azure. Orthanc is ReadOnly.",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b, s := openTab(t), c.scene
-			status := admin.StatusOfForwarding(c.queue)
-			s.servers[0].Forward = status
-			if status.Problem != "" {
-				s.status.OtherReasons = []string{"server azure: " + status.Problem + "; " + status.Advice}
+			b, s := openTab(t), forwardingOutageScene()
+			c.change(s)
+			for _, notice := range admin.Assess(&s.backlog, s.serversWithProblems).Notices {
+				s.status.OtherReasons = append(s.status.OtherReasons, notice.Reasons...)
 			}
 			origin, at := serveScene(t, s)
 			b.loadPage(at, desktop)
-			if level, text := b.bannerLevel(), b.text("#banner"); level != c.wantLevel || !strings.Contains(text, c.wantText) || strings.Contains(text, "Server azure:") {
+			if level, text := b.bannerLevel(), b.text("#banner"); level != c.wantLevel || !strings.Contains(text, c.wantText) || b.visible("#warnings li") != "" {
 				t.Errorf("the banner is %s and says %q", level, text)
+			}
+			if card := b.visible("#servers :is([data-is=state], [data-is=situation])"); !strings.HasPrefix(card, c.wantState+"|") || !strings.Contains(card, c.wantText) {
+				t.Errorf("the server's row says %q", card)
+			}
+			page := b.visible("main")
+			if strings.Contains(page, "ConcurrentJobs") != (name == "too slow") || strings.Contains(page, "confirmed") || b.visible("#unsent .primary") != "" {
+				t.Errorf("the page gives needless advice, or a partial count:\n%s", page)
+			}
+			if name == "catching up" && strings.Contains(page, "operator") {
+				t.Errorf("the page has advice for an outage that is over:\n%s", page)
 			}
 			b.wantNoErrors(origin)
 		})

@@ -24,7 +24,7 @@ var files embed.FS
 // Handler adds to links. The list is read-only.
 var scriptParts = []string{
 	"api", "orthanc", "format", "dom", "groups", "banner", "unsent", "unsent_actions",
-	"servers", "forwarding", "fleet", "failures", "support", "main",
+	"servers", "fleet", "failures", "support", "main",
 }
 
 // contentTypes lists the files of the page with their content types. The table is read-only.

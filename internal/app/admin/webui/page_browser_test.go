@@ -48,7 +48,7 @@ func TestPage_ShowsWhetherImagesAreSent(t *testing.T) {
 		rows, bad            int
 	}{
 		"healthy":          {healthyScene(), desktop, "Uploads are working.", "The last upload arrived at teleradiology ", 4, 0},
-		"provider refuses": {failingScene(), desktop, "Cannot send to azure. Entra ID: the client secret has expired. 1 more server fails", "Create a new secret", 4, 2},
+		"provider refuses": {failingScene(), desktop, "Cannot send to azure. Entra ID: the client secret has expired. 1 study (212 images) is waiting", "Create a new secret", 4, 2},
 		"at night":         {failingScene(), darkDesktop, "Cannot send to azure.", "Create a new secret", 4, 2},
 		"archives refuse":  {refusing, phone, "Cannot send to azure, teleradiology, research, second-opinion. The archive does not accept the token.", "Check Scope", 4, 4},
 		"200 servers":      {largeScene(), desktop, "Cannot send to clinic-006, clinic-036, clinic-066, clinic-096, clinic-126 and 2 more.", "Check Scope", 200, 7},
@@ -63,6 +63,9 @@ func TestPage_ShowsWhetherImagesAreSent(t *testing.T) {
 			}
 			if got := b.text("#do"); !strings.HasPrefix(got, c.wantAdvice) || (got == "") != (c.wantAdvice == "") {
 				t.Errorf("to do: %q", got)
+			}
+			if others := b.visible("#warnings"); c.bad == 2 && !strings.Contains(others, "Cannot send to teleradiology.") {
+				t.Errorf("the second server is missing from %q", others)
 			}
 			rows, bad := eval[int](b, "document.querySelectorAll('#servers tbody tr').length"), eval[int](b, "document.querySelectorAll('#servers tr[data-level=bad]').length")
 			members := eval[int](b, "document.querySelectorAll('#members tbody tr').length")
@@ -178,7 +181,7 @@ func TestPage_ShowsAndLinksOtherInstances(t *testing.T) {
 	if want := `orthanc-3||Cannot send|http://10.20.0.13:8042/dicomweb-oauth/ui/
 orthanc-5||Cannot send to some servers|https://127.0.0.1:8044/dicomweb-oauth/ui/
 orthanc-1|this instance|Sending|
-orthanc-2||Nothing sent yet|http://10.20.0.12:8042/dicomweb-oauth/ui/
+orthanc-2||Nothing sent since the start|http://10.20.0.12:8042/dicomweb-oauth/ui/
 orthanc-4||Online|`; got != want {
 		t.Errorf("shows\n%s\nwant\n%s", got, want)
 	}
@@ -351,9 +354,9 @@ func TestPage_Picture(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	scene := outageScene()
+	scene := forwardingOutageScene()
 	scene.version = strings.TrimSpace(string(version))
 	_, at := serveScene(t, scene)
-	b.loadPage(at, viewport{width: 1180, height: 583})
+	b.loadPage(at, viewport{width: 1180, height: 632})
 	b.saveScreenshot("page")
 }

@@ -22,6 +22,8 @@ type sceneBacklog struct {
 	progress  resend.Progress
 	actions   []string
 
+	changeAzure func(*resend.ServerSummary) // It adds the facts about that server that no entry shows.
+
 	jobsBeingRead int
 	isManual      bool // the setting Resend is off
 	hasNoList     bool // the DICOMweb plugin is that of Debian 12
@@ -32,6 +34,8 @@ func (b *sceneBacklog) Capabilities() resend.Capabilities {
 }
 func (b *sceneBacklog) IsConfigured(string) bool { return true }
 
+func (b *sceneBacklog) AwaitLoaded(context.Context) {}
+
 func (b *sceneBacklog) List(context.Context) []resend.Entry {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -39,17 +43,40 @@ func (b *sceneBacklog) List(context.Context) []resend.Entry {
 }
 
 func (b *sceneBacklog) Summary() (summary resend.Summary) {
-	total := &summary.Total
-	counts := map[resend.State]*resend.Counts{resend.StateWaiting: &total.Waiting, resend.StateHeld: &total.Held, resend.StateLost: &total.Lost}
+	summary.Servers = map[string]resend.ServerSummary{}
 	for _, e := range b.List(context.Background()) {
-		counts[e.State].Studies++
-		if e.Study == "" {
-			counts[e.State].UnknownStudies++
-		}
+		server := summary.Servers[e.Server]
+		server.IsAutomatic = !b.isManual
+		countEntry(&server, e)
+		countEntry(&summary.Total, e)
+		summary.Servers[e.Server] = server
 	}
-	total.Untracked = b.untracked
+	azure := summary.Servers["azure"]
+	azure.IsAutomatic = !b.isManual
+	azure.Untracked = b.untracked
+	if b.changeAzure != nil {
+		b.changeAzure(&azure)
+	}
+	summary.Servers["azure"] = azure
+	summary.Total.Untracked = b.untracked
 	summary.JobsBeingRead = b.jobsBeingRead
 	return summary
+}
+
+func countEntry(server *resend.ServerSummary, e resend.Entry) {
+	counts := map[resend.State]*resend.Counts{resend.StateWaiting: &server.Waiting, resend.StateHeld: &server.Held, resend.StateLost: &server.Lost}[e.State]
+	counts.Studies++
+	counts.Instances += len(e.Instances)
+	counts.OldestAt = cmp.Or(counts.OldestAt, e.Since)
+	if e.Study == "" {
+		counts.UnknownStudies++
+	}
+	if e.State == resend.StateWaiting && !e.IsQueued {
+		server.Failed.Studies++
+	}
+	if e.IsGap {
+		server.GapCause = e.Cause
+	}
 }
 
 func (b *sceneBacklog) Progress() resend.Progress {

@@ -14,6 +14,7 @@ import (
 
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/app/forward"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/proxy"
 	"orthanc-oauth/internal/app/resend"
@@ -50,8 +51,10 @@ func (s *nodeScene) config() admin.Config {
 		Status: func(context.Context) admin.Status {
 			s.statusRequests.Add(1)
 			status := s.status
-			status.Sending = admin.SummarizeSending(s.serversWithProblems())
-			status.Backlog = admin.StatusOfBacklog(&s.backlog, s.backlog.Summary())
+			assessment := admin.Assess(&s.backlog, s.serversWithProblems)
+			status.Situation = assessment.Notices
+			status.Sending = admin.SummarizeSending(assessment.Servers)
+			status.Backlog = admin.StatusOfBacklog(&s.backlog, assessment.Backlog)
 			return status
 		},
 		Servers: func(context.Context) []admin.ServerStatus { return s.serversWithProblems() },
@@ -210,7 +213,7 @@ func failingScene() *nodeScene {
 
 // outageScene has one instance and one archive, which has responded with 503 to the uploads of 41 studies.
 func outageScene() *nodeScene {
-	const cause, advice = "the archive is overloaded or down for maintenance (STOW returned HTTP 503)", "check the archive's status page; then resend the studies"
+	const cause, advice = "the archive is overloaded or down for maintenance (STOW returned HTTP 503)", "ask the archive's operator, or check its log or status page"
 	s := healthyScene()
 	s.servers = s.servers[:1]
 	s.failures = nil
@@ -228,6 +231,22 @@ func outageScene() *nodeScene {
 		s.failures = slices.Insert(s.failures, 0, transfers.Failure{
 			Time: at, Server: "azure", Operation: "STOW", RequestID: study, Study: study, Job: fmt.Sprint("job-", i), Unsent: true, Cause: cause, Advice: advice,
 		})
+	}
+	return s
+}
+
+// forwardingOutageScene is like outageScene, but the server has Forward, so only the first two studies were tried.
+func forwardingOutageScene() *nodeScene {
+	s := outageScene()
+	s.backlog.isManual = false
+	s.failures = s.failures[len(s.failures)-2:]
+	s.servers[0].LastDay.Failed[23] = 14
+	s.servers[0].Forward = admin.StatusOfForwarding(forward.Status{IsWorking: true, DueAt: s.backlog.entries[2].Since})
+	for i := range s.backlog.entries {
+		e := &s.backlog.entries[i]
+		e.IsQueued = i >= 2
+		e.NextAttemptAt = time.Now().Add(150 * time.Second)
+		e.Label = "unsent-901f0bba0e418934"
 	}
 	return s
 }
@@ -262,7 +281,7 @@ func hostileScene() *nodeScene {
 	}
 	s.status.Instance, s.cluster.Offline[0].Name, s.cluster.Offline[0].Address = evil("instance"), evil("name"), evil("address")
 	s.status.ExpiringCredentials = []admin.CredentialExpiry{{Text: evil("text"), Advice: evil("do")}}
-	s.backlog.entries = []resend.Entry{{Server: evil("server"), Study: evil("study"), State: resend.StateWaiting, Cause: evil("cause")}}
+	s.backlog.entries = []resend.Entry{{Server: evil("server"), Study: evil("study"), State: resend.StateWaiting, Cause: evil("cause"), Label: evil("label")}}
 	s.backlog.progress = resend.Progress{Requested: 2, Remaining: 1, Error: evil("error")}
 	s.report.Groups = []doctor.Group{{Name: evil("group"), Findings: []doctor.Finding{{Name: evil("name"), State: doctor.StateFailed, Observed: evil("seen"), Fix: evil("do")}}}}
 	return s

@@ -5,7 +5,6 @@ package webui_test
 import (
 	"fmt"
 	"net/http"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -91,7 +90,7 @@ func TestUnsent_AnOutageFitsOneScreen(t *testing.T) {
 	origin, at := serveScene(t, s)
 	b.loadPage(at, viewport{width: 1280, height: 800})
 	for selector, want := range map[string]string{
-		"#sentence": "HTTP 503", "#do": "Check the archive's status", "#unsent h3": "41 studies for azure",
+		"#sentence": "HTTP 503", "#do": "Ask the archive's operator", "#unsent h3": "41 studies for azure",
 		"#unsent [data-is=cause]": "HTTP 503", "#unsent [data-is=period]": " to ", "#unsent .panel .primary": "Resend 41 studies",
 	} {
 		bottom := eval[float64](b, "document.querySelector("+jsString(selector)+").getBoundingClientRect().bottom")
@@ -199,15 +198,16 @@ func TestUnsent_LinksToExplorer2IfItIsInstalled(t *testing.T) {
 func TestUnsent_ShowsTheProgressOfAResend(t *testing.T) {
 	b, s := openTab(t), healthyScene()
 	_, at := serveScene(t, s)
-	clock := regexp.MustCompile(`(\d+ \w+ )?\d\d:\d\d`)
 	for want, progress := range map[string]resend.Progress{
-		"Resending: 28 of 40 images confirmed, 2 failed.":                                      {StartedAt: time.Now().Add(-time.Hour), Requested: 40, Remaining: 10, Confirmed: 28, Failed: 2},
-		"Resend finished (started TIME): 37 of 40 images confirmed, 3 already in the archive.": {StartedAt: time.Now(), Requested: 40, Confirmed: 37, AlreadyPresent: 3},
-		"": {StartedAt: time.Now().Add(-time.Hour), Requested: 40, Confirmed: 40},
+		"Resending: 28 of 40 images confirmed, 2 failed.": {StartedAt: time.Now().Add(-time.Hour), Requested: 40, Remaining: 10, Confirmed: 28, Failed: 2},
+		"Resending: 37 of at least 40 images confirmed, 3 already in the archive. The queue of Forward is still being read.": {
+			StartedAt: time.Now(), Requested: 40, Confirmed: 37, AlreadyPresent: 3, IsReadingQueue: true,
+		},
+		"": {StartedAt: time.Now(), Requested: 40, Confirmed: 40},
 	} {
 		s.backlog.setProgress(progress)
 		b.loadPage(at, desktop)
-		if got := clock.ReplaceAllString(b.visible("#resend-text"), "TIME"); got != want {
+		if got := b.visible("#resend-text"); got != want {
 			t.Errorf("shows %q, want %q", got, want)
 		}
 		if got := b.visible("#unsent-note"); want != "" && !strings.HasPrefix(got, "No study is listed as unsent") {
@@ -216,15 +216,41 @@ func TestUnsent_ShowsTheProgressOfAResend(t *testing.T) {
 	}
 }
 
-func TestUnsent_HidesAFinishedResendAboveNewerFailures(t *testing.T) {
-	b, s := openTab(t), undeliveredScene() // Its newest study failed three minutes ago.
+func TestUnsent_DropsQueuedStudiesOnlyOneByOne(t *testing.T) {
+	b, s := openTab(t), forwardingOutageScene()
+	s.backlog.changeAzure = func(azure *resend.ServerSummary) {
+		azure.IsListFull = true
+		azure.Unlisted = resend.Counts{Studies: 5, Instances: 9}
+	}
+	study := s.backlog.entries[2].Study
+	origin, at := serveScene(t, s)
+	b.loadPage(at, phone)
+	b.wantNoOverflow()
+	b.wantText("#unsent [data-is=labels]", "Label in Orthanc: unsent-901f0bba0e418934")
+	b.wantText("#unsent [data-is=partial]", "The list of unsent studies is full for azure. 5 studies (9 images) are not listed, but will be sent automatically too.")
+	if got := b.visible("#unsent :is(.panel > * > [data-act], .group:first-child [data-is=cause])"); got != "Try now|Queued during an outage." {
+		t.Errorf("the panel shows %q", got)
+	}
+	b.click("#unsent .group:first-child summary")
+	b.awaitStudyRows(39)
+	b.click("#unsent li:first-child [data-act=drop]")
+	b.answerDialog("Drop study "+study[:17]+" for azure?", "#confirmed")
+	wantActions(t, s, "drop server=azure study="+study+" state=waiting")
+	b.wantNoErrors(origin)
+}
+
+func TestUnsent_ExplainsAGapWithoutAJob(t *testing.T) {
+	b, s := openTab(t), healthyScene()
+	s.backlog.entries = []resend.Entry{{Server: "azure", State: resend.StateLost, UnknownJobs: 1, IsGap: true, Since: time.Now(), Cause: "the numbers repeat"}}
 	_, at := serveScene(t, s)
-	for age, wantShown := range map[time.Duration]bool{time.Minute: true, 5 * time.Minute: false} {
-		s.backlog.setProgress(resend.Progress{StartedAt: time.Now().Add(-age), Requested: 1, Confirmed: 1})
-		b.loadPage(at, desktop)
-		if got := b.visible("#resend-text"); (got != "") != wantShown {
-			t.Errorf("a resend that started %v ago shows %q", age, got)
-		}
+	b.loadPage(at, desktop)
+	b.awaitStudyRows(1)
+	b.wantText("#sentence", "Some images may not have been sent to azure. The numbers repeat.")
+	if got := b.visible("#do code"); got != "orthanc-oauth verify azure|orthanc-oauth unsent acknowledge --server azure --study unknown" {
+		t.Errorf("the commands are %q", got)
+	}
+	if got := b.visible("#unsent"); strings.Contains(got, "job") || strings.Contains(got, "failed") {
+		t.Errorf("the list says %q", got)
 	}
 }
 

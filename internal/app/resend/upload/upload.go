@@ -86,6 +86,16 @@ type Result struct {
 	TokenRejected bool   // The only fault was a rejected token, which has been replaced.
 	TooLarge      bool   // The archive has rejected the upload because of its size.
 	Divisible     bool   // The upload has failed as a whole, but a single image may have caused that.
+
+	ArchiveFails bool // The status of the server says that the archive fails.
+	Origin       Origin
+}
+
+// Origin holds the fields of a problem.Problem that decide which status it causes.
+type Origin struct {
+	Side         string `json:"side,omitempty"`
+	Code         string `json:"code,omitempty"`
+	RemoteStatus int    `json:"remote_status,omitempty"`
 }
 
 // JobFailure describes a job that failed, or that succeeded although one of its uploads failed.

@@ -19,9 +19,12 @@ function describeResolution(failure) {
   return failure.study_id ? 'Later uploads succeeded, and these images are no longer listed as unsent.' : 'Later uploads succeeded. Check that these images were sent again.';
 }
 
-function stateOfFailure(failure) {
+function stateOfFailure(failure, status) {
   if (discardStates.has(failure.discarded)) return discardStates.get(failure.discarded);
   if (failure.resolved) return {level: 'good', label: 'Resolved', note: describeResolution(failure)};
+  if (failure.operation === 'STOW' && failure.half !== 'caller' && isWorkingOffBacklog(situationOf(status, failure.server))) {
+    return {level: 'idle', label: 'Earlier', note: 'Uploads work again, and the waiting studies are being sent.'};
+  }
   return {level: 'bad', label: 'Failed'};
 }
 
@@ -34,9 +37,9 @@ function showFailure(row, failure) {
   setLink(fieldOf(row, 'job'), jobURL(failure.job_id));
 }
 
-function showFailureGroup(group, failures) {
+function showFailureGroup(group, failures, status) {
   const [newest] = failures;
-  const {level, label, note} = stateOfFailure(newest);
+  const {level, label, note} = stateOfFailure(newest, status);
   group.dataset.level = level;
   fillRow(group, {
     state: level === 'bad' && failures.every((failure) => failure.unsent) ? 'Unsent' : label,
@@ -48,8 +51,8 @@ function showFailureGroup(group, failures) {
   showGroupRows(group, 'failure', failures, (failure) => failure.request_id + failure.time, showFailure);
 }
 
-function showFailures(failures) {
-  const groups = groupBy(failures, (failure) => [failure.server, failure.operation, failure.cause, stateOfFailure(failure)]);
-  updateRows(byId('failure-groups'), 'failure-group', groups, (group) => group.key, showFailureGroup);
+function showFailures(failures, status) {
+  const groups = groupBy(failures, (failure) => [failure.server, failure.operation, failure.cause, stateOfFailure(failure, status)]);
+  updateRows(byId('failure-groups'), 'failure-group', groups, (group) => group.key, (row, group) => showFailureGroup(row, group, status));
   byId('failures').hidden = groups.length === 0;
 }

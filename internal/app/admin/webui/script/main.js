@@ -26,10 +26,10 @@ function showAll({now, version, status, servers, cluster, failures, unsent}) {
   const fleet = fleetOf(cluster, status);
   showHeader(status, version);
   showBanner(collectNotices(status, servers, fleet));
-  showUnsent(status.backlog, unsent, servers, failures);
-  showServers(servers, status.uptime_seconds);
+  showUnsent(status, unsent, failures);
+  showServers(servers, status);
   showFleet(fleet);
-  showFailures(failures);
+  showFailures(failures, status);
 }
 
 // shownData is the result of the last refresh, or undefined if that has failed.

@@ -7,15 +7,20 @@ const chartHeightPx = 24;
 const minBarHeightPx = 4; // A single failure among thousands of uploads must stay visible.
 
 const sendingLabels = new Map([
-  ['yes', 'Sending'], ['at_risk', 'Will fail soon'], ['partly', 'Cannot send to some servers'], ['no', 'Cannot send'], ['unknown', 'Nothing sent yet'],
+  ['yes', 'Sending'], ['at_risk', 'Will fail soon'], ['partly', 'Cannot send to some servers'], ['no', 'Cannot send'], ['unknown', 'Nothing sent since the start'],
   ['last_failed', 'Last upload failed'], ['queries_fail', 'Queries fail'], // Only the page uses these states.
+  ['keeps_failing', 'Some studies fail'], ['no_response', 'No response'], ['not_shrinking', 'Too slow'], ['catching_up', 'Catching up'], // These are kinds of notices.
 ]);
 const tokenSources = new Map([['idp', 'from the identity provider'], ['peer', 'from a peer'], ['redis', 'from Redis']]);
 
-function sendingStateOf(server) {
+function sendingStateOf(server, status) {
+  const kinds = situationOf(status, server.name).map((notice) => notice.kind);
+  if (kinds.includes('keeps_failing')) return 'keeps_failing';
   if (server.trouble?.queries_only) return 'queries_fail';
   if (server.trouble) return server.trouble.still_works ? 'at_risk' : 'no';
   if (server.failedUpload) return 'last_failed';
+  const delay = kinds.find((kind) => sendingLabels.has(kind));
+  if (delay) return delay;
   return server.last_sent ? 'yes' : 'unknown';
 }
 
@@ -39,14 +44,15 @@ function markFailedUploads(status, servers, failures) {
   status.sending = {state: 'last_failed', text: text.trim(), do: advice};
 }
 
-function showServers(servers, uptime) {
+function showServers(servers, status) {
+  const uptime = status.uptime_seconds;
   const sharingIsCommon = new Set(servers.map((server) => server.sharing)).size === 1;
   setText(byId('sharing'), (sharingIsCommon ? 'Tokens are ' + servers[0].sharing + '. ' : '') + describeSavings(servers));
   setText(byId('uploads-title'), uptime < daySeconds ? 'Uploads since the start' : 'Uploads, last 24 hours');
-  const rank = (server) => levelRank[levelOfSending(sendingStateOf(server))];
+  const rank = (server) => levelRank[levelOfSending(sendingStateOf(server, status))];
   const sorted = servers.slice().sort((a, b) => rank(a) - rank(b));
   updateTable('servers', 'server', sorted, (server) => server.name, (row, server) => {
-    showServer(row, server, sharingIsCommon);
+    showServer(row, server, status, sharingIsCommon);
     showUploads(row, server.uploads_last_day, uptime);
   });
 }
@@ -59,18 +65,20 @@ function describeSavings(servers) {
   return withoutSharing > requests ? plural(requests, 'token request') + ' this month, instead of at least ' + formatCount(withoutSharing) + ' without sharing.' : '';
 }
 
-function showServer(row, server, sharingIsCommon) {
-  const state = sendingStateOf(server), trouble = server.trouble || server.failedUpload || {}, usage = server.tokens_asked;
+function showServer(row, server, status, sharingIsCommon) {
+  const state = sendingStateOf(server, status), usage = server.tokens_asked;
+  const situation = situationOf(status, server.name);
+  const failure = state === 'last_failed' ? server.failedUpload : {};
   const expiring = (server.credentials_expire || []).find((credential) => credential.soon);
   row.dataset.level = levelOfSending(state);
   fillRow(row, {
     name: server.name,
     url: server.url.replace(/^https:\/\/|\/$/g, ''),
     state: sendingLabels.get(state),
-    last: server.last_sent ? (['no', 'last_failed'].includes(state) ? 'last success ' : 'last upload ') + formatAge(server.last_sent) : '',
-    forward: asSentence(isQueueBlocked(server) ? countQueued(server.forward) + ' queued' : server.forward?.text),
-    cause: asSentence(trouble.cause),
-    do: adviceIfNew(trouble.do),
+    last: server.last_sent && !situation.some(({kind}) => kind === 'up_to_date') ? (['no', 'last_failed'].includes(state) ? 'last success ' : 'last upload ') + formatAge(server.last_sent) : '',
+    cause: asSentence(failure.cause),
+    do: adviceIfNew(failure.do),
+    situation: situation.map((notice) => notice.text).join(' '),
     token: describeToken(server),
     requests: (usage.budget_per_month ? formatCount(usage.month) + ' of ' + plural(usage.budget_per_month, 'request') : plural(usage.month, 'request')) + ' this month',
     sharing: sharingIsCommon ? '' : capitalize(server.sharing),

@@ -5,7 +5,6 @@
 const maxPanelQueries = 20; // It bounds the requests of one refresh for each state.
 const maxOpenStudies = 3; // A list that is no longer than this is open from the start.
 const maxUnsentLimit = 500; // The route returns no more entries at once.
-const finishedResendShownMs = 10 * 60 * 1000;
 
 const unsentStates = new Map([
   ['lost', {level: 'bad', label: 'Lost'}], ['held', {level: 'warning', label: 'Held'}], ['waiting', {level: 'warning', label: 'Waiting'}],
@@ -15,12 +14,6 @@ let showsStudyDetails = false;
 
 const countBacklog = (backlog) => backlog ? backlog.waiting.studies + backlog.held.studies + backlog.lost.studies : 0;
 const studiesAre = (n) => countStudies(n) + (n === 1 ? ' is' : ' are');
-
-// lostStudiesAre does not count the entries without a study, because each may stand for many studies.
-function lostStudiesAre({studies, unknown_studies: unknown}) {
-  if (!unknown) return studiesAre(studies);
-  return (studies > unknown ? countStudies(studies - unknown) + ' and images' : 'Images') + ' from unknown studies are';
-}
 
 const jobsBeingRead = (n) => plural(n, 'failed job is', 'failed jobs are') + ' still being read.';
 
@@ -32,43 +25,9 @@ function describeEmptyList(backlog) {
   return 'No study is listed as unsent.' + verify;
 }
 
-// describeResending says who resends waiting studies. A server with Forward needs no setting for that.
-function describeResending(backlog, servers) {
-  if (backlog.automatic) return 'resending is automatic once the cause is fixed';
-  const forwarding = servers.filter((server) => server.forward).map((server) => server.name);
-  const exception = forwarding.length > 0 ? ', except for ' + listNames(forwarding) : '';
-  return 'automatic resending is off' + exception + '. Choose Resend below once the cause is fixed';
-}
-
-function backlogNotices({backlog, uptime_seconds: uptime}, servers) {
-  if (!backlog) return [];
-  const {waiting, held, lost, untracked_jobs: untracked} = backlog, notices = [];
-  if (lost.studies > 0) {
-    notices.push({
-      level: 'bad', text: lostStudiesAre(lost) + ' lost and can no longer be resent.',
-      do: (lost.unknown_studies > 0 ? 'run orthanc-oauth verify SERVER, and ' : '') + 'check whether the archive has the images. If not, send them again from their source. Then choose Acknowledge below',
-    });
-  }
-  if (held.studies > 0) {
-    notices.push({level: 'warning', text: studiesAre(held.studies) + ' held for your decision.', do: 'read the cause below, then choose Resend or Drop'});
-  }
-  if (waiting.studies > 0) {
-    notices.push({
-      level: 'warning', text: studiesAre(waiting.studies) + ' waiting to be resent.', do: describeResending(backlog, servers),
-    });
-  }
-  if (backlog.jobs_being_read > 0) {
-    notices.push({level: 'warning', text: jobsBeingRead(backlog.jobs_being_read), do: 'the list of unsent studies is incomplete until that has finished'});
-  }
-  const untrackedKey = 'untracked ' + untracked;
-  if (untracked > 0 && !isDismissed(untrackedKey, instanceNow - 1000 * uptime)) {
-    notices.push({
-      level: 'warning', text: plural(untracked, 'upload job') + ' failed and cannot be resent from here.',
-      do: "find the failed jobs in Orthanc and send their studies again. Resending needs version 1.18 or newer of Orthanc's DICOMweb plugin",
-      dismiss: () => dismiss([untrackedKey]),
-    });
-  }
-  return notices;
+function jobsBeingReadNotice(backlog) {
+  if (!backlog?.jobs_being_read) return undefined;
+  return {level: 'warning', text: jobsBeingRead(backlog.jobs_being_read), do: 'the list of unsent studies is incomplete until that has finished'};
 }
 
 async function queryUnsent(selection) {
@@ -113,22 +72,26 @@ async function fetchUnsent(backlog, servers) {
   return fetchPanels(backlog, servers).catch((error) => ({panels: [], total: 0, error}));
 }
 
-function showUnsent(backlog, {panels, total, error}, servers, failures) {
+function showUnsent(status, {panels, total, error}, failures) {
+  const {backlog} = status;
   const section = byId('unsent'), isEmpty = countBacklog(backlog) === 0;
-  const showsProgress = showResendProgress(backlog && backlog.progress, panels.flatMap((panel) => panel.studies));
+  const showsProgress = showResendProgress(backlog?.progress);
   const limitations = (backlog?.limitations || []).map(({text, do: advice}) => asSentence(text) + ' ' + asSentence(advice)).join(' ');
   const hasNews = showsProgress || limitations !== '' || backlog?.jobs_being_read > 0 || byId('unsent-result').textContent !== '';
   section.hidden = isEmpty && !hasNews;
   setText(byId('unsent-limits'), limitations);
   updateRows(byId('unsent-panels'), 'panel', panels, (panel) => panel.state + ' ' + panel.server, (element, panel) => {
-    showPanelHead(element, panel, servers.find((server) => server.name === panel.server));
-    showCauses(element, panel, failures, total <= maxOpenStudies);
+    const situation = situationOf(status, panel.server);
+    showPanelHead(element, panel, situation);
+    showCauses(element, panel, situation, failures, total <= maxOpenStudies);
   });
   const unlisted = total - sum(panels.map((panel) => panel.total));
   let note = unlisted > 0 ? studiesAre(unlisted) + ' not shown. To list all, run orthanc-oauth unsent --wide.' : '';
   if (isEmpty) note = describeEmptyList(backlog);
   setText(byId('unsent-note'), error ? describeError(error) : note);
-  byId('resend-all').hidden = panels.filter((panel) => panel.state === 'waiting').length < 2;
+  const waiting = panels.filter((panel) => panel.state === 'waiting');
+  byId('resend-all').hidden = waiting.length < 2;
+  byId('resend-all').classList.toggle('primary', waiting.some((panel) => needsResend(panel.studies)));
   byId('study-details').hidden = !panels.some((panel) => panel.studies.some((entry) => entry.study));
   setText(byId('study-details'), (showsStudyDetails ? 'Hide' : 'Show') + ' accession numbers');
 }
@@ -141,54 +104,79 @@ function countEntries(entries, total = entries.length, kind = '') {
   return (total > unknown ? known + ' and ' : kind) + 'images from unknown studies';
 }
 
+// needsResend reports whether one of the waiting studies is sent only on request.
+const needsResend = (studies) => studies.some((entry) => !entry.next_attempt && !entry.sending);
+
+// describeLabels names the labels of studies, because Orthanc Explorer 2 shows them without their archive.
+function describeLabels(studies) {
+  const labels = Array.from(new Set(studies.map((entry) => entry.label).filter(Boolean)));
+  return labels.length > 0 ? 'Label in Orthanc: ' + labels.join(', ') : '';
+}
+
 function describeNextAttempt(studies) {
-  if (studies.some((entry) => entry.sending)) return 'resending now';
+  if (studies.some((entry) => entry.sending)) return 'an attempt is under way';
   const times = studies.filter((entry) => entry.next_attempt).map((entry) => Date.parse(entry.next_attempt));
   if (times.length === 0) return '';
   const seconds = (Math.min(...times) - instanceNow) / 1000;
   return seconds >= 1 ? 'next attempt in ' + formatDuration(seconds) : 'the next attempt is due';
 }
 
-function showPanelHead(element, {server: name, state, studies, total}, server) {
+function showPanelHead(element, {server: name, state, studies, total}, situation) {
   const {level, label} = unsentStates.get(state);
   const isComplete = total === studies.length;
   const images = sum(studies.map((entry) => entry.instances));
-  const queued = state === 'waiting' && server && isQueueBlocked(server) ? 'in addition, ' + countQueued(server.forward) + ' queued' : '';
-  element.dataset.level = level;
+  const about = (kind) => state === 'waiting' ? situation.find((notice) => notice.kind === kind) : undefined;
+  const hasQueued = studies.some((entry) => entry.queued); // Such a study can only be dropped on its own.
+  element.dataset.level = about('catching_up') ? 'idle' : level;
   fillRow(element, {
     state: label,
     title: countEntries(studies, total) + ' for ' + (name || 'an unknown server'),
-    facts: capitalize([isComplete && images > 0 && plural(images, 'image'), describeNextAttempt(studies), queued].filter(Boolean).join(' \u00b7 ')),
-    partial: isComplete ? '' : 'Only the oldest ' + formatCount(studies.length) + ' are shown. To list all, run orthanc-oauth unsent --wide.',
+    facts: capitalize([isComplete && images > 0 && plural(images, 'image'), describeNextAttempt(studies)].filter(Boolean).join(' \u00b7 ')),
+    labels: describeLabels(studies),
+    partial: [isComplete ? '' : 'Only the oldest ' + formatCount(studies.length) + ' are shown. To list all, run orthanc-oauth unsent --wide.', about('list_full')?.text].filter(Boolean).join(' '),
   });
   for (const button of element.querySelectorAll('.panel > * > [data-act]')) {
     const action = button.dataset.act;
-    button.hidden = !isOffered(action, state);
+    button.hidden = !isOffered(action, state) || action === 'drop' && hasQueued;
     const asksFirst = action !== 'resend' || state === 'held';
-    setText(button, capitalize(action) + (state === 'lost' ? '' : ' ' + countStudies(total)) + (asksFirst ? '\u2026' : ''));
-    button.classList.toggle('primary', !asksFirst);
+    const isOptional = !asksFirst && !needsResend(studies);
+    setText(button, isOptional ? 'Try now' : capitalize(action) + (state === 'lost' ? '' : ' ' + countStudies(total)) + (asksFirst ? '\u2026' : ''));
+    button.classList.toggle('primary', !asksFirst && !isOptional);
   }
-  element.querySelector('footer').hidden = state === 'lost' && isComplete;
+  element.querySelector('footer').hidden = (state === 'lost' || hasQueued) && fieldOf(element, 'partial').textContent === '';
 }
 
 const isOffered = (action, state) => (action === 'acknowledge') === (state === 'lost');
 
 // adviceForCause returns the fix for waiting studies, the decision that held ones need, or how to
-// identify lost ones.
-function adviceForCause({state, server, cause, do: advice}, failures) {
-  if (state === 'waiting') return failures.find((failure) => failure.server === server && failure.cause === cause && !failure.resolved)?.do;
-  return state === 'held' ? advice : 'if Orthanc no longer has a study, compare the archive with your RIS or modalities for the time of the failure';
+// identify lost ones. A cause that is over needs no fix.
+function adviceForCause({state, server, cause, do: advice, commands}, situation, failures) {
+  if (commands) return ''; // The banner has them.
+  if (state === 'held') return advice;
+  if (state === 'lost') return 'if Orthanc no longer has a study, compare the archive with your RIS or modalities for the time of the failure';
+  if (isWorkingOffBacklog(situation)) return '';
+  return failures.find((failure) => failure.server === server && failure.cause === cause && !failure.resolved)?.do;
 }
 
-function showCauses(element, panel, failures, startsOpen) {
-  const groups = groupBy(panel.studies, (entry) => [entry.hold, entry.cause]).sort((a, b) => b.length - a.length);
+// describeCause says why the studies of a group are listed. The cause of a waiting study may be over, and
+// that of a queued one was never its own.
+function describeCause({state, queued, cause}) {
+  if (queued) return 'Queued during an outage.';
+  return state === 'waiting' ? asSentence('last failure: ' + cause) : asSentence(cause);
+}
+
+// describeEvent names what has happened to a study at the time from which its age is counted.
+const describeEvent = ({queued, gap}) => queued ? 'due' : gap ? 'noticed' : 'failed';
+
+function showCauses(element, panel, situation, failures, startsOpen) {
+  const groups = groupBy(panel.studies, (entry) => [entry.hold, describeCause(entry)]).sort((a, b) => b.length - a.length);
   updateRows(fieldOf(element, 'causes'), 'cause', groups, (entries) => entries.key, (group, entries) => {
     if (group.rowLimit === undefined) group.open = startsOpen;
     fillRow(group, {
       count: entries[0].study ? countStudies(entries.length) : 'Unknown',
-      cause: asSentence(entries[0].cause),
-      do: adviceIfNew(adviceForCause(entries[0], failures)),
-      period: 'failed ' + describePeriod(entries.map((entry) => entry.since)),
+      cause: describeCause(entries[0]),
+      do: adviceIfNew(adviceForCause(entries[0], situation, failures)),
+      period: describeEvent(entries[0]) + ' ' + describePeriod(entries.map((entry) => entry.since)),
     });
     showGroupRows(group, 'study', entries, (entry) => entry.study, showUnsentEntry);
   });
@@ -208,11 +196,12 @@ function describeStudy(id) {
 }
 
 function showUnsentEntry(row, entry) {
+  const size = entry.unknown_jobs > 0 ? plural(entry.unknown_jobs, 'job') : plural(entry.instances, 'image');
   fillRow(row, {
     study: shortID(entry.study),
     ...describeStudy(entry.study),
-    images: entry.unknown_jobs > 0 ? plural(entry.unknown_jobs, 'job') : plural(entry.instances, 'image'),
-    age: entry.sending ? 'resending now' : 'failed ' + formatDuration(entry.age_seconds) + ' ago',
+    images: entry.gap ? '' : size,
+    age: entry.sending ? 'sending now' : describeEvent(entry) + ' ' + formatDuration(entry.age_seconds) + ' ago',
   });
   setLink(fieldOf(row, 'study'), entry.state !== 'lost' && studyURL(entry.study));
   fieldOf(row, 'study').title = sanitize(entry.study || '');
@@ -229,21 +218,22 @@ byId('study-details').addEventListener('click', () => {
   redraw();
 });
 
-// showResendProgress shows a resend that is running or began recently, and reports whether there is one.
-// A finished resend is not shown above studies that have failed since it began.
-function showResendProgress(progress, studies) {
-  const started = Date.parse(progress?.started);
-  const isCurrent = instanceNow - started < finishedResendShownMs && !studies.some((entry) => Date.parse(entry.since) > started);
-  const isRunning = progress?.remaining > 0 || progress?.jobs_being_read > 0;
-  const shown = isRunning || progress?.requested > 0 && isCurrent;
-  byId('resend-progress').hidden = !shown;
-  if (!shown) return false;
-  Object.assign(byId('resend-bar'), {max: progress.requested, value: progress.requested - progress.remaining, hidden: progress.remaining === 0});
-  const counts = [formatCount(progress.confirmed) + ' of ' + plural(progress.requested, 'image') + ' confirmed'];
+const isResendRunning = (progress) => progress?.remaining > 0 || progress?.jobs_being_read > 0 || progress?.reading_queue === true;
+
+// showResendProgress shows a running resend, and reports whether there is one. A finished one is not shown,
+// because its counts cover only a part of what has been sent.
+function showResendProgress(progress) {
+  const isRunning = isResendRunning(progress);
+  byId('resend-progress').hidden = !isRunning;
+  if (!isRunning) return false;
+  const isCounted = progress.remaining > 0 && !progress.reading_queue;
+  Object.assign(byId('resend-bar'), {max: progress.requested, value: progress.requested - progress.remaining, hidden: !isCounted});
+  const counts = [formatCount(progress.confirmed) + ' of ' + (progress.reading_queue ? 'at least ' : '') + plural(progress.requested, 'image') + ' confirmed'];
   if (progress.already_present > 0) counts.push(formatCount(progress.already_present) + ' already in the archive');
   if (progress.failed > 0) counts.push(formatCount(progress.failed) + ' failed');
-  const reading = progress.jobs_being_read > 0 ? jobsBeingRead(progress.jobs_being_read) + ' ' : '';
-  const heading = isRunning ? 'Resending: ' : 'Resend finished (started ' + formatTime(started) + '): ';
-  setText(byId('resend-text'), (heading + counts.join(', ') + '. ' + reading + asSentence(progress.error)).trim());
+  const sentences = ['Resending: ' + counts.join(', ') + '.'];
+  if (progress.jobs_being_read > 0) sentences.push(jobsBeingRead(progress.jobs_being_read));
+  if (progress.reading_queue) sentences.push('The queue of Forward is still being read.');
+  setText(byId('resend-text'), [...sentences, asSentence(progress.error)].join(' ').trim());
   return true;
 }

@@ -25,7 +25,7 @@ async function confirmUnsentAction(action, selection, entry) {
 // because the progress shows that and stays up to date.
 function describeUnsentResult({status, summary, studies, progress, notes = []}) {
   if (status !== 'resent') return summary;
-  const isRunning = studies > 0 || progress?.remaining > 0 || progress?.jobs_being_read > 0;
+  const isRunning = studies > 0 || isResendRunning(progress);
   return (isRunning ? notes : ['no study to resend', ...notes]).join('; ');
 }
 

@@ -1,0 +1,438 @@
+package admin
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/util/sanitize"
+)
+
+const (
+	// backlogAfter is how long a due study must have waited before the queue counts as a backlog.
+	backlogAfter = time.Minute
+	// trendPeriod is the time that resend.ServerSummary.IsNotShrinking covers. A busy site always has
+	// some images on their way, which is no backlog unless one has waited that long.
+	trendPeriod = 5 * time.Minute
+
+	// AdviceNone begins advice that is no fix.
+	AdviceNone = "no action is needed"
+)
+
+// serverFacts is all that is known about one server.
+type serverFacts struct {
+	server *ServerStatus
+	unsent resend.ServerSummary
+	now    time.Time
+
+	hasList        bool // It is false in a sidecar, and with an old DICOMweb plugin.
+	isResendBroken bool
+}
+
+// amount counts studies and their images.
+type amount struct {
+	studies, images int
+	isPartial       bool // There may be more.
+}
+
+func amountOf(c resend.Counts) amount { return amount{studies: c.Studies, images: c.Instances} }
+
+// String formats an amount, as in "2 studies (6 images)".
+func (a amount) String() string {
+	text := Count(a.studies, "study", "studies") + " (" + Count(a.images, "image", "images") + ")"
+	if a.isPartial {
+		return "at least " + text
+	}
+	return text
+}
+
+// verb returns the form of a verb that agrees with the number of studies.
+func (a amount) verb(singular, plural string) string {
+	if a.studies == 1 {
+		return singular
+	}
+	return plural
+}
+
+func (a amount) are() string { return a.String() + " " + a.verb("is", "are") }
+
+// describeServer decides the situation of a server. It depends only on the facts.
+func describeServer(f serverFacts) (notices []Notice) {
+	for _, describe := range []func() *Notice{
+		f.describeForwardProblem, f.describeProblem, f.describeStuck, f.describeQueue, f.describeFullList,
+		f.describeHeld, f.describeLost, f.describeGap, f.describeUntracked, f.describeDeleted,
+	} {
+		n := describe()
+		if n == nil {
+			continue
+		}
+		n.Servers = []string{f.server.Name}
+		if n.textFor != nil {
+			n.Text = n.textFor(f.name())
+		}
+		if n.Degrades && len(n.Reasons) == 0 {
+			n.Reasons = []string{n.String()}
+		}
+		notices = append(notices, *n)
+	}
+	return notices
+}
+
+func (f serverFacts) name() string { return cmp.Or(f.server.Name, "an unknown server") }
+
+// argument returns the server's name for a command that an operator copies.
+func (f serverFacts) argument() string {
+	return sanitize.ShellArgOrPlaceholder(cmp.Or(f.server.Name, resend.Unknown), "SERVER")
+}
+
+// listCommand returns the command that names the listed studies, or "" if there are none.
+func (f serverFacts) listCommand(listed resend.Counts) string {
+	if listed.Studies == 0 {
+		return ""
+	}
+	return "orthanc-oauth unsent --details --server " + f.argument()
+}
+
+func (f serverFacts) isAutomatic() bool { return f.hasList && f.unsent.IsAutomatic }
+
+// waiting counts the due studies, whether they are listed or not.
+func (f serverFacts) waiting() amount {
+	return amount{
+		studies:   f.unsent.Waiting.Studies + f.unsent.Unlisted.Studies,
+		images:    f.unsent.Waiting.Instances + f.unsent.Unlisted.Instances,
+		isPartial: f.server.Forward != nil && f.server.Forward.More,
+	}
+}
+
+func (f serverFacts) hasWaitingStudies() bool { return f.waiting().studies > 0 }
+
+// waitingTime returns how long the oldest due study has waited.
+func (f serverFacts) waitingTime() (longest time.Duration) {
+	for _, counts := range []resend.Counts{f.unsent.Waiting, f.unsent.Unlisted} {
+		if !counts.OldestAt.IsZero() {
+			longest = max(longest, f.now.Sub(counts.OldestAt))
+		}
+	}
+	return longest
+}
+
+func (f serverFacts) isQueueOverdue() bool {
+	queue := f.server.Forward
+	return queue != nil && queue.Working && queue.isOverdue()
+}
+
+func (f serverFacts) isOlderThanLimit(c resend.Counts) bool {
+	return c.Studies > 0 && f.now.Sub(c.OldestAt) > OverdueAfter
+}
+
+func (f serverFacts) since(t time.Time) string {
+	return FormatSeconds(max(0, int64(f.now.Sub(t)/time.Second)))
+}
+
+func (f serverFacts) uploadsFail() bool {
+	p := f.server.Problem
+	return p != nil && !p.StillWorks && !p.QueriesOnly
+}
+
+// onlyStuckStudiesFail reports whether the archive seems to fail only because all recent uploads were
+// those of studies that always fail.
+func (f serverFacts) onlyStuckStudiesFail() bool {
+	stuck := f.unsent.Stuck.Studies
+	return f.uploadsFail() && f.server.Problem.Side == problem.SideArchive && stuck > 0 && stuck == f.waiting().studies
+}
+
+func (f serverFacts) cannotSend() bool { return f.uploadsFail() && !f.onlyStuckStudiesFail() }
+
+func (f serverFacts) describeForwardProblem() *Notice {
+	queue := f.server.Forward
+	if queue == nil || queue.limitation.Text == "" {
+		return nil
+	}
+	n := &Notice{Kind: NoticeForwardProblem, Level: LevelWarning, Advice: queue.limitation.Advice, Degrades: true}
+	headline := "Forward may skip images for "
+	if !queue.Working {
+		n.Level = LevelError
+		headline = "Forward does not work for "
+	}
+	n.textFor = func(names string) string { return headline + names + ". " + asSentence(queue.limitation.Text) }
+	n.Reasons = []string{"server " + f.name() + ": " + queue.limitation.Text + "; " + n.Advice}
+	return n
+}
+
+// describeProblem says why requests fail. If uploads do, it also says what becomes of the studies.
+func (f serverFacts) describeProblem() *Notice {
+	p := f.server.Problem
+	if p == nil || f.onlyStuckStudiesFail() {
+		return nil
+	}
+	n := &Notice{Kind: NoticeCannotSend, Level: LevelError, Advice: p.Advice, Detail: p.Detail, Reasons: []string{p.Reason(f.server.Name)}}
+	headline := "Cannot send to %s. "
+	switch {
+	case p.StillWorks:
+		n.Kind = NoticeTokenAtRisk
+		n.Level = LevelWarning
+		headline = "Uploads to %s will fail in " + FormatSeconds(f.server.ExpiresIn) + ". "
+	case p.QueriesOnly:
+		n.Kind = NoticeQueriesFail
+		headline = "Queries to %s fail. "
+	}
+	describe := func(names string) string { return fmt.Sprintf(headline, names) + asSentence(p.Cause) }
+	switch {
+	case f.uploadsFail() && f.hasWaitingStudies():
+		n.Text = describe(f.name()) + " " + Capitalize(f.waiting().are()) + " waiting"
+		f.addWhoResends(n, " when uploads work again")
+		n.Text += f.describeSilence()
+		n.ListCommand = f.listCommand(f.unsent.Waiting)
+		n.Degrades = f.isQueueOverdue() || f.isOlderThanLimit(f.unsent.Waiting)
+	case f.uploadsFail() && !f.hasList:
+		n.textFor = func(names string) string {
+			return describe(names) + " This instance neither lists nor resends the studies that fail."
+		}
+	default:
+		n.textFor = describe
+	}
+	return n
+}
+
+// addWhoResends ends a sentence about waiting studies. The condition says when they are sent automatically.
+func (f serverFacts) addWhoResends(n *Notice, condition string) {
+	switch {
+	case f.isResendBroken:
+		n.Text += "."
+	case f.isAutomatic():
+		n.Text += ", and will be sent automatically" + condition + "."
+	default:
+		n.Text += ". Automatic resending is off."
+		n.Advice = strings.TrimPrefix(n.Advice+"; once the cause is fixed, resend the waiting studies", "; ")
+		n.Commands = []string{"orthanc-oauth resend " + f.argument()}
+	}
+}
+
+// describeSilence returns a further sentence if an upload hangs, and otherwise "".
+func (f serverFacts) describeSilence() string {
+	if f.unsent.SilentSince.IsZero() {
+		return ""
+	}
+	return " The current upload has had no response for " + f.since(f.unsent.SilentSince) + "."
+}
+
+// describeStuck describes the studies that fail again although the archive stores others.
+func (f serverFacts) describeStuck() *Notice {
+	stuck := amountOf(f.unsent.Stuck)
+	if stuck.studies == 0 || f.cannotSend() {
+		return nil
+	}
+	n := &Notice{
+		Kind: NoticeKeepsFailing, Level: LevelWarning, ListCommand: f.listCommand(f.unsent.Stuck), Degrades: f.isOlderThanLimit(f.unsent.Stuck),
+		Text: fmt.Sprintf("%s for %s %s failing, although other studies have arrived. %s %s still waiting",
+			stuck, f.name(), stuck.verb("keeps", "keep"), asSentence(f.unsent.StuckCause), stuck.verb("It is", "They are")),
+		Advice: "find out from the archive's log or its operator why the uploads fail, or drop each study that the archive does not need",
+	}
+	f.addWhoResends(n, " once the cause is fixed")
+	if f.onlyStuckStudiesFail() {
+		n.Reasons = []string{f.server.Problem.Reason(f.server.Name)}
+	}
+	return n
+}
+
+// describeQueue describes the studies that wait although nothing is known to stop them.
+func (f serverFacts) describeQueue() *Notice {
+	if f.uploadsFail() {
+		return nil
+	}
+	u, left := f.unsent, f.waiting()
+	left.studies -= u.Stuck.Studies
+	left.images -= u.Stuck.Instances
+	if left.studies == 0 {
+		return f.describeEmptyQueue()
+	}
+	isListOverdue := f.isOlderThanLimit(u.Waiting) && !f.isOlderThanLimit(u.Stuck)
+	n := &Notice{Level: LevelWarning, Degrades: f.isQueueOverdue() || isListOverdue, ListCommand: f.listCommand(u.Waiting)}
+	isUnrequested := !f.isAutomatic() && u.Sending.Studies < u.Waiting.Studies
+	haveAllFailed := u.Unlisted.Studies == 0 && u.Failed.Studies == u.Waiting.Studies && u.Sending.Studies == 0
+	isOnlyNew := u.Waiting.Studies == u.Stuck.Studies && f.unlistedTime() < backlogAfter && !n.Degrades
+	switch {
+	case !u.SilentSince.IsZero():
+		n.Kind = NoticeNoResponse
+		n.Text = fmt.Sprintf("An upload to %s has had no response for %s. %s waiting", f.name(), f.since(u.SilentSince), Capitalize(left.are()))
+		n.Advice = "if this happens again, ask the archive's operator, and raise Orthanc's ConcurrentJobs so that other studies can pass"
+		f.addWhoResends(n, " when that upload ends or times out")
+	case isUnrequested || f.isResendBroken:
+		n.Kind = NoticeWaiting
+		n.Text = Capitalize(left.are()) + " waiting for " + f.name()
+		f.addWhoResends(n, "")
+	case haveAllFailed:
+		n.Kind = NoticeRetrying
+		n.Text = fmt.Sprintf("%s for %s failed earlier, and will be sent again automatically.", Capitalize(left.String()), f.name())
+		n.Advice = AdviceNone + " unless the next attempt fails too"
+	case u.IsNotShrinking && f.waitingTime() >= trendPeriod:
+		n.Kind = NoticeNotShrinking
+		n.Text = fmt.Sprintf("Uploads to %s work, but are too slow: the backlog has not shrunk for %s. %s waiting",
+			f.name(), FormatSeconds(int64(trendPeriod/time.Second)), Capitalize(left.are()))
+		n.Advice = "check the speed of the network and of the archive, or raise Orthanc's ConcurrentJobs"
+		f.addWhoResends(n, "")
+	case isOnlyNew:
+		n.Kind = NoticeUpToDate
+		n.Level = LevelOK
+		n.Text = "Forwarding " + left.String() + " to " + f.name() + "."
+		n.ListCommand = ""
+	default:
+		n.Kind = NoticeCatchingUp
+		n.Level = LevelInfo
+		n.Text = fmt.Sprintf("Catching up: %s left for %s. %s being sent now.", left.are(), f.name(), left.verb("It is", "They are"))
+		n.Advice = AdviceNone
+		if n.Degrades {
+			n.Advice += "; the status is degraded only until the overdue studies have arrived"
+		}
+	}
+	if u.Waiting.Studies > 0 && u.Unlisted.Studies > 0 && !isOnlyNew {
+		n.Text += " The list of unsent studies omits the " + Count(u.Unlisted.Studies, "study", "studies") + " that became due while uploads worked."
+	}
+	return n
+}
+
+// unlistedTime returns how long the oldest due study that is not listed has waited.
+func (f serverFacts) unlistedTime() time.Duration {
+	if f.unsent.Unlisted.OldestAt.IsZero() {
+		return 0
+	}
+	return f.now.Sub(f.unsent.Unlisted.OldestAt)
+}
+
+// describeEmptyQueue says that nothing waits for a server, if that is known.
+func (f serverFacts) describeEmptyQueue() *Notice {
+	queue := f.server.Forward
+	isForwarding := queue != nil && queue.Working
+	lastSentAt, err := time.Parse(time.RFC3339Nano, f.server.LastSent)
+	hasSent := err == nil
+	n := &Notice{Kind: NoticeUpToDate, Level: LevelOK, Text: "No study is waiting for " + f.name()}
+	switch hasOthers := f.unsent.Stuck.Studies+f.unsent.Held.Studies+f.unsent.Lost.Studies > 0; {
+	case f.isQueueOverdue(): // The images have not even become a job.
+		return &Notice{
+			Kind: NoticeForwardProblem, Level: LevelWarning, Degrades: true, Advice: "check Orthanc's database and its log",
+			Text: "Forwarding to " + f.name() + " is overdue by " + FormatSeconds(queue.OverdueSeconds) + ", although no upload is waiting.",
+		}
+	case isForwarding && queue.ArrivingStudies > 0:
+		arriving := amount{studies: queue.ArrivingStudies, images: queue.ArrivingInstances, isPartial: queue.More}
+		n.Text = Capitalize(arriving.are()) + " arriving in Orthanc, and will then be forwarded to " + f.name()
+	case isForwarding && queue.More:
+		n.Text = "The queue for " + f.name() + " is still being read"
+	case hasOthers || !f.hasList: // The sentence would seem to say that everything has arrived.
+		return nil
+	case queue == nil && hasSent:
+	case !isForwarding:
+		return nil
+	}
+	if hasSent {
+		n.Text += "; the last upload was " + f.since(lastSentAt) + " ago"
+	}
+	n.Text += "."
+	return n
+}
+
+func (f serverFacts) describeFullList() *Notice {
+	if !f.unsent.IsListFull {
+		return nil
+	}
+	omitted := amountOf(f.unsent.Unlisted)
+	omitted.isPartial = f.waiting().isPartial
+	return &Notice{
+		Kind: NoticeListFull, Level: LevelWarning,
+		Text: fmt.Sprintf("The list of unsent studies is full for %s. %s not listed, but will be sent automatically too.", f.name(), Capitalize(omitted.are())),
+	}
+}
+
+func (f serverFacts) describeHeld() *Notice {
+	held := amountOf(f.unsent.Held)
+	if held.studies == 0 {
+		return nil
+	}
+	return &Notice{
+		Kind: NoticeHeld, Level: LevelWarning, Degrades: true, ListCommand: f.listCommand(f.unsent.Held),
+		Text:   fmt.Sprintf("%s for %s %s held, and will not be sent automatically.", held, f.name(), held.verb("is", "are")),
+		Advice: "read the cause in the list of unsent studies, then resend or drop each study",
+	}
+}
+
+func (f serverFacts) describeLost() *Notice {
+	lost := f.unsent.Lost
+	if f.unsent.GapCause != "" { // The gap has its own notice.
+		lost.Studies--
+		lost.UnknownStudies--
+	}
+	if lost.Studies == 0 {
+		return nil
+	}
+	n := &Notice{
+		Kind: NoticeLost, Level: LevelError, Degrades: true, ListCommand: f.listCommand(lost),
+		Advice: "check whether the archive has the images, and if not, send them again from their source; then acknowledge the loss in the list of unsent studies",
+	}
+	subject, verb := amountOf(lost).String(), amountOf(lost).verb("is", "are")
+	if lost.UnknownStudies > 0 {
+		subject = Capitalize(describeStudies("", lost.Studies, lost.UnknownStudies))
+		verb = "are"
+	}
+	if lost.UnknownStudies == lost.Studies {
+		n.Advice = adviceToVerify
+		n.Commands = verifyCommands(f.server.Name)
+		n.ListCommand = ""
+	}
+	n.Text = fmt.Sprintf("%s for %s %s lost, and can no longer be resent.", subject, f.name(), verb)
+	return n
+}
+
+func (f serverFacts) describeGap() *Notice {
+	if f.unsent.GapCause == "" {
+		return nil
+	}
+	return &Notice{
+		Kind: NoticeLost, Level: LevelError, Degrades: true, Advice: adviceToVerify, Commands: verifyCommands(f.server.Name),
+		Text: "Some images may not have been sent to " + f.name() + ". " + asSentence(f.unsent.GapCause),
+	}
+}
+
+const adviceToVerify = "find the studies that the archive lacks, send those again, and then acknowledge the entry"
+
+// verifyCommands returns the commands that deal with a lost entry whose study is unknown.
+func verifyCommands(server string) []string {
+	return []string{
+		"orthanc-oauth verify " + sanitize.ShellArgOrPlaceholder(server, "SERVER"),
+		"orthanc-oauth unsent acknowledge --server " + sanitize.ShellArgOrPlaceholder(cmp.Or(server, resend.Unknown), "SERVER") + " --study " + resend.Unknown,
+	}
+}
+
+func (f serverFacts) describeUntracked() *Notice {
+	if f.unsent.Untracked == 0 {
+		return nil
+	}
+	return &Notice{
+		Kind: NoticeUntracked, Level: LevelWarning,
+		Text: Count(f.unsent.Untracked, "upload job", "upload jobs") + " for " + f.name() + " failed since Orthanc started, and cannot be resent from here.",
+		Advice: "find the failed jobs in Orthanc, or their times with orthanc-oauth failures, and send their studies again; " +
+			"resending needs version 1.18 or newer of Orthanc's DICOMweb plugin",
+	}
+}
+
+// describeDeleted counts the images that were deleted on arrival. Sites filter and modify images on
+// purpose, so it gives advice only if nothing is left to forward.
+func (f serverFacts) describeDeleted() *Notice {
+	queue := f.server.Forward
+	if queue == nil || queue.DeletedInstances == 0 {
+		return nil
+	}
+	n := &Notice{
+		Kind: NoticeDeleted, Level: LevelOK,
+		Text: "Since Orthanc started, " + Count(queue.DeletedInstances, "new image was", "new images were") + " deleted before being forwarded to " + f.name() + ".",
+	}
+	if !queue.hasForwarded {
+		n.Level = LevelInfo
+		n.Text += " No image has been forwarded."
+		n.Advice = "if that is not intended, check whether a script or a client deletes images when they arrive"
+	}
+	return n
+}
+
+func asSentence(text string) string { return Capitalize(strings.TrimSuffix(text, ".")) + "." }

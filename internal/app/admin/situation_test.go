@@ -1,0 +1,311 @@
+package admin
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"orthanc-oauth/internal/app/forward"
+	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/app/resend/upload"
+	"orthanc-oauth/internal/app/transfers"
+)
+
+// site is what the parts of an instance know about its server "pacs". At first, it has Forward, and its
+// last upload succeeded three minutes ago.
+type site struct {
+	server  ServerStatus
+	unsent  resend.ServerSummary
+	queue   *forward.Status
+	backlog *fakeBacklog // nil in a sidecar
+}
+
+func newSite(changes ...func(*site)) *site {
+	s := &site{
+		server:  workingServer("pacs"),
+		unsent:  resend.ServerSummary{IsAutomatic: true},
+		queue:   &forward.Status{IsWorking: true, HasForwarded: true},
+		backlog: &fakeBacklog{capabilities: resend.Capabilities{Known: true, TracksFailedJobs: true}},
+	}
+	s.server.LastSent = time.Now().Add(-3 * time.Minute).Format(time.RFC3339)
+	for _, change := range changes {
+		change(s)
+	}
+	return s
+}
+
+func (s *site) assess() Assessment {
+	s.server.Problem = WorstProblem(&s.server)
+	if s.queue != nil {
+		s.server.Forward = StatusOfForwarding(*s.queue)
+	}
+	var backlog Backlog
+	if s.backlog != nil {
+		s.backlog.summary.Servers = map[string]resend.ServerSummary{"pacs": s.unsent}
+		backlog = s.backlog
+	}
+	return Assess(backlog, func() []ServerStatus { return []ServerStatus{s.server} })
+}
+
+func studiesSince(studies int, minutes time.Duration) resend.Counts {
+	return resend.Counts{Studies: studies, Instances: 3 * studies, OldestAt: time.Now().Add(-minutes * time.Minute)}
+}
+
+func listed(studies int, minutes time.Duration) func(*site) {
+	return func(s *site) {
+		s.unsent.Waiting = studiesSince(studies, minutes)
+		if s.queue != nil {
+			s.queue.DueAt = s.unsent.Waiting.OldestAt
+		}
+	}
+}
+
+func unlisted(studies int, minutes time.Duration) func(*site) {
+	return func(s *site) {
+		s.unsent.Unlisted = studiesSince(studies, minutes)
+		s.queue.DueAt = s.unsent.Unlisted.OldestAt
+	}
+}
+
+func withArchiveDown(s *site) {
+	p := &problem.Problem{Side: problem.SideArchive, RemoteStatus: 503, Cause: "it is down", Hints: []string{"ask its operator"}}
+	s.server.Archive = transfers.StatusOfFailingArchive(p, time.Now())
+	s.server.Archive.NeedsUpload = true
+}
+
+func withoutToken(s *site) {
+	s.server.TokenValid = false
+	s.server.TokenProblem = &problem.Problem{Side: problem.SideToken, Code: "AUTH-001", Cause: "the secret has expired", Hints: []string{"add one"}}
+}
+
+func withManualResending(s *site) {
+	s.queue = nil
+	s.unsent.IsAutomatic = false
+}
+
+func withoutList(s *site) {
+	s.queue = nil
+	s.backlog.capabilities.TracksFailedJobs = false
+}
+
+func withStuckStudy(s *site) {
+	s.unsent.Waiting = studiesSince(1, 20)
+	s.unsent.Failed = s.unsent.Waiting
+	s.unsent.Stuck = s.unsent.Waiting
+	s.unsent.StuckCause = "a gateway fails"
+}
+
+func afterRestart(origin upload.Origin, cause, advice string) func(*site) {
+	return func(s *site) {
+		s.server = ServerStatus{Name: "pacs", Archive: transfers.ArchiveStatus{State: transfers.ArchiveUnknown}}
+		s.unsent.Outage = &resend.Outage{Since: time.Now(), Cause: cause, Advice: advice, Origin: origin, IsRestored: true}
+	}
+}
+
+var (
+	restartedWithArchiveDown = afterRestart(upload.Origin{Side: problem.SideArchive, RemoteStatus: 503}, "it is down", "ask its operator")
+	restartedWithoutToken    = afterRestart(upload.Origin{Side: problem.SideToken, Code: "AUTH-001"}, "the secret has expired", "add one")
+)
+
+// render writes one line for each notice. An exclamation mark says that it degrades the status.
+func render(notices []Notice) string {
+	var lines []string
+	for _, n := range notices {
+		line := fmt.Sprintf("%s %s%s: %s", n.Level, n.Kind, map[bool]string{true: "!"}[n.Degrades], n)
+		lines = append(lines, strings.Replace(line, "; to list the studies, run orthanc-oauth unsent --details --server pacs", " [list]", 1))
+	}
+	return strings.Join(lines, "\n")
+}
+
+func TestAssess_DescribesEachSituation(t *testing.T) {
+	const (
+		thirtyWait = "30 studies (90 images) are waiting, and will be sent automatically when uploads work again; "
+		down       = "Cannot send to pacs. It is down. " + thirtyWait + "ask its operator [list]"
+		noToken    = "error cannot_send: Cannot send to pacs. The secret has expired. " + thirtyWait + "add one [list]"
+		upToDate   = "ok up_to_date: No study is waiting for pacs; the last upload was 3 min ago"
+		catchingUp = "Catching up: 12 studies (36 images) are left for pacs. They are being sent now; no action is needed"
+		noList     = "error cannot_send: Cannot send to pacs. It is down. This instance neither lists nor resends the studies that fail; " +
+			"ask its operator; then send a study again; this message clears after the next successful upload"
+		stuck = "warning keeps_failing!: 1 study (3 images) for pacs keeps failing, although other studies have arrived. A gateway fails. " +
+			"It is still waiting, and will be sent automatically once the cause is fixed; " +
+			"find out from the archive's log or its operator why the uploads fail, or drop each study that the archive does not need [list]"
+		verify = "; find the studies that the archive lacks, send those again, and then acknowledge the entry: " +
+			"orthanc-oauth verify pacs, then orthanc-oauth unsent acknowledge --server pacs --study unknown"
+	)
+	type changes = []func(*site)
+	notShrinking := func(s *site) { s.unsent.IsNotShrinking = true }
+	unknownLost := func(s *site) { s.unsent.Lost = resend.Counts{Studies: 1, UnknownStudies: 1} }
+	deleted := func(s *site) { s.queue.DeletedImages = 72 }
+	for name, c := range map[string]struct {
+		changes changes
+		want    string
+	}{
+		"the archive is down":       {changes{withArchiveDown, listed(30, 5)}, "error cannot_send: " + down},
+		"it is down for long":       {changes{withArchiveDown, listed(30, 17)}, "error cannot_send!: " + down},
+		"a restart meanwhile":       {changes{restartedWithArchiveDown, listed(30, 5)}, "error cannot_send: " + down},
+		"a restart with no study":   {changes{restartedWithArchiveDown}, "ok up_to_date: No study is waiting for pacs"},
+		"there is no token":         {changes{withoutToken, listed(30, 5)}, noToken},
+		"a restart without a token": {changes{restartedWithoutToken, listed(30, 5)}, noToken},
+		"a restart has fixed the token": {
+			changes{restartedWithoutToken, listed(12, 5), func(s *site) { s.server.TokenValid = true }}, "info catching_up: " + catchingUp + " [list]",
+		},
+		"the backlog shrinks": {changes{listed(12, 17)}, "info catching_up!: " + catchingUp + "; the status is degraded only until the overdue studies have arrived [list]"},
+		"an import":           {changes{unlisted(12, 2)}, "info catching_up: " + catchingUp},
+		"a backlog that is partly listed": {
+			changes{listed(10, 5), unlisted(2, 1)},
+			"info catching_up: " + strings.Replace(catchingUp, "now;", "now. The list of unsent studies omits the 2 studies that became due while uploads worked;", 1) + " [list]",
+		},
+		"the backlog does not shrink": {
+			changes{listed(12, 17), notShrinking},
+			"warning not_shrinking!: Uploads to pacs work, but are too slow: the backlog has not shrunk for 5 min. 12 studies (36 images) are waiting, " +
+				"and will be sent automatically; check the speed of the network and of the archive, or raise Orthanc's ConcurrentJobs [list]",
+		},
+		"a busy site without a backlog": {changes{unlisted(2, 0), notShrinking}, "ok up_to_date: Forwarding 2 studies (6 images) to pacs"},
+		"all has arrived":               {nil, upToDate},
+		"a study is arriving": {
+			changes{func(s *site) {
+				s.queue.ArrivingStudies = 1
+				s.queue.ArrivingImages = 120
+			}},
+			"ok up_to_date: 1 study (120 images) is arriving in Orthanc, and will then be forwarded to pacs; the last upload was 3 min ago",
+		},
+		"overdue images have no job": {
+			changes{func(s *site) { s.queue.DueAt = time.Now().Add(-20 * time.Minute) }},
+			"warning forward_problem!: Forwarding to pacs is overdue by 20 min, although no upload is waiting; check Orthanc's database and its log",
+		},
+		"an upload hangs": {
+			changes{unlisted(6, 2), func(s *site) { s.unsent.SilentSince = time.Now().Add(-70 * time.Second) }},
+			"warning no_response: An upload to pacs has had no response for 70 s. 6 studies (18 images) are waiting, and will be sent automatically when that upload ends " +
+				"or times out; if this happens again, ask the archive's operator, and raise Orthanc's ConcurrentJobs so that other studies can pass",
+		},
+		"the list is full": {
+			changes{withArchiveDown, listed(20, 5), unlisted(10, 1), func(s *site) { s.unsent.IsListFull = true }},
+			"error cannot_send: " + down + "\nwarning list_full: The list of unsent studies is full for pacs. 10 studies (30 images) are not listed, but will be sent automatically too",
+		},
+		"a study always fails":         {changes{withStuckStudy}, stuck},
+		"that study has just failed":   {changes{withStuckStudy, withArchiveDown}, stuck},
+		"an outage besides that study": {changes{withStuckStudy, withArchiveDown, listed(30, 20)}, "error cannot_send!: " + down},
+		"a study has failed once": {
+			changes{listed(1, 1), func(s *site) { s.unsent.Failed = s.unsent.Waiting }},
+			"warning retrying: 1 study (3 images) for pacs failed earlier, and will be sent again automatically; no action is needed unless the next attempt fails too [list]",
+		},
+		"manual, in an outage": {
+			changes{withManualResending, withArchiveDown, listed(2, 5)},
+			"error cannot_send: Cannot send to pacs. It is down. 2 studies (6 images) are waiting. Automatic resending is off; " +
+				"ask its operator; once the cause is fixed, resend the waiting studies: orthanc-oauth resend pacs [list]",
+		},
+		"manual, afterwards": {
+			changes{withManualResending, listed(2, 16)},
+			"warning waiting!: 2 studies (6 images) are waiting for pacs. Automatic resending is off; once the cause is fixed, resend the waiting studies: orthanc-oauth resend pacs [list]",
+		},
+		"manual, during the resend": {
+			changes{withManualResending, listed(12, 5), func(s *site) { s.unsent.Sending = s.unsent.Waiting }}, "info catching_up: " + catchingUp + " [list]",
+		},
+		"resending is broken": {
+			changes{listed(2, 5), func(s *site) { s.backlog.summary.Fault = new(resend.Fault) }},
+			"warning waiting: 2 studies (6 images) are waiting for pacs [list]",
+		},
+		"automatic, and nothing waits": {
+			changes{withArchiveDown}, "error cannot_send: Cannot send to pacs. It is down; ask its operator; this message clears after the next successful upload",
+		},
+		"a sidecar in an outage": {changes{withoutList, withArchiveDown, func(s *site) { s.backlog = nil }}, noList},
+		"a sidecar that works":   {changes{withoutList, func(s *site) { s.backlog = nil }}, ""},
+		"Debian 12 in an outage": {changes{withoutList, withArchiveDown}, noList},
+		"Debian 12 afterwards": {
+			changes{withoutList, func(s *site) { s.unsent.Untracked = 2 }},
+			"warning untracked: 2 upload jobs for pacs failed since Orthanc started, and cannot be resent from here; find the failed jobs in Orthanc, or their times with " +
+				"orthanc-oauth failures, and send their studies again; resending needs version 1.18 or newer of Orthanc's DICOMweb plugin",
+		},
+		"held and lost studies": {
+			changes{func(s *site) {
+				s.unsent.Held = studiesSince(2, 0)
+				s.unsent.Lost = studiesSince(1, 0)
+			}},
+			"error lost!: 1 study (3 images) for pacs is lost, and can no longer be resent; check whether the archive has the images, and if not, send them again " +
+				"from their source; then acknowledge the loss in the list of unsent studies [list]\n" +
+				"warning held!: 2 studies (6 images) for pacs are held, and will not be sent automatically; read the cause in the list of unsent studies, then resend or drop each study [list]",
+		},
+		"a lost job": {changes{unknownLost}, "error lost!: Images from unknown studies for pacs are lost, and can no longer be resent" + verify},
+		"a renumbered database": {
+			changes{unknownLost, func(s *site) { s.unsent.GapCause = "the numbers repeat" }},
+			"error lost!: Some images may not have been sent to pacs. The numbers repeat" + verify,
+		},
+		"some images are deleted": {changes{deleted}, upToDate + "\nok deleted: Since Orthanc started, 72 new images were deleted before being forwarded to pacs"},
+		"all images are deleted": {
+			changes{deleted, func(s *site) { s.queue.HasForwarded = false }},
+			"info deleted: Since Orthanc started, 72 new images were deleted before being forwarded to pacs. No image has been forwarded; " +
+				"if that is not intended, check whether a script or a client deletes images when they arrive\n" + upToDate,
+		},
+		"Forward does not work": {
+			changes{func(s *site) {
+				s.queue = &forward.Status{Problem: resend.Limitation{Text: "it is ReadOnly", Advice: "remove it"}}
+			}},
+			"error forward_problem!: Forward does not work for pacs. It is ReadOnly; remove it",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				if got := render(newSite(c.changes...).assess().Notices); got != c.want {
+					t.Errorf("\n got %s\nwant %s", got, c.want)
+				}
+			})
+		})
+	}
+}
+
+func TestAssess_RestoresTheStateOfAnOutage(t *testing.T) {
+	describe := func(change func(*site)) string {
+		servers := newSite(change, listed(30, 5)).assess().Servers
+		s := servers[0]
+		state := fmt.Sprint(s.Archive.State, s.Archive.RemoteStatus)
+		if !s.Archive.Fails() {
+			state = "not failing"
+		}
+		p := cmp.Or(s.Problem, new(ServerProblem))
+		return fmt.Sprint(state, p.Side, p.Effect(), p.Cause, p.Advice, SummarizeSending(servers).Text)
+	}
+	wantEqual(t, "archive", describe(restartedWithArchiveDown), describe(withArchiveDown))
+	wantEqual(t, "token", describe(restartedWithoutToken), describe(withoutToken))
+}
+
+func TestAssess_AdvisesMoreJobsOnlyIfTheQueueDoesNotShrink(t *testing.T) {
+	for want, change := range map[string]func(*site){
+		"ask its operator": withArchiveDown,
+		AdviceNone:         func(*site) {},
+		"ConcurrentJobs":   func(s *site) { s.unsent.IsNotShrinking = true },
+	} {
+		queue := newSite(listed(12, 17), change).assess().Servers[0].Forward
+		if queue.Problem != "forwarding is overdue by 17 min" || !strings.Contains(queue.Advice, want) || strings.Contains(queue.Advice, "ConcurrentJobs") != (want == "ConcurrentJobs") {
+			t.Errorf("want %q, got %+v", want, queue)
+		}
+	}
+}
+
+func TestAssess_CountsForEachServerAndJoinsOnlyEqualProblems(t *testing.T) {
+	waiting := resend.ServerSummary{IsAutomatic: true, Waiting: studiesSince(1, 0)}
+	backlog := &fakeBacklog{summary: resend.Summary{Servers: map[string]resend.ServerSummary{"a": waiting, "b": waiting, "removed": {Held: studiesSince(1, 0)}}}}
+	var got []string
+	for _, n := range Assess(backlog, func() (servers []ServerStatus) {
+		for _, name := range []string{"a", "b", "c", "d"} {
+			servers = append(servers, ServerStatus{Name: name, Problem: &ServerProblem{Cause: "100% down"}})
+		}
+		return servers
+	}).Notices {
+		text, _, _ := strings.Cut(n.Text, ", and")
+		got = append(got, fmt.Sprint(len(n.Reasons), " ", text))
+	}
+	wantEqual(t, "notices", strings.Join(got, "|"), "1 Cannot send to a. 100% down. 1 study (3 images) is waiting|1 Cannot send to b. 100% down. 1 study (3 images) is waiting|"+
+		"2 Cannot send to c, d. 100% down.|1 1 study (3 images) for removed is held")
+}
+
+func TestBacklog_DoesNotBlameTheDICOMwebPluginForAGap(t *testing.T) {
+	debian13 := &fakeBacklog{capabilities: resend.Capabilities{Known: true, TracksFailedJobs: true}}
+	summary := resend.Summary{Gaps: 1, Total: resend.ServerSummary{Lost: resend.Counts{Studies: 1, UnknownStudies: 1}}}
+	if status := StatusOfBacklog(debian13, summary); len(status.Limitations) > 0 || !status.NeedsAttention {
+		t.Errorf("%+v", status)
+	}
+}
