@@ -102,7 +102,7 @@ func testAcknowledgeLoss(l resendLab) {
 		}
 		return nil
 	})
-	const reason = "server pacs: 1 unsent study is lost"
+	const reason = "server pacs: 1 study (1 image) for pacs is lost"
 	l.expectGet(adminRoot+"status?quiet", 200, `"reasons":["`+reason)
 	l.expectGet(adminRoot+"metrics", 200, `orthanc_oauth_unsent_studies{server="pacs",state="lost"} 1`)
 	l.actOnUnsent("drop", admin.UnsentSelection{Server: plainServer}, 0)

@@ -74,7 +74,7 @@ func describeServer(f serverFacts) (notices []Notice) {
 			n.Text = n.textFor(f.name())
 		}
 		if n.Degrades && len(n.Reasons) == 0 {
-			n.Reasons = []string{n.String()}
+			n.Reasons = []string{"server " + cmp.Or(f.server.Name, resend.Unknown) + ": " + n.String()}
 		}
 		notices = append(notices, *n)
 	}
