@@ -49,7 +49,6 @@ func (t Target) CheckConnection(ctx context.Context) Connection {
 	}
 	u := &url.URL{Scheme: req.URL.Scheme, Host: req.URL.Host, Path: "/"}
 	req.URL = u
-	req.Header.Set("User-Agent", netutil.UserAgent) // A firewall may drop the requests of other agents.
 	through := ""
 	if proxy, _ := t.Transport.Proxy(req); proxy != nil {
 		through = " through the proxy " + proxy.Host

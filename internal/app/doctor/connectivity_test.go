@@ -66,17 +66,3 @@ func TestExplainFailure_AsksForAClientCertificate(t *testing.T) {
 		t.Errorf("%v: got %+v", err, got)
 	}
 }
-
-func TestCheckConnection_PassesAFirewallThatDropsOtherUserAgents(t *testing.T) {
-	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		if r.UserAgent() != netutil.UserAgent {
-			panic(http.ErrAbortHandler)
-		}
-	}))
-	t.Cleanup(server.Close)
-	transport := &http.Transport{Proxy: http.ProxyURL(nil)}
-	got := Target{Role: "archive", URL: server.URL, Transport: transport, URLSetting: "Url"}.CheckConnection(t.Context()).Findings
-	if got[0].State != StateOK {
-		t.Errorf("got %+v", got)
-	}
-}
