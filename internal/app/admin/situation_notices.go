@@ -288,8 +288,9 @@ func (f serverFacts) describeQueue() *Notice {
 			n.Advice += "; the status is degraded only until the overdue studies have arrived"
 		}
 	}
-	if u.Waiting.Studies > 0 && u.Unlisted.Studies > 0 && !isOnlyNew {
-		n.Text += " The list of unsent studies omits the " + Count(u.Unlisted.Studies, "study", "studies") + " that became due while uploads worked."
+	if left.studies > u.Unlisted.Studies && u.Unlisted.Studies > 0 {
+		n.Text += fmt.Sprintf(" Only %d of them can be seen in the list of unsent studies; orthanc-oauth verify %s also names the other %d.",
+			left.studies-u.Unlisted.Studies, f.argument(), u.Unlisted.Studies)
 	}
 	return n
 }

@@ -157,7 +157,7 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 		"an import":           {changes{unlisted(12, 2)}, "info catching_up: " + catchingUp},
 		"a backlog that is partly listed": {
 			changes{listed(10, 5), unlisted(2, 1)},
-			"info catching_up: " + strings.Replace(catchingUp, "now;", "now. The list of unsent studies omits the 2 studies that became due while uploads worked;", 1) + " [list]",
+			"info catching_up: " + strings.Replace(catchingUp, "now;", "now. Only 10 of them can be seen in the list of unsent studies; orthanc-oauth verify archive also names the other 2;", 1) + " [list]",
 		},
 		"the backlog does not shrink": {
 			changes{listed(12, 17), notShrinking},
