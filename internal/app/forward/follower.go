@@ -59,6 +59,7 @@ func (f *follower) position() position {
 		KnownEnd:     f.log.knownEnd.seq,
 		KnownEndDate: f.log.knownEnd.date,
 		IsHandedOver: f.isHandedOver,
+		Start:        f.marks.start,
 		Renumbering:  f.marks.renumbering.Load(),
 	}
 	if f.isClosed() {

@@ -79,7 +79,7 @@ func (set *followerSet) configure(servers []resend.Server, since time.Time) erro
 		return err
 	}
 	ends := set.retire(followers, servers, boundary, stored)
-	added := set.addMissing(followers, servers, boundary, stored)
+	added := set.addMissing(followers, servers, renumbering{After: boundary, At: since}, stored)
 	if err := stored.write(set.client, before); err != nil {
 		return err
 	}
@@ -121,14 +121,14 @@ func (set *followerSet) retire(followers []*follower, servers []resend.Server, b
 }
 
 // addMissing returns followers for the servers that have none, and adds their positions.
-func (set *followerSet) addMissing(followers []*follower, servers []resend.Server, boundary int64, stored positions) (added []*follower) {
+func (set *followerSet) addMissing(followers []*follower, servers []resend.Server, start renumbering, stored positions) (added []*follower) {
 	for _, server := range servers {
 		if slices.ContainsFunc(followers, func(f *follower) bool { return !f.isClosed() && f.marks.hash == server.Hash() }) {
 			continue
 		}
 		p, found := stored[server.Hash()] // An Orthanc with the same identifier may have been reloaded first.
 		if !found {
-			p = position{Server: server.Name, URL: server.URL, Seq: boundary, KnownEnd: boundary}
+			p = position{Server: server.Name, URL: server.URL, Seq: start.After, KnownEnd: start.After, Start: &start}
 			stored[p.key()] = p
 		}
 		added = append(added, set.newFollower(p))

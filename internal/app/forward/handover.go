@@ -26,7 +26,13 @@ func newHandovers(client orthanc.Client) orthanc.Offers[[]position] {
 // positions, because it may return. The marks then tell it what the others have sent.
 func (set *followerSet) offerQueues() error {
 	var ranges []position
+	var newest *study
 	for _, f := range set.all {
+		for _, s := range f.queue.studies {
+			if newest == nil || compareAge(s, newest) > 0 {
+				newest = s
+			}
+		}
 		p := f.position()
 		if p.End == nil {
 			p.End = new(p.KnownEnd)
@@ -42,7 +48,16 @@ func (set *followerSet) offerQueues() error {
 	if !set.cfg.Engine.Capabilities().Labels {
 		return errors.New("cannot give the other Orthancs the queue, because the database has no labels")
 	}
-	if _, err := newHandovers(set.client).Publish(set.process, ranges); err != nil && !errors.Is(err, orthanc.ErrNoCarrier) {
+	// The offer is lost with its carrier. A site that purges old or sent studies is least likely to delete
+	// the newest one that is queued.
+	offers, err := newHandovers(set.client), orthanc.ErrNotFound
+	if newest != nil {
+		err = offers.PublishOn(newest.id, set.process, ranges)
+	}
+	if errors.Is(err, orthanc.ErrNotFound) {
+		_, err = offers.Publish(set.process, ranges)
+	}
+	if err != nil && !errors.Is(err, orthanc.ErrNoCarrier) {
 		return fmt.Errorf("cannot give the other Orthancs the queue: %w", err)
 	}
 	return nil

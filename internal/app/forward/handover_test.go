@@ -57,6 +57,20 @@ func TestHandover_SurvivesARestartAndASecondReplacement(t *testing.T) {
 	})
 }
 
+func TestHandover_SurvivesAPurgeOfOldStudies(t *testing.T) {
+	inSite(t, true, func(s *site) {
+		old := s.start("old", pacs)
+		s.store("sent.1")
+		s.wantEvents(quietTime, "sent pacs sent.1")
+		s.store("queued.1")
+		old.stop()
+		s.locked(func() { s.db.delete("sent.1") })
+		s.wait(2 * time.Second)
+		s.start("new", pacs)
+		s.wantEvents(time.Minute, "sent pacs queued.1")
+	})
+}
+
 func TestHandover_SendsNothingFromATimeWithoutForward(t *testing.T) {
 	inSite(t, true, func(s *site) {
 		old := s.start("old", pacs)

@@ -23,7 +23,8 @@ type mark struct {
 type markStore struct {
 	metadata orthanc.StudyMetadata[mark] // Its keys are the hashes of the destinations.
 	hash     string
-	process  string // It identifies this run of the plugin in leases.
+	process  string       // It identifies this run of the plugin in leases.
+	start    *renumbering // See position.Start. It is nil for a position of version 1.3.0.
 	// renumbering points to nil unless the database has used Seqs again.
 	renumbering *atomic.Pointer[renumbering]
 }
@@ -33,6 +34,7 @@ func newMarkStore(client orthanc.Client, process string, p position) markStore {
 		metadata:    orthanc.StudyMetadata[mark]{Client: client, ID: marksMetadata},
 		hash:        p.server().Hash(),
 		process:     process,
+		start:       p.Start,
 		renumbering: new(atomic.Pointer[renumbering]),
 	}
 	store.renumbering.Store(p.Renumbering)
@@ -43,6 +45,10 @@ func newMarkStore(client orthanc.Client, process string, p position) markStore {
 func (m markStore) validPart(own mark) mark {
 	if r := m.renumbering.Load(); r != nil && own.WrittenAt.Before(r.At) {
 		own.Changes = own.Changes.upTo(r.After)
+	}
+	// A mark without a time may just have been written by an Orthanc that runs version 1.3.0.
+	if m.start != nil && !own.WrittenAt.IsZero() && own.WrittenAt.Before(m.start.At) {
+		own.Changes = own.Changes.upTo(m.start.After)
 	}
 	return own
 }

@@ -30,6 +30,9 @@ type position struct {
 	End *int64 `json:"end,omitempty"`
 	// IsHandedOver is true for the range of an Orthanc that has stopped.
 	IsHandedOver bool `json:"handed_over,omitempty"`
+	// Start is where and when the following began. Any earlier mark that covers later Seqs is from a
+	// numbering that this follower has never seen.
+	Start *renumbering `json:"start,omitempty"`
 	// Renumbering is the latest one.
 	Renumbering *renumbering `json:"renumbering,omitempty"`
 }

@@ -81,6 +81,22 @@ func TestRenumbering_OldMarksHideNoNewChange(t *testing.T) {
 	})
 }
 
+func TestRenumbering_OldMarksHideNothingFromANewPosition(t *testing.T) {
+	inSite(t, true, func(s *site) {
+		old := s.start("old", pacs)
+		s.store(numbered("a.%d", 20)...)
+		s.wantEvents(time.Minute, numbered("sent pacs a.%d", 20)...)
+		old.stop()
+		s.locked(func() { s.db.changes = nil })
+		s.renumber()
+		s.store("before.1")
+		s.wait(2 * time.Second)
+		s.start("new", pacs)
+		s.store("a.late")
+		s.wantEvents(time.Minute, "sent pacs a.late")
+	})
+}
+
 func TestRenumbering_IsNotSuspectedAfterADeletion(t *testing.T) {
 	for name, commitsOutOfOrder := range map[string]bool{"in order": false, "out of order": true} {
 		t.Run(name, func(t *testing.T) {

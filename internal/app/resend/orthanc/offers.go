@@ -13,7 +13,7 @@ const CarriersURI = "/studies?since=0&limit=100"
 var ErrNoCarrier = errors.New("it is passed on as metadata of a study, but Orthanc contains no study")
 
 // Offers passes values from an Orthanc that stops to the others on its database, which cannot read its
-// global properties. An offer is stored in the metadata of an arbitrary study, the carrier, and a label
+// global properties. An offer is stored in the metadata of a study, the carrier, and a label
 // on that study announces it. The first Orthanc that sees the label copies the offer and removes it.
 type Offers[T any] struct {
 	Metadata StudyMetadata[T] // Its keys are the labels.
@@ -21,7 +21,7 @@ type Offers[T any] struct {
 	LabelPrefix string
 }
 
-// Publish stores an offer, and returns its carrier.
+// Publish stores an offer on an arbitrary study, and returns that carrier.
 func (o Offers[T]) Publish(process string, offer T) (carrier string, err error) {
 	var studies []string
 	if err := o.Metadata.Client.Get(CarriersURI, &studies); err != nil {
@@ -31,15 +31,20 @@ func (o Offers[T]) Publish(process string, offer T) (carrier string, err error) 
 		return "", ErrNoCarrier
 	}
 	carrier = studies[len(studies)-1]
+	return carrier, o.PublishOn(carrier, process, offer)
+}
+
+// PublishOn stores an offer on a study. The error wraps ErrNotFound if that study has been deleted.
+func (o Offers[T]) PublishOn(carrier, process string, offer T) error {
 	label := o.LabelPrefix + process
-	err = o.Metadata.Update(carrier, func(all map[string]T) bool {
+	err := o.Metadata.Update(carrier, func(all map[string]T) bool {
 		all[label] = offer
 		return true
 	})
 	if err != nil {
-		return "", err
+		return err
 	}
-	return carrier, o.Metadata.Client.Call(http.MethodPut, "/studies/"+carrier+"/labels/"+label, nil, nil)
+	return o.Metadata.Client.Call(http.MethodPut, "/studies/"+carrier+"/labels/"+label, nil, nil)
 }
 
 // Take passes the offers that some of the labels announce to store, and removes each one that has been
