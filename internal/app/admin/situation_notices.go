@@ -260,6 +260,10 @@ func (f serverFacts) describeQueue() *Notice {
 		n.Text = fmt.Sprintf("An upload to %s has had no response for %s. %s waiting", f.name(), f.since(u.SilentSince), Capitalize(left.are()))
 		n.Advice = "if this happens again, ask the archive's operator, and raise Orthanc's ConcurrentJobs so that other studies can pass"
 		f.addWhoResends(n, " when that upload ends or times out")
+	case u.PausedJobs > 0:
+		n.Kind = NoticeWaiting
+		n.Text = fmt.Sprintf("%s waiting for %s. %s paused in Orthanc.", Capitalize(left.are()), f.name(), Count(u.PausedJobs, "of the plugin's jobs is", "of the plugin's jobs are"))
+		n.Advice = "resume or cancel it on the Jobs page of Orthanc Explorer"
 	case isUnrequested || f.isResendBroken:
 		n.Kind = NoticeWaiting
 		n.Text = Capitalize(left.are()) + " waiting for " + f.name()

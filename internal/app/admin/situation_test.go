@@ -155,9 +155,13 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 		},
 		"the backlog shrinks": {changes{listed(12, 17)}, "info catching_up!: " + catchingUp + "; the status is degraded only until the overdue studies have arrived [list]"},
 		"an import":           {changes{unlisted(12, 2)}, "info catching_up: " + catchingUp},
+		"a paused job": {
+			changes{unlisted(12, 2), func(s *site) { s.unsent.PausedJobs = 1 }},
+			"warning waiting: 12 studies (36 images) are waiting for pacs. 1 of the plugin's jobs is paused in Orthanc; resume or cancel it on the Jobs page of Orthanc Explorer",
+		},
 		"a backlog that is partly listed": {
 			changes{listed(10, 5), unlisted(2, 1)},
-			"info catching_up: " + strings.Replace(catchingUp, "now;", "now. Only 10 of them can be seen in the list of unsent studies; orthanc-oauth verify archive also names the other 2;", 1) + " [list]",
+			"info catching_up: " + strings.Replace(catchingUp, "now;", "now. Only 10 of them can be seen in the list of unsent studies; orthanc-oauth verify pacs also names the other 2;", 1) + " [list]",
 		},
 		"the backlog does not shrink": {
 			changes{listed(12, 17), notShrinking},

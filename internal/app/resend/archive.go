@@ -2,6 +2,7 @@ package resend
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"orthanc-oauth/internal/app/resend/schedule"
@@ -21,9 +22,9 @@ type archiveState struct {
 	ownHeadersAt time.Time // A job last sent its own HttpHeaders at about this time. The journal keeps it.
 	untracked    int       // The number of failed jobs since the start whose instances are unknown.
 
-	// openUploads holds upload.Request.ActiveAt of each upload that is under way, by its request id.
+	// openUploads says when each upload that is under way last made progress, by its request id.
 	openUploads map[string]func() time.Time
-	activeAt    time.Time // An upload last began or ended then.
+	endedAt     time.Time // An upload last ended then.
 }
 
 // outage describes failures that would have hit any study. It is stored, so that the status is the same
@@ -46,12 +47,17 @@ func (s *state) archiveLocked(hash string) *archiveState {
 }
 
 func (a *archiveState) beginUpload(request upload.Request) {
-	a.activeAt = time.Now()
-	a.openUploads[request.RequestID] = request.ActiveAt
+	beganAt, activeAt := time.Now(), request.ActiveAt
+	a.openUploads[request.RequestID] = func() time.Time {
+		if activeAt == nil {
+			return beganAt
+		}
+		return later(beganAt, activeAt())
+	}
 }
 
 func (a *archiveState) endUpload(requestID string) {
-	a.activeAt = time.Now()
+	a.endedAt = time.Now()
 	delete(a.openUploads, requestID)
 }
 
@@ -120,16 +126,20 @@ func (a *archiveState) isStuck(g *group) bool {
 	return g.Attempts > 0 && a.storedAt.After(g.Since) && g.AttemptedAt.After(a.workingAt)
 }
 
-// silentSince returns since when all uploads to the archive have waited without a sign of life. It is zero
-// if there are none.
-func (a *archiveState) silentSince() (since time.Time) {
+// stallAfter is the time without progress after which an upload counts as waiting for the archive.
+const stallAfter = 5 * time.Second
+
+// silentSince returns since when an upload has waited for the archive, and no other has ended. It is zero
+// if there is none, or if any upload is making progress.
+func (a *archiveState) silentSince() time.Time {
+	var times []time.Time
 	for _, activeAt := range a.openUploads {
-		since = later(since, a.activeAt)
-		if activeAt != nil {
-			since = later(since, activeAt())
-		}
+		times = append(times, activeAt())
 	}
-	return since
+	if len(times) == 0 || time.Since(slices.MaxFunc(times, time.Time.Compare)) < stallAfter {
+		return time.Time{}
+	}
+	return later(slices.MinFunc(times, time.Time.Compare), a.endedAt)
 }
 
 // ownHeadersMemory is how long other jobs are suspected of having their own HttpHeaders too.

@@ -72,7 +72,7 @@ func New(cfg Config) *Engine {
 	e.restorer = newRestorer(s, e.jobs, e.legacy)
 	e.labels = newLabelSync(s, e.jobs, metadata, e.handover)
 	e.orders = newOrderQueue()
-	e.awaited = &queueWait{state: s, orders: e.orders, labels: e.labels, requests: map[string]*queueRequest{}}
+	e.awaited = &queueWait{state: s, orders: e.orders, jobs: e.jobs, labels: e.labels, requests: map[string]*queueRequest{}}
 	e.sender = newSender(s, e.jobs, e.tracker, e.labels, metadata, e.orders, e.awaited)
 	e.settler = &settler{state: s, jobs: e.jobs, uploads: e.uploads, labels: e.labels, sender: e.sender, orders: e.orders}
 	e.runner = &orderRunner{state: s, orders: e.orders, jobs: e.jobs, settler: e.settler}

@@ -257,6 +257,37 @@ func TestResend_WaitsForTheQueue(t *testing.T) {
 	}
 }
 
+func TestResend_DoesNotWaitForAPausedJob(t *testing.T) {
+	withForwarder(t, orthancOptions{}, func(m *member) {
+		release := m.hang("")
+		m.receive("a.1")
+		m.wait(dueTime)
+		j := m.runningJob()
+		m.locked(func() { j.paused = true })
+		release()
+		m.wait(2 * time.Second)
+		if p := m.resendAndWait(); p.Failed != 1 || m.engine.Summary().Servers["pacs"].PausedJobs != 1 {
+			m.Errorf("the progress is %+v, and the summary %+v", p, m.engine.Summary().Servers["pacs"])
+		}
+	})
+}
+
+func TestTimeout_AHangingFirstUploadDelaysNoOtherWithFourWorkers(t *testing.T) {
+	withForwarder(t, orthancOptions{workers: 4}, func(m *member) {
+		m.failByName()
+		m.receive("hang-1.1")
+		m.wait(dueTime)
+		m.receive("good.1")
+		m.wantArrivals(dueTime, "good.1")
+		m.receive("hang-2.1")
+		m.wait(dueTime)
+		m.receive("waits.1")
+		if m.wait(50 * time.Second); m.engine.Summary().Servers["pacs"].SilentSince.IsZero() {
+			m.Error("a later upload that hangs too hides the first one")
+		}
+	})
+}
+
 func TestResend_KeepsForwardingsLimitUnlessAStudyIsNamed(t *testing.T) {
 	withForwarder(t, orthancOptions{workers: 4}, func(m *member) {
 		m.receiveInOutage(30)

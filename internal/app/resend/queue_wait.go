@@ -16,6 +16,7 @@ const queueReadTimeout = time.Minute
 type queueWait struct {
 	*state
 	orders *orderQueue
+	jobs   *jobTable
 	labels *labelSync
 
 	requests map[string]*queueRequest // by the hash of the destination
@@ -141,6 +142,9 @@ func (w *queueWait) reviewRequestLocked(hash string, isRegistered bool) {
 	request, now := w.requests[hash], time.Now()
 	if !request.isComplete {
 		w.collectLocked(hash, request)
+	}
+	for _, study := range w.jobs.pausedStudiesLocked(hash) { // Nothing says that it will ever be resumed.
+		w.failLocked(studyKey{hash, study})
 	}
 	isOrdered := map[string]bool{}
 	for o := range w.orders.undelivered(hash) {

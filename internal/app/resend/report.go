@@ -86,8 +86,10 @@ type ServerSummary struct {
 	IsListFull bool
 	// Outage is nil unless the latest uploads have failed in a way that would have hit any study.
 	Outage *Outage
-	// SilentSince is zero unless all open uploads have had no response for a minute, and studies wait for them.
+	// SilentSince is zero unless an upload has had no response for a minute, no other makes progress, and studies wait.
 	SilentSince time.Time
+	// PausedJobs counts the engine's own jobs that a user has paused.
+	PausedJobs int
 	// IsNotShrinking is true if the queue of Forward is as long as five minutes ago, although uploads work.
 	IsNotShrinking bool
 }
@@ -286,6 +288,7 @@ func (e *Engine) summarizeArchiveLocked(hash string) ServerSummary {
 		}
 	}
 	server.Unlisted.Studies = len(studies)
+	server.PausedJobs = len(e.jobs.pausedStudiesLocked(hash))
 	server.IsListFull = archive.schedule.IsDown() && e.isListFullLocked(hash) && len(e.orders.waiting[hash]) > 0
 	if since := archive.silentSince(); !since.IsZero() && time.Since(since) >= schedule.SlowJobAge && e.dispatcher.hasWaitingStudyLocked(hash) {
 		server.SilentSince = since

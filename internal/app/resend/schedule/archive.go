@@ -150,7 +150,7 @@ func (a *Archive) NextAttemptAt(s Study) time.Time {
 func (a *Archive) HasRoom(now time.Time, load Load) bool {
 	isSlow := func(startedAt time.Time) bool { return now.Sub(startedAt) > SlowJobAge }
 	limit := 1
-	if a.confirmedAt.After(a.failedAt) {
+	if a.failedAt.IsZero() || a.confirmedAt.After(a.failedAt) {
 		limit = load.Limit
 	} else if slices.ContainsFunc(load.OpenSince, isSlow) {
 		limit = min(load.Limit, 2)
