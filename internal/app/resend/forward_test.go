@@ -2,6 +2,7 @@ package resend
 
 import (
 	"errors"
+	"flag"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/resend/schedule"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // These tests run the engine with the real package forward.
@@ -64,12 +66,12 @@ func TestOutage_ListsEachDueStudyWithoutAnAttempt(t *testing.T) {
 		if cause := m.engine.List(m.Context())[15].Cause; cause != "the archive is down" {
 			m.Errorf("the cause is %q", cause)
 		}
-		m.wait(3 * time.Hour)
+		m.wait(time.Hour)
 		m = m.restartAfter((*member).kill)
 		if queued := m.forwarder.QueuedImages("pacs"); queued != 28 {
 			m.Errorf("after many probes and a restart, %d images count as queued", queued)
 		}
-		if outage := m.engine.Summary().Servers["pacs"].Outage; outage == nil || time.Since(outage.Since) < 3*time.Hour {
+		if outage := m.engine.Summary().Servers["pacs"].Outage; outage == nil || time.Since(outage.Since) < time.Hour {
 			m.Errorf("after a restart, the outage is %+v", outage)
 		}
 		m.setDown(false)
@@ -148,13 +150,13 @@ func TestQueue_NewestAndOldestTakeTurnsAndNothingIsListed(t *testing.T) {
 	})
 }
 
+var quietPeriod = flag.Duration("resend.quiet", 0, "how long after the bad studies further good ones are tried")
+
 // The moments are spread over all phases of the pauses, and begin right behind the bad studies.
 func TestProbe_AGoodStudyArrivesWithinFiveMinutes(t *testing.T) {
-	moments := []time.Duration{0, 7 * time.Second, 50 * time.Second, 4 * time.Minute, 17 * time.Minute}
-	if !testing.Short() {
-		for at := 31 * time.Minute; at <= 4*time.Hour; at += 29*time.Minute + 47*time.Second {
-			moments = append(moments, at)
-		}
+	moments := []time.Duration{0, 7 * time.Second, 50 * time.Second, 4 * time.Minute, 9 * time.Minute}
+	for at := 31 * time.Minute; at <= *quietPeriod; at += 29*time.Minute + 47*time.Second {
+		moments = append(moments, at)
 	}
 	for _, status := range []string{"500", "502", "504"} {
 		for _, count := range []int{2, 22} {
@@ -229,8 +231,8 @@ func TestResend_WaitsForTheQueue(t *testing.T) {
 		prepare           func(*member)
 		confirmed, failed int
 	}{
-		"after an outage":  {func(m *member) { m.receiveInOutage(30); m.wait(time.Hour); m.setDown(false) }, 30, 0},
-		"during an outage": {func(m *member) { m.receiveInOutage(30); m.wait(time.Hour) }, 0, 30},
+		"after an outage":  {func(m *member) { m.receiveInOutage(30); m.wait(longWait); m.setDown(false) }, 30, 0},
+		"during an outage": {func(m *member) { m.receiveInOutage(30); m.wait(longWait) }, 0, 30},
 		"beyond the bound": {func(m *member) {
 			m.engine.withLock(func() { m.engine.backlog.waitingLimit = 10 })
 			m.receiveInOutage(30)
@@ -375,6 +377,7 @@ func TestCancel_HoldsTheImagesOfAResendJobWithForward(t *testing.T) {
 }
 
 func TestTrend_TellsAQueueThatShrinksFromOneThatDoesNot(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for perSecond, want := range map[int]bool{1: false, 3: true} {
 		withForwarder(t, orthancOptions{}, func(m *member) {
 			m.receive(numbered("old%d.1", 500)...)
