@@ -308,7 +308,10 @@ func (c *Cluster) applyPingResponse(id, text string, named []string) {
 	}
 	for _, text := range named[:min(len(named), maxNamed)] {
 		id, at, _ := strings.Cut(text, " ")
-		if addr, err := netip.ParseAddrPort(at); err == nil && validID(id) && !c.isMember(id) {
+		// The snapshot lags behind the table. Two members that are only in the table, and that name each
+		// other, would otherwise be pinged in turn without a pause until the next snapshot.
+		isKnown := c.isMember(id) || c.table.isGossiped(id)
+		if addr, err := netip.ParseAddrPort(at); err == nil && validID(id) && !isKnown {
 			c.pingWhileGossipDisagrees(Member{ID: id, Addr: addr}, nil, 0)
 		}
 	}

@@ -3,6 +3,7 @@ package cluster
 import (
 	"fmt"
 	"net/netip"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -101,6 +102,29 @@ func TestRoguePeer_CannotOverrideAMembersOwnState(t *testing.T) {
 }
 
 // The rogue peer gossips that the new nodes have left before any member has heard of them.
+// Two newcomers that a rogue peer contests name each other in their responses to pings.
+func TestPing_SkipsANamedMemberThatTheNextSnapshotIncludes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fleet := newTestFleet(t)
+		nodes := fleet.startNodes(2)
+		defer fleet.closeAll()
+		waitfor.Success(t, 5*time.Second, func() error { return checkMemberCount(2, nodes...) })
+		c, responder := nodes[0], nodes[1].Self()
+		for letter, isGossiped := range map[string]bool{"a": false, "b": true} {
+			named := Member{ID: strings.Repeat(letter, len(responder.ID)), Addr: netip.MustParseAddrPort("10.0.9.9:7946")}
+			if isGossiped {
+				c.table.mu.Lock()
+				c.table.gossiped[named.ID] = &named
+				c.table.mu.Unlock()
+			}
+			c.applyPingResponse(responder.ID, responder.encodeHeader(), []string{named.ID + " " + named.Addr.String()})
+			if isPinged := c.table.isVerifying(named.ID); isPinged == isGossiped {
+				t.Errorf("announced by gossip: %v; pinged: %v", isGossiped, isPinged)
+			}
+		}
+	})
+}
+
 func TestRoguePeer_CannotKeepNewcomersOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fleet := newTestFleet(t)
