@@ -301,8 +301,10 @@ func TestResend_KeepsForwardingsLimitUnlessAStudyIsNamed(t *testing.T) {
 		if m.wait(10 * time.Second); m.orthanc.submitted-before > 2 || m.orthanc.running != 2 {
 			m.Errorf("%d further jobs, of which %d are running", m.orthanc.submitted-before, m.orthanc.running)
 		}
+		// The studies are equally old, so any of them may have been sent by now.
+		idle := slices.DeleteFunc(m.engine.List(m.Context()), func(entry Entry) bool { return entry.Sending })
 		before = m.uploadCount()
-		m.resend(Selection{Study: "s15"}, 1)
+		m.resend(Selection{Study: idle[len(idle)/2].Study}, 1)
 		if m.wait(time.Second); m.uploadCount() != before+1 {
 			m.Error("the named study waits for the others")
 		}
