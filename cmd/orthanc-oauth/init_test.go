@@ -292,6 +292,20 @@ func TestInit_ReportsWhichSideFailedAndWhatToDo(t *testing.T) {
 	}
 }
 
+func TestInit_ReportsTheArchivesStatusInOneSentence(t *testing.T) {
+	t.Parallel()
+	for status, want := range map[int]string{
+		http.StatusBadGateway:       "error: the archive returned 502 (Bad Gateway)",
+		http.StatusMethodNotAllowed: "error: the archive returned 405 (Method Not Allowed)",
+	} {
+		n := newInitEnv(t)
+		archive := n.startServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))
+		if got := n.runInit(initSecret, n.genericArgs("--url", archive)...); got.code != exitFailed || !strings.Contains(got.errOut, want) {
+			t.Errorf("code %d, no %q in\n%s", got.code, want, got.errOut)
+		}
+	}
+}
+
 // An error names the flag at fault, and init leaves no files behind.
 func TestInit_NamesTheFlagThatIsWrong(t *testing.T) {
 	t.Parallel()

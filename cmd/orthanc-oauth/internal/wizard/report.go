@@ -148,7 +148,7 @@ func (r *Report) testArchive(ctx context.Context, conf *config.Config) error {
 			r.Test, r.OK = &result, true
 		default:
 			r.Test, r.Failure = &result, &TestFailure{Stage: "archive", Code: a.ErrorCode, Reason: a.Message, RemoteError: a.RemoteError, Advice: a.Troubleshooting}
-			if a.ErrorCode == "" {
+			if a.Failure == nil { // The message is then only a note, which has no subject.
 				r.Failure.Reason = "the archive " + a.Message
 			}
 		}
