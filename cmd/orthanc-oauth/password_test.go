@@ -31,10 +31,11 @@ func runAtTerminal(t *testing.T, cmd *exec.Cmd, turns ...dialogTurn) (stdout, sc
 		_, _ = io.Copy(&output, ours) // ends with an error when the terminal is closed
 	}()
 	read := 0
+	joinLines := strings.NewReplacer("\r", "", "\n", "").Replace // A Windows console breaks long lines anywhere.
 	for _, turn := range turns {
 		eventually(t, func() error {
 			prompt := strings.TrimSpace(turn.prompt) // a Windows console moves the cursor instead of printing a final space
-			at := strings.Index(output.String()[read:], prompt)
+			at := strings.Index(joinLines(output.String())[read:], prompt)
 			if at < 0 {
 				return fmt.Errorf("not asked for %q: %q", turn.prompt, output.String())
 			}
