@@ -132,12 +132,15 @@ func TestSetting_ContinuesWhenTheDatabaseNumbersItsChangesAgain(t *testing.T) {
 	m.start()
 	m.forwardStudy(archive, 1, 2)
 	for round, restarts := range []bool{false, true} {
+		kept, err := database.QueryNumber(t.Context(), "SELECT max(seq) FROM changes")
+		must(t, err)
 		m.deleteStudy(m.forwardStudy(archive, 10+round, 40))
 		if restarts {
 			m.terminate()
 		}
 		time.Sleep(2 * time.Second) // No database restarts faster.
-		_, err := database.QueryNumber(t.Context(), "SELECT setval('changes_seq_seq', (SELECT max(seq) FROM changes))")
+		// A late change of the previous study would keep the Seqs of the deleted one from being used again.
+		_, err = database.QueryNumber(t.Context(), fmt.Sprintf("WITH late AS (DELETE FROM changes WHERE seq > %[1]v) SELECT setval('changes_seq_seq', %[1]v)", kept))
 		must(t, err)
 		if restarts {
 			m.start()
