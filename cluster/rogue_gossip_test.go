@@ -101,8 +101,7 @@ func TestRoguePeer_CannotOverrideAMembersOwnState(t *testing.T) {
 	}
 }
 
-// The rogue peer gossips that the new nodes have left before any member has heard of them.
-// Two newcomers that a rogue peer contests name each other in their responses to pings.
+// If gossip wrongly reports two new members as down, each lists the other in its responses to pings.
 func TestPing_SkipsANamedMemberThatTheNextSnapshotIncludes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fleet := newTestFleet(t)
@@ -125,6 +124,7 @@ func TestPing_SkipsANamedMemberThatTheNextSnapshotIncludes(t *testing.T) {
 	})
 }
 
+// The rogue peer gossips that the new nodes have left before any member has heard of them.
 func TestRoguePeer_CannotKeepNewcomersOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fleet := newTestFleet(t)

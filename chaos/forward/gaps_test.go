@@ -132,7 +132,7 @@ func TestSetting_ContinuesWhenTheDatabaseNumbersItsChangesAgain(t *testing.T) {
 	m.start()
 	m.forwardStudy(archive, 1, 2)
 	for round, restarts := range []bool{false, true} {
-		kept, err := database.QueryNumber(t.Context(), "SELECT max(seq) FROM changes")
+		lastKeptSeq, err := database.QueryNumber(t.Context(), "SELECT max(seq) FROM changes")
 		must(t, err)
 		m.deleteStudy(m.forwardStudy(archive, 10+round, 40))
 		if restarts {
@@ -140,7 +140,7 @@ func TestSetting_ContinuesWhenTheDatabaseNumbersItsChangesAgain(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second) // No database restarts faster.
 		// A late change of the previous study would keep the Seqs of the deleted one from being used again.
-		_, err = database.QueryNumber(t.Context(), fmt.Sprintf("WITH late AS (DELETE FROM changes WHERE seq > %[1]v) SELECT setval('changes_seq_seq', %[1]v)", kept))
+		_, err = database.QueryNumber(t.Context(), fmt.Sprintf("WITH late AS (DELETE FROM changes WHERE seq > %[1]v) SELECT setval('changes_seq_seq', %[1]v)", lastKeptSeq))
 		must(t, err)
 		if restarts {
 			m.start()
