@@ -20,8 +20,8 @@ func TestCapabilities_FollowTheVersionOfTheDICOMwebPlugin(t *testing.T) {
 			if isLimited != old || m.lastPolicy().WillBeResent == old || (summary.Total.Untracked == 1) != old || (summary.Unsent == 0) != old {
 				m.Errorf("%s: %v, %+v, %+v", version, err, m.lastPolicy(), summary)
 			}
-			if len(m.failures) != 1 || len(m.failures[0].Requests) != 1 {
-				m.Errorf("%s: %+v", version, m.failures)
+			if failures := m.reportedFailures(); len(failures) != 1 || len(failures[0].Requests) != 1 {
+				m.Errorf("%s: %+v", version, failures)
 			}
 		})
 	}

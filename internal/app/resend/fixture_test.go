@@ -107,6 +107,12 @@ func (m *member) logged(text string) int {
 	return strings.Count(m.log.String(), text)
 }
 
+func (m *member) reportedFailures() []upload.JobFailure {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Clone(m.failures)
+}
+
 func (m *member) configure(servers ...Server) {
 	m.configureEngine(servers...)
 	if m.forwarder != nil {
@@ -173,6 +179,8 @@ func (s *site) locked(change func()) {
 	change()
 }
 
+// wait lets virtual time pass. A test must still lock the fakes to read them afterwards, because
+// the race detector does not order that read before the writes during the next wait.
 func (s *site) wait(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
@@ -268,6 +276,21 @@ func (m *member) holdEvents() (release func()) {
 			m.orthanc.holdsEvents, m.orthanc.heldEvents = false, nil
 		})
 	}
+}
+
+func (m *member) submittedJobs() (count int) {
+	m.locked(func() { count = m.orthanc.submitted })
+	return count
+}
+
+func (m *member) runningJobs() (count int) {
+	m.locked(func() { count = m.orthanc.running })
+	return count
+}
+
+func (m *member) stateOf(j *fakeJob) (state orthanc.JobState) {
+	m.locked(func() { state = j.state })
+	return state
 }
 
 // runningJob returns the only job that is running.

@@ -60,8 +60,9 @@ func TestOutage_ListsEachDueStudyWithoutAnAttempt(t *testing.T) {
 	withForwarder(t, orthancOptions{}, func(m *member) {
 		images := m.receiveInOutage(30)
 		studies, untried := m.waitingStudies()
-		if len(studies) != 30 || untried != 28 || m.uploadCount() != 2 || len(m.failures) > 2 || m.labelCount() != 30 {
-			m.Errorf("%d studies, %d untried, %d uploads, %d failures, %d labels", len(studies), untried, m.uploadCount(), len(m.failures), m.labelCount())
+		failures := len(m.reportedFailures())
+		if len(studies) != 30 || untried != 28 || m.uploadCount() != 2 || failures > 2 || m.labelCount() != 30 {
+			m.Errorf("%d studies, %d untried, %d uploads, %d failures, %d labels", len(studies), untried, m.uploadCount(), failures, m.labelCount())
 		}
 		if cause := m.engine.List(m.Context())[15].Cause; cause != "the archive is down" {
 			m.Errorf("the cause is %q", cause)
@@ -297,9 +298,10 @@ func TestResend_KeepsForwardingsLimitUnlessAStudyIsNamed(t *testing.T) {
 		m.resend(Selection{}, 30)
 		m.wait(2 * time.Second)
 		m.hang("")
-		before := m.orthanc.submitted
-		if m.wait(10 * time.Second); m.orthanc.submitted-before > 2 || m.orthanc.running != 2 {
-			m.Errorf("%d further jobs, of which %d are running", m.orthanc.submitted-before, m.orthanc.running)
+		before := m.submittedJobs()
+		m.wait(10 * time.Second)
+		if further, running := m.submittedJobs()-before, m.runningJobs(); further > 2 || running != 2 {
+			m.Errorf("%d further jobs, of which %d are running", further, running)
 		}
 		// The studies are equally old, so any of them may have been sent by now.
 		idle := slices.DeleteFunc(m.engine.List(m.Context()), func(entry Entry) bool { return entry.Sending })

@@ -54,8 +54,8 @@ func TestProof_IsNotTheSuccessOfAResubmittedJob(t *testing.T) {
 		m.resubmit(j)
 		m.wantArrivals(2*time.Second, "a.3", "b.1", "b.2", "b.3")
 		m.wantBacklog("waiting a.1 a.2")
-		if entries := m.engine.List(m.Context()); j.state != orthanc.JobSucceeded || len(entries) == 0 || entries[0].Cause != causeSkipped {
-			m.Errorf("the job is %s: %+v", j.state, entries)
+		if entries := m.engine.List(m.Context()); m.stateOf(j) != orthanc.JobSucceeded || len(entries) == 0 || entries[0].Cause != causeSkipped {
+			m.Errorf("the job is %s: %+v", m.stateOf(j), entries)
 		}
 	})
 }

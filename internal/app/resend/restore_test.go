@@ -68,7 +68,7 @@ func TestStop_DoesNotResendWhatArrivesDuringTheStop(t *testing.T) {
 		}
 		m.stop()
 		for _, j := range jobs {
-			if j.state == orthanc.JobPending || j.state == orthanc.JobRunning {
+			if state := m.stateOf(j); state == orthanc.JobPending || state == orthanc.JobRunning {
 				m.Errorf("the job for %s outlives the stop, which crashes Orthanc", j.instances)
 			}
 		}
@@ -114,8 +114,8 @@ func TestStop_EndsAResendJobThatIsBeingSubmitted(t *testing.T) {
 		go m.engine.Resend(m.Context(), Selection{})
 		m.wait(time.Millisecond)
 		m.stop()
-		if j := m.runningJob(); j != nil || m.orthanc.submitted != 1 {
-			m.Errorf("running: %+v, %d submitted", j, m.orthanc.submitted)
+		if j := m.runningJob(); j != nil || m.submittedJobs() != 1 {
+			m.Errorf("running: %+v, %d submitted", j, m.submittedJobs())
 		}
 		m.start(orthancOptions{}).wantBacklog("waiting a.1", "waiting ahead.1")
 	})

@@ -64,8 +64,8 @@ func TestAutomatic_UsesAtMostHalfOfTheWorkers(t *testing.T) {
 		m.wait(retryDelay - time.Second)
 		m.hang("")
 		m.wait(schedule.SlowJobAge / 2)
-		if m.locked(func() {}); m.orthanc.running < 1 || m.orthanc.running > 3 {
-			m.Errorf("%d jobs are running", m.orthanc.running)
+		if running := m.runningJobs(); running < 1 || running > 3 {
+			m.Errorf("%d jobs are running", running)
 		}
 	})
 }
@@ -160,8 +160,8 @@ func TestResend_ReturnsAtOnceAndShowsItsProgress(t *testing.T) {
 		m.failBadStudies(upload.Result{Failed: true})
 		begin := time.Now()
 		m.resend(Selection{}, 101)
-		if progress := m.engine.Progress(); time.Since(begin) > time.Second || progress.Remaining != 101 || m.orthanc.submitted != minRequestedBatches {
-			m.Errorf("after %v: %+v, %d jobs", time.Since(begin), progress, m.orthanc.submitted)
+		if progress := m.engine.Progress(); time.Since(begin) > time.Second || progress.Remaining != 101 || m.submittedJobs() != minRequestedBatches {
+			m.Errorf("after %v: %+v, %d jobs", time.Since(begin), progress, m.submittedJobs())
 		}
 		m.resend(Selection{}, 0)
 		m.wantArrivals(time.Minute, numbered("s%d.1", 100)...)

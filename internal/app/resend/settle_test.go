@@ -92,8 +92,8 @@ func TestSettle_DoesNotTrustTheSuccessOfAJobWithAFailedUpload(t *testing.T) {
 			m.resubmit(j)
 			m.wantArrivals(time.Second, "a.3")
 			m.wantBacklog("waiting a.1 a.2")
-			if j.state != orthanc.JobSucceeded {
-				m.Errorf("the job is %s", j.state)
+			if state := m.stateOf(j); state != orthanc.JobSucceeded {
+				m.Errorf("the job is %s", state)
 			}
 		})
 	}
@@ -119,9 +119,9 @@ func TestSettle_TellsConcurrentJobsApart(t *testing.T) {
 		jobs := []*fakeJob{m.submit("pacs", nil, "refused"), m.submit("pacs", nil, "plain")}
 		m.send("stored")
 		m.wantBacklog("headers tenant.1", "refused refused.1", "waiting plain.1")
-		unsent := m.engine.UnsentJobs()
-		if len(m.failures) != 3 || len(m.failures[0].Requests) != 1 || !unsent[jobs[0].id] || !unsent[jobs[1].id] {
-			m.Errorf("failures %+v, unsent jobs %v", m.failures, unsent)
+		failures, unsent := m.reportedFailures(), m.engine.UnsentJobs()
+		if len(failures) != 3 || len(failures[0].Requests) != 1 || !unsent[jobs[0].id] || !unsent[jobs[1].id] {
+			m.Errorf("failures %+v, unsent jobs %v", failures, unsent)
 		}
 	})
 }
@@ -196,7 +196,7 @@ func TestSettle_ReportsAJobThatOrthancFailsAlthoughAllHasArrived(t *testing.T) {
 			m.changeArchive(func(a *fakeArchive) { a.unreadable = true })
 			j := m.send("a")
 			m.wantBacklog()
-			if f := m.failures; len(f) != 1 || f[0].Job != j.id || f[0].Server != "pacs" || f[0].CauseKind != upload.KindUnreadableResponse {
+			if f := m.reportedFailures(); len(f) != 1 || f[0].Job != j.id || f[0].Server != "pacs" || f[0].CauseKind != upload.KindUnreadableResponse {
 				m.Errorf("version %q: %+v", version, f)
 			}
 		})
@@ -315,8 +315,8 @@ func TestSettle_NamesNoJobForAFailureInCaseOfDoubt(t *testing.T) {
 		m.setDown(true)
 		m.submit("pacs", nil, "a")
 		m.send("b")
-		if summary := m.engine.Summary(); len(m.failures) != 0 || summary.Servers["pacs"].Untracked != 2 {
-			m.Errorf("%+v, %+v", m.failures, summary)
+		if summary := m.engine.Summary(); len(m.reportedFailures()) != 0 || summary.Servers["pacs"].Untracked != 2 {
+			m.Errorf("%+v, %+v", m.reportedFailures(), summary)
 		}
 	})
 }

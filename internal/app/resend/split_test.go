@@ -10,11 +10,6 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-func (m *member) submittedJobs() (count int) {
-	m.locked(func() { count = m.orthanc.submitted })
-	return count
-}
-
 // sendInEitherWay runs a test in which an operator asks for the resend, and one in which it is automatic.
 func sendInEitherWay(t *testing.T, test func(m *member, resend func())) {
 	t.Helper()
