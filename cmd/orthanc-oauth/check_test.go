@@ -52,11 +52,14 @@ func TestCheck_WarnsAboutLuaScripts(t *testing.T) {
 
 func TestCheck_WarnsAboutAPluginThatDoesNotExist(t *testing.T) {
 	t.Parallel()
-	for path, wantsWarning := range map[string]bool{"site.so": false, ".": false, "missing.so": true, "missing/": true} {
+	for path, effect := range map[string]string{
+		"site.so": "", ".": "", "missing.so": "will not start", "missing/": "loads no plugin from it", "missing.so.1": "loads no plugin from it",
+	} {
 		folder := t.TempDir()
 		writePrivateFile(t, filepath.Join(folder, "site.so"), "a library")
 		writePrivateFile(t, filepath.Join(folder, "orthanc.json"), `{"Plugins": ["`+path+`"], `+strings.TrimPrefix(goodFile, "{"))
-		if got := runCommand(t, "", "check", folder); got.code != exitOK || strings.Contains(got.errOut, "warning: Plugins") != wantsWarning {
+		got := runCommand(t, "", "check", folder)
+		if got.code != exitOK || strings.Contains(got.errOut, "warning: Plugins") != (effect != "") || !strings.Contains(got.errOut, effect) {
 			t.Errorf("%s: code %d: %s", path, got.code, got.errOut)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/machine"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
@@ -39,10 +40,16 @@ func CheckOrthancStart(conf *config.Config, paths []string) config.Errors {
 // describePluginProblem describes the problem of a plugin or a folder of plugins. It returns "" if
 // there is none.
 func describePluginProblem(path string) string {
-	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
-		return fmt.Sprintf("%q does not exist, so Orthanc will not start; install the plugin, correct the path or remove it from the list", path)
+	if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
+		return ""
 	}
-	return ""
+	// Orthanc 1.12.7 and 1.13 refuse to start only if the path has the extension of a library.
+	// Orthanc 1.10 starts in either case.
+	effect := "Orthanc loads no plugin from it"
+	if slices.Contains([]string{".so", ".dll", ".dylib"}, strings.ToLower(filepath.Ext(path))) {
+		effect = "Orthanc will not start, or an older Orthanc starts without the plugin"
+	}
+	return fmt.Sprintf("%q does not exist, so %s; install the plugin, correct the path or remove it from the list", path, effect)
 }
 
 // describeScriptProblem describes the problem of a Lua script. It returns "" if there is none.
