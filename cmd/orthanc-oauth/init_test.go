@@ -306,6 +306,18 @@ func TestInit_ReportsTheArchivesStatusInOneSentence(t *testing.T) {
 	}
 }
 
+// With AWS's access keys, the archive is the first to see a wrong secret.
+func TestInit_SuspectsTheSecretOnlyIfTheArchiveRejectsTheRequest(t *testing.T) {
+	t.Parallel()
+	for status, want := range map[int]bool{http.StatusUnauthorized: true, http.StatusForbidden: true, http.StatusBadGateway: false} {
+		n := newInitEnv(t)
+		archive := n.startServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))
+		if got := n.runInit(initSecret, n.genericArgs("--url", archive)...); got.code != exitFailed || strings.Contains(got.out, "secret is wrong") != want {
+			t.Errorf("status %d: %+v", status, got)
+		}
+	}
+}
+
 // An error names the flag at fault, and init leaves no files behind.
 func TestInit_NamesTheFlagThatIsWrong(t *testing.T) {
 	t.Parallel()

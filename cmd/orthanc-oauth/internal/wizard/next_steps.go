@@ -26,7 +26,7 @@ const checkCommand = "runuser -u orthanc -- orthanc-oauth check " + OrthancFolde
 func (d *configDraft) nextSteps(r *Report) (steps []setup.Step) {
 	switch {
 	case r.Failure != nil:
-		steps = append(steps, d.retryAfterFailure())
+		steps = append(steps, d.retryAfterFailure(r.Failure))
 	case !r.OK:
 		steps = append(steps, d.retryStep("when the identity provider is set up, test the connection", false))
 	}
@@ -108,8 +108,14 @@ func (d *configDraft) changesFleetOrListeners() bool {
 }
 
 // retryAfterFailure returns the step that repeats a failed test.
-func (d *configDraft) retryAfterFailure() setup.Step {
-	step := d.retryStep("fix the error above, then run the command below.", d.prompter != nil)
+func (d *configDraft) retryAfterFailure(failure *TestFailure) setup.Step {
+	// An archive that rejects the credentials has an error code. Its other failures, such as a 502,
+	// cannot be due to the secret.
+	mayBeSecret := failure.Stage != "archive" || failure.Code != ""
+	step := d.retryStep("fix the error above, then run the command below.", mayBeSecret && d.prompter != nil)
+	if !mayBeSecret {
+		return step
+	}
 	for _, q := range d.method.Questions {
 		switch file := d.answers[q.Name]; {
 		case q.Kind != setup.Secret || file == "":
