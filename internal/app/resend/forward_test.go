@@ -395,3 +395,22 @@ func TestTrend_TellsAQueueThatShrinksFromOneThatDoesNot(t *testing.T) {
 		})
 	}
 }
+
+// An Orthanc learns of the others' attempts only when it is about to send a study.
+func TestResend_SendsAStudyThatAnotherOrthancHasTried(t *testing.T) {
+	for isDown, arrivals := range map[bool]int{false: 30, true: 0} {
+		inSite(t, func(s *site) {
+			fleet := s.startFleet(orthancOptions{manual: true, server: &forwardedPacs}, false)
+			fleet[0].receiveInOutage(30)
+			s.wait(time.Minute)
+			if p := fleet[0].resendAndWait(); p.Failed != 30 {
+				s.Fatalf("the first Orthanc's progress is %+v", p)
+			}
+			s.setDown(isDown)
+			p := fleet[2].resendAndWait()
+			if p.Requested != 30 || p.Confirmed != arrivals || p.Failed != 30-arrivals || len(s.arrivals()) != arrivals {
+				s.Errorf("the archive is down: %v; the progress is %+v, and %d images have arrived", isDown, p, len(s.arrivals()))
+			}
+		})
+	}
+}

@@ -92,7 +92,27 @@ func (s *state) isOrderedLocked(hash string, dueUntil time.Time) bool {
 	return s.queue == nil || !s.queue.OrderedUntil(hash).Before(dueUntil)
 }
 
-// releaseLocked stops counting an item, which an operator has now asked for by name.
+// failedEarlierLocked returns the awaited items whose last attempt had failed before the request. This
+// Orthanc learns of another one's attempt only when it acquires the lease, so the request has left them to
+// the schedule by mistake. They would count as failed although nobody has tried them since.
+func (w *queueWait) failedEarlierLocked() (items []*item) {
+	for hash, request := range w.requests {
+		for id, study := range request.studies {
+			g := w.backlog.groups[groupKey{hash, notHeld, id}]
+			if g == nil || g.isUntried() || !g.AttemptedAt.Before(request.dueUntil) || !w.servers.has(g.To) {
+				continue
+			}
+			for _, image := range study.images {
+				if it := w.backlog.find(labelRef{g.label(), image}); it != nil {
+					items = append(items, it)
+				}
+			}
+		}
+	}
+	return items
+}
+
+// releaseLocked stops counting an item, which the sender now counts as requested.
 func (w *queueWait) releaseLocked(it *item) {
 	request := w.requests[it.group.hash]
 	if request == nil || request.studies[it.group.study] == nil {
@@ -102,6 +122,9 @@ func (w *queueWait) releaseLocked(it *item) {
 	if i := slices.Index(study.images, it.instance); i >= 0 {
 		study.images = slices.Delete(study.images, i, i+1)
 		w.progress.Requested--
+	}
+	if len(study.images) == 0 {
+		delete(request.studies, it.group.study)
 	}
 }
 

@@ -88,17 +88,22 @@ func (s *sender) requestSelectionLocked(request openRequest) Selected {
 		}
 		items = s.backlog.move(items, to, notHeld, g.Cause)
 		for _, it := range items {
-			if it.sending.reason == notRequested {
-				s.awaited.releaseLocked(it)
-				s.progress.Requested++
-			}
-			s.requestLocked(it, requestManual)
+			s.requestForOperatorLocked(it)
 		}
 		if request.selection.Study != "" {
 			s.prioritizeLocked(items[0].group)
 		}
 	}
 	return count.Selected
+}
+
+// requestForOperatorLocked has an item sent as soon as possible, and counts it once in the progress.
+func (s *sender) requestForOperatorLocked(it *item) {
+	if it.sending.reason == notRequested {
+		s.awaited.releaseLocked(it)
+		s.progress.Requested++
+	}
+	s.requestLocked(it, requestManual)
 }
 
 // appliesLocked reports whether a request has yet to act on an item. Naming a study also speeds up the
@@ -117,6 +122,11 @@ func (s *sender) repeatOpenRequestsLocked() {
 		s.requestSelectionLocked(request)
 	}
 	s.openRequests = slices.DeleteFunc(s.openRequests, func(request openRequest) bool { return !s.isOpenLocked(request) })
+	for _, it := range s.awaited.failedEarlierLocked() {
+		if s.isIdleLocked(it) {
+			s.requestForOperatorLocked(it)
+		}
+	}
 }
 
 // isOpenLocked reports whether instances to which a request applies may still enter the backlog.
