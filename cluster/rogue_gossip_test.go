@@ -124,7 +124,7 @@ func TestPing_SkipsANamedMemberThatTheNextSnapshotIncludes(t *testing.T) {
 	})
 }
 
-// The rogue peer gossips that the new nodes have left before any member has heard of them.
+// The rogue peer gossips that the new nodes have left before any member has discovered them.
 func TestRoguePeer_CannotKeepNewcomersOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fleet := newTestFleet(t)

@@ -92,9 +92,9 @@ func (s *state) isOrderedLocked(hash string, dueUntil time.Time) bool {
 	return s.queue == nil || !s.queue.OrderedUntil(hash).Before(dueUntil)
 }
 
-// failedEarlierLocked returns the awaited items whose last attempt had failed before the request. This
-// Orthanc learns of another one's attempt only when it acquires the lease, so the request has left them to
-// the schedule by mistake. They would count as failed although nobody has tried them since.
+// failedEarlierLocked returns the awaited items whose last attempt failed before the request began. The
+// request took them for untried, because an Orthanc learns of another one's attempts only when it acquires
+// the lease. The sender must resend them, or the old failure would count as the request's result.
 func (w *queueWait) failedEarlierLocked() (items []*item) {
 	for hash, request := range w.requests {
 		for id, study := range request.studies {
