@@ -46,6 +46,10 @@ type fakeDatabase struct {
 
 	writes, writtenBytes int // They do not include the labels of studies.
 	studyLabelWrites     int
+	// A search for labelled instances takes searchTime for each page, and counts in searchedPages.
+	searchTime    time.Duration
+	searchedPages int
+	studyReadTime time.Duration // A request for the instances of a study takes this long.
 	// If abortsWrites is true, every second write fails, as if it had overlapped with another.
 	abortsWrites, abortedLast bool
 }
@@ -315,7 +319,9 @@ func (o *fakeOrthanc) Do(request orthanc.Request) (orthanc.Response, error) {
 func (o *fakeOrthanc) delayRequest(request orthanc.Request) {
 	o.db.mu.Lock()
 	beforeSubmit := o.beforeSubmit
+	readTime := o.db.beginRead(request)
 	o.db.mu.Unlock()
+	time.Sleep(readTime)
 	if beforeSubmit != nil && request.OfPlugin {
 		beforeSubmit()
 		time.Sleep(time.Millisecond)
@@ -355,6 +361,9 @@ func (o *fakeOrthanc) serveLocked(request orthanc.Request, path []string) (any, 
 	case "series":
 		return o.db.serveSeries(path[1], path[2])
 	case "studies":
+		if path[2] == "instances" {
+			return o.db.serveSeries(path[1], path[2])
+		}
 		if path[2] == "metadata?expand" {
 			return o.db.serveAllMetadata(path[1]), nil
 		}

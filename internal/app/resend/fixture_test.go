@@ -42,6 +42,7 @@ func inSite(t *testing.T, test func(*site)) {
 			archive: &fakeArchive{closed: make(chan struct{}), hang: map[string]chan struct{}{}},
 		}
 		s.db.everStored = map[string]map[string]bool{}
+		s.db.searchTime = *searchTime
 		defer time.Sleep(time.Second) // The last jobs end meanwhile.
 		defer close(s.archive.closed)
 		test(s)

@@ -64,6 +64,7 @@ func TestRandomForwarding_EveryImageArrivesOrIsListed(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+*forwardSeeds; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			inSite(t, func(s *site) {
+				s.slowDownSomeSearches(seed)
 				h := &forwardHistory{
 					site: s, random: rand.New(rand.NewPCG(seed, 1)), server: forwardedPacs,
 					meantFor: map[string]string{}, excused: map[string]bool{}, dropped: map[string]bool{}, arrived: map[string]bool{},

@@ -214,6 +214,15 @@ func (l *labelSync) findLabelled(labels []string) ([]labelRef, error) {
 	return refs, nil
 }
 
+// hasSearchedSinceLocked reports whether the backlog has all instances that were labelled at a time. Only
+// then does the absence of an instance show that no other Orthanc has listed it.
+func (l *labelSync) hasSearchedSinceLocked(t time.Time) bool {
+	return l.refreshedAt.After(t) && len(l.foreign) == 0
+}
+
+// requestSearchLocked asks for a search that makes hasSearchedSinceLocked true. Each refresh is one.
+func (l *labelSync) requestSearchLocked(time.Time) {}
+
 // isCatchingUpLocked reports whether the database holds unsent instances that the backlog lacks.
 func (l *labelSync) isCatchingUpLocked() bool {
 	return !l.loaded || l.caps.Labels && l.refreshAt.IsZero() || len(l.foreign) > 0 ||

@@ -184,9 +184,11 @@ func (w *queueWait) reviewRequestLocked(hash string, isRegistered bool) {
 			study.goneAt = time.Time{}
 		case study.goneAt.IsZero(): // The caller may be about to order it again.
 			study.goneAt = now
-		case !w.caps.usesLeases() || w.labels.refreshedAt.After(study.goneAt) && len(w.labels.foreign) == 0:
-			w.countResultLocked(hash, study) // If another Orthanc had listed it, the refresh has shown that.
+		case !w.caps.usesLeases() || w.labels.hasSearchedSinceLocked(study.goneAt):
+			w.countResultLocked(hash, study) // If another Orthanc had listed it, the search has shown that.
 			delete(request.studies, id)
+		default:
+			w.labels.requestSearchLocked(study.goneAt)
 		}
 	}
 	if len(request.studies) > 0 {

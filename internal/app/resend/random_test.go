@@ -46,6 +46,7 @@ func TestRandomHistory_EveryInstanceArrivesOrIsListed(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+*randomSeeds; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			inSite(t, func(s *site) {
+				s.slowDownSomeSearches(seed)
 				h := &randomHistory{
 					site: s, random: rand.New(rand.NewPCG(seed, 0)), restarts: seed%7 >= 2,
 					wanted: map[string]bool{}, cancelled: map[string]bool{}, arrived: map[string]bool{},
