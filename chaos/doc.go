@@ -32,6 +32,7 @@
 //	hung        library  mounts a file system that never responds
 //	report      library  writes results into docs/figures.md
 //	storm       library  schedules the faults of a run
+//	stow        library  an archive that misbehaves on command and records what it receives
 //	config      files    the configurations of docker-compose.yml
 //	images      files    its Dockerfiles
 package chaos

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"orthanc-oauth/chaos/stow"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/testkit/fleettest"
 	"orthanc-oauth/internal/testkit/proctest"
@@ -33,11 +34,11 @@ func TestSetting_AReplacedOrthancHandsOverItsQueue(t *testing.T) {
 			if !startsFirst {
 				replacement.start()
 			}
-			await(t, time.Minute, func() error { return archive.checkHas(uidsOf(images)) })
+			await(t, time.Minute, func() error { return archive.CheckHas(uidsOf(images)) })
 			replacement.awaitQueued(server, 0)
 			old.start()
 			old.awaitQueued(server, 0)
-			if _, duplicates := archive.count(); duplicates > 0 {
+			if duplicates := archive.CountDuplicates(); duplicates > 0 {
 				t.Errorf("%d duplicates", duplicates)
 			}
 		})
@@ -70,7 +71,7 @@ func TestSetting_AStudyThatAScriptDeletesWhenStableArrivesOrIsLost(t *testing.T)
 			}
 		}
 		for study, wanted := range uids {
-			if archive.checkHas(wanted) != nil {
+			if archive.CheckHas(wanted) != nil {
 				return fmt.Errorf("study %s has neither arrived nor is lost", study)
 			}
 		}
@@ -87,11 +88,11 @@ func (m *member) deleteStudy(id string) {
 }
 
 // forwardStudy stores a study, waits until it has arrived and is marked, and returns its id.
-func (m *member) forwardStudy(archive *countingArchive, number, size int) string {
+func (m *member) forwardStudy(archive *stow.Archive, number, size int) string {
 	m.site.t.Helper()
 	images := proctest.SyntheticStudy(number, size)
 	study := store(m.site.t, m.Orthanc, images)[0].ParentStudy
-	await(m.site.t, time.Minute, func() error { return archive.checkHas(uidsOf(images)) })
+	await(m.site.t, time.Minute, func() error { return archive.CheckHas(uidsOf(images)) })
 	await(m.site.t, time.Minute, func() error { return m.Get(m.site.t.Context(), "/studies/"+study+"/metadata/7948", new(any)) })
 	return study
 }
@@ -116,7 +117,7 @@ func TestSetting_DeletingTheNewestStudyCausesNoAlarm(t *testing.T) {
 			m.start()
 			m.forwardStudy(archive, 3, 2)
 			m.awaitListed(0)
-			if _, duplicates := archive.count(); duplicates > 0 {
+			if duplicates := archive.CountDuplicates(); duplicates > 0 {
 				t.Errorf("%d duplicates", duplicates)
 			}
 		})
@@ -151,7 +152,7 @@ func TestSetting_ContinuesWhenTheDatabaseNumbersItsChangesAgain(t *testing.T) {
 		}
 		must(t, m.Post(t.Context(), "/dicomweb-oauth/unsent/acknowledge", map[string]string{"server": server, "study": resend.Unknown}, nil))
 	}
-	if _, duplicates := archive.count(); duplicates > 0 {
+	if duplicates := archive.CountDuplicates(); duplicates > 0 {
 		t.Errorf("%d duplicates", duplicates)
 	}
 }

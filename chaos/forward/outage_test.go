@@ -94,14 +94,14 @@ func TestSetting_AnOutageListsEachStudyOnce(t *testing.T) {
 			must(t, last.Post(t.Context(), "/dicomweb-oauth/unsent/drop", admin.UnsentSelection{Study: stored[10*size].ParentStudy}, nil))
 			wanted := uidsOf(slices.Delete(images, 10*size, 11*size))
 			must(t, archive.Up())
-			if code, output := last.resendAndWait(); code != 0 || archive.checkHas(wanted) != nil {
-				t.Errorf("resend --wait exits with %d, and %v:\n%s", code, archive.checkHas(wanted), output)
+			if code, output := last.resendAndWait(); code != 0 || archive.CheckHas(wanted) != nil {
+				t.Errorf("resend --wait exits with %d, and %v:\n%s", code, archive.CheckHas(wanted), output)
 			}
 			for _, m := range members {
 				m.awaitListed(0)
 				m.awaitQueued(server, 0)
 			}
-			if images, duplicates := archive.count(); images != len(wanted) {
+			if images, duplicates := archive.CountStored(), archive.CountDuplicates(); images != len(wanted) {
 				t.Errorf("the archive has %d images, want %d", images, len(wanted))
 			} else {
 				t.Logf("%d images have arrived, with %d duplicates", images, duplicates)
@@ -177,7 +177,7 @@ func TestSetting_AnOutageSurvivesAnUpgradeAndARollback(t *testing.T) {
 				m.start()
 			}
 			must(t, archive.Up())
-			await(t, catchUpTimeout, func() error { return archive.checkHas(uidsOf(images)) })
+			await(t, catchUpTimeout, func() error { return archive.CheckHas(uidsOf(images)) })
 			m.awaitListed(0)
 			if log := m.Log(1 << 20); strings.Contains(log, "damaged") {
 				t.Errorf("the log reports damage:\n%s", log)

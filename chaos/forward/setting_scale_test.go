@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"orthanc-oauth/chaos/stow"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/proctest"
 )
@@ -102,10 +103,10 @@ func runOutage(t *testing.T, plugin string, files []string, images []idptest.Ins
 	urgent := proctest.SyntheticStudy(len(images), 3)
 	store(t, m.Orthanc, urgent)
 	dueAt := time.Now().Add(time.Second)
-	await(t, time.Hour, func() error { return archive.checkHas(uidsOf(urgent)) })
+	await(t, time.Hour, func() error { return archive.CheckHas(uidsOf(urgent)) })
 	times.newStudy = time.Since(dueAt)
-	await(t, time.Hour, func() error { return archive.checkHas(uidsOf(images)) })
-	times.catchingUp = archive.lastStoredAt().Sub(startedAt)
+	await(t, time.Hour, func() error { return archive.CheckHas(uidsOf(images)) })
+	times.catchingUp = archive.LastStoredAt().Sub(startedAt)
 	return times
 }
 
@@ -126,7 +127,7 @@ func TestScale_OutageComparedWithVersion130(t *testing.T) {
 }
 
 // startWithTwoWorkers starts an Orthanc that forwards with two job workers, by the setting or by the script.
-func startWithTwoWorkers(t *testing.T, withSetting bool) (*member, *countingArchive) {
+func startWithTwoWorkers(t *testing.T, withSetting bool) (*member, *stow.Archive) {
 	s := newSite(t)
 	archive := s.addCountingArchive(server, withSetting)
 	m := s.newMember("orthanc", map[string]any{"ConcurrentJobs": 4, "StableAge": 2})
@@ -146,8 +147,8 @@ func TestScale_SettingComparedWithTheScript(t *testing.T) {
 				m, archive := startWithTwoWorkers(t, withSetting)
 				store(t, m.Orthanc, images)
 				storedAt := time.Now()
-				await(t, catchUpTimeout, func() error { return archive.checkHas(uidsOf(images)) })
-				return archive.lastStoredAt().Sub(storedAt)
+				await(t, catchUpTimeout, func() error { return archive.CheckHas(uidsOf(images)) })
+				return archive.LastStoredAt().Sub(storedAt)
 			})
 		})
 	}
@@ -163,10 +164,10 @@ func TestScale_SettingComparedWithTheScript(t *testing.T) {
 				}
 				sent = size
 				store(t, m.Orthanc, images)
-				await(t, catchUpTimeout, func() error { return archive.checkHas(uidsOf(images)) })
+				await(t, catchUpTimeout, func() error { return archive.CheckHas(uidsOf(images)) })
 			}
 			await(t, catchUpTimeout, m.checkIdle)
-			images, duplicates := archive.count()
+			images, duplicates := archive.CountStored(), archive.CountDuplicates()
 			t.Logf("%.2f uploads for each of %d images", float64(images+duplicates)/float64(images), images)
 			if withSetting && duplicates > 0 {
 				t.Error("the setting has sent images twice")
@@ -252,9 +253,9 @@ func TestScale_TurningItOnSendsNoStoredStudy(t *testing.T) {
 	})
 	last := proctest.SyntheticStudy(*queueFlag, 1)
 	store(t, m.Orthanc, last)
-	await(t, time.Minute, func() error { return archive.checkHas(uidsOf(last)) })
+	await(t, time.Minute, func() error { return archive.CheckHas(uidsOf(last)) })
 	m.awaitQueued(server, 0)
-	if images, _ := archive.count(); images != 1 {
+	if images := archive.CountStored(); images != 1 {
 		t.Errorf("the archive has %d images, want only the one that is new", images)
 	}
 }

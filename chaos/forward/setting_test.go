@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"orthanc-oauth/chaos/stow"
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/testkit/fleettest"
 	"orthanc-oauth/internal/testkit/proctest"
@@ -86,11 +87,11 @@ func (s *site) mountSmallDisk() (fill func()) {
 
 // awaitUpload returns when an archive has stored a further image, so that a fault hits an Orthanc that is
 // forwarding, however slow the machine is.
-func awaitUpload(t *testing.T, archives []*countingArchive) {
+func awaitUpload(t *testing.T, archives []*stow.Archive) {
 	t.Helper()
 	since := time.Now()
 	await(t, catchUpTimeout, func() error {
-		if !slices.ContainsFunc(archives, func(a *countingArchive) bool { return a.lastStoredAt().After(since) }) {
+		if !slices.ContainsFunc(archives, func(a *stow.Archive) bool { return a.LastStoredAt().After(since) }) {
 			return errors.New("no archive gets images")
 		}
 		return nil
@@ -104,7 +105,7 @@ func TestSetting_LosesNoImageUnderFaults(t *testing.T) {
 
 func sendUnderFaults(t *testing.T, isShared bool) {
 	s, senders := newSite(t), newModalities(t)
-	archives := []*countingArchive{s.addCountingArchive(server, true), s.addCountingArchive("second", true)}
+	archives := []*stow.Archive{s.addCountingArchive(server, true), s.addCountingArchive("second", true)}
 	var members []*member
 	restart := func(end func(*member)) func() {
 		return func() {
@@ -137,8 +138,8 @@ func sendUnderFaults(t *testing.T, isShared bool) {
 
 	// Each outage lasts for a quarter of the other faults.
 	outages := map[int]func(){
-		len(faults) / 8:     func() { archives[0].setMode(busy) },
-		len(faults) * 3 / 8: func() { archives[0].setMode(healthy) },
+		len(faults) / 8:     func() { archives[0].SetMode(t, stow.Busy) },
+		len(faults) * 3 / 8: func() { archives[0].SetMode(t, stow.Healthy) },
 		len(faults) * 4 / 8: archives[1].Down,
 		len(faults) * 6 / 8: func() { must(t, archives[1].Up()) },
 	}
@@ -156,8 +157,8 @@ func sendUnderFaults(t *testing.T, isShared bool) {
 
 	ledger := senders.ledger()
 	for i, a := range archives {
-		await(t, catchUpTimeout, func() error { return a.checkHas(ledger) })
-		_, duplicates := a.count()
+		await(t, catchUpTimeout, func() error { return a.CheckHas(ledger) })
+		duplicates := a.CountDuplicates()
 		t.Logf("archive %d: all %d acknowledged images have arrived, with %d duplicates", i+1, len(ledger), duplicates)
 	}
 	for _, m := range members {
@@ -229,11 +230,11 @@ func TestSetting_ChangesOutOfOrderCauseNoGapAndFewDuplicates(t *testing.T) {
 	stopSending()
 
 	ledger := senders.ledger()
-	await(t, catchUpTimeout, func() error { return archive.checkHas(ledger) })
+	await(t, catchUpTimeout, func() error { return archive.CheckHas(ledger) })
 	for _, m := range members {
 		m.awaitQueued(server, 0)
 	}
-	images, duplicates := archive.count()
+	images, duplicates := archive.CountStored(), archive.CountDuplicates()
 	t.Logf("all %d images have arrived, with %d duplicates; %d of the first %d changes were seen to appear late", images, duplicates, late, *imagesFlag/10)
 	if late == 0 || duplicates > images/100 {
 		t.Error("want changes that appear late, and at most 1% of duplicates")
@@ -241,14 +242,19 @@ func TestSetting_ChangesOutOfOrderCauseNoGapAndFewDuplicates(t *testing.T) {
 }
 
 func TestSetting_OneFailingArchiveDelaysNeitherTheOtherNorUsers(t *testing.T) {
-	for _, mode := range []archiveMode{hanging, busy} {
-		t.Run(string(mode), func(t *testing.T) {
+	for _, mode := range []string{"hang", "503"} {
+		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
 			s := newSite(t)
 			working, failing, manual := s.addCountingArchive(server, true), s.addCountingArchive("failing", true), s.addCountingArchive("manual", false)
 			m := s.newMember("orthanc", map[string]any{"StableAge": settingStableAge.Seconds()}) // It has the default of two job workers.
 			m.start()
-			failing.setMode(mode)
+			repair := func() { failing.SetMode(t, stow.Healthy) }
+			if mode == "hang" {
+				repair = failing.Stall()
+			} else {
+				failing.SetMode(t, stow.Busy)
+			}
 
 			var all []string
 			var longest time.Duration
@@ -257,17 +263,17 @@ func TestSetting_OneFailingArchiveDelaysNeitherTheOtherNorUsers(t *testing.T) {
 				study := store(t, m.Orthanc, images)[0].ParentStudy
 				storedAt := time.Now()
 				must(t, m.Post(t.Context(), "/dicom-web/servers/manual/stow", map[string]any{"Resources": []string{study}, "Synchronous": false}, nil))
-				for _, a := range []*countingArchive{working, manual} {
-					await(t, time.Minute, func() error { return a.checkHas(uidsOf(images)) })
+				for _, a := range []*stow.Archive{working, manual} {
+					await(t, time.Minute, func() error { return a.CheckHas(uidsOf(images)) })
 				}
-				longest = max(longest, working.lastStoredAt().Sub(storedAt))
+				longest = max(longest, working.LastStoredAt().Sub(storedAt))
 				all = append(all, uidsOf(images)...)
 			}
 			queue, err := m.queue("failing")
 			must(t, err)
 			t.Logf("%d studies, each at most %v after StableAge; for the failing archive: %s", len(all)/5, (longest - settingStableAge).Round(100*time.Millisecond), queue.Text)
-			failing.setMode(healthy)
-			await(t, catchUpTimeout, func() error { return failing.checkHas(all) })
+			repair()
+			await(t, catchUpTimeout, func() error { return failing.CheckHas(all) })
 		})
 	}
 }

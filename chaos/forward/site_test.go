@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"orthanc-oauth/chaos/stow"
 	"orthanc-oauth/internal/testkit/freeport"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/proctest"
@@ -75,6 +76,17 @@ func (s *site) listen(handler http.Handler) *idptest.Server {
 	must(s.t, err)
 	s.t.Cleanup(listener.Close)
 	return listener
+}
+
+// addCountingArchive points a server at a new archive, for the Orthancs that start from now on.
+func (s *site) addCountingArchive(name string, forward bool) *stow.Archive {
+	archive := stow.Start(s.t, name, s.provider)
+	servers := s.section["Servers"].(map[string]any)
+	settings := maps.Clone(servers[server].(map[string]any))
+	settings["Url"] = archive.ServiceURL() + "/"
+	settings["Forward"] = forward
+	servers[name] = settings
+	return archive
 }
 
 // saveLogs copies the logs to the test's artifact folder (see -artifacts) if the test has failed.
@@ -186,6 +198,13 @@ func store(t *testing.T, o *proctest.Orthanc, images []idptest.Instance) []proct
 	stored, err := o.ImportInstances(t.Context(), images)
 	must(t, err)
 	return stored
+}
+
+func uidsOf(images []idptest.Instance) (uids []string) {
+	for _, image := range images {
+		uids = append(uids, image.SOP)
+	}
+	return uids
 }
 
 func takePort(t *testing.T) int {

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"orthanc-oauth/chaos/stow"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/proctest"
 	"orthanc-oauth/internal/testkit/testenv"
@@ -81,11 +82,11 @@ type testSite struct {
 	orthanc *proctest.Orthanc
 	conf    proctest.OrthancConfig
 
-	remote            *remoteNetwork // the network of the archive and the provider, or nil if they are on loopback
-	archive, provider *idptest.Server
-	stored            *countingArchive
-	submitted         [][]string // the SOP instance UIDs of each submitted study
-	number            int        // number of the last study
+	remote    *remoteNetwork // the network of the archive and the provider, or nil if they are on loopback
+	archive   *stow.Archive
+	provider  *idptest.Server
+	submitted [][]string // the SOP instance UIDs of each submitted study
+	number    int        // number of the last study
 }
 
 func newTestSite(t *testing.T, name string) *testSite {
@@ -106,7 +107,7 @@ func newTestSite(t *testing.T, name string) *testSite {
 			"DicomWeb": map[string]any{"OAuth": map[string]any{
 				"Resend": true,
 				"Servers": []any{map[string]any{
-					"Name": "pacs", "Url": s.archive.URL + "/dicom-web", "TokenEndpoint": s.provider.URL + "/token",
+					"Name": "pacs", "Url": s.archive.ServiceURL(), "TokenEndpoint": s.provider.URL + "/token",
 					"ClientId": "orthanc", "ClientSecret": "secret-of-some-length", "VerifySSL": file,
 				}},
 			}},
@@ -132,9 +133,8 @@ func (s *testSite) startServers(t *testing.T, remote bool) *idptest.CA {
 	tokens := idptest.New(idptest.Options{
 		Clients: []idptest.Client{{ID: "orthanc", Secrets: []string{"secret-of-some-length"}}}, Lifetime: tokenLifetime,
 	})
-	s.stored = newCountingArchive(tokens)
 	must(t, here(func() (err error) {
-		if s.archive, err = idptest.Listen(s.stored, idptest.ServerOptions{Addr: addr + ":0", TLS: conf}); err == nil {
+		if s.archive, err = stow.Listen("pacs", tokens, idptest.ServerOptions{Addr: addr + ":0", TLS: conf}); err == nil {
 			s.provider, err = idptest.Listen(tokens, idptest.ServerOptions{Addr: addr + ":0", TLS: conf})
 		}
 		return err
@@ -142,6 +142,20 @@ func (s *testSite) startServers(t *testing.T, remote bool) *idptest.CA {
 	t.Cleanup(s.archive.Close)
 	t.Cleanup(s.provider.Close)
 	return ca
+}
+
+// countStudies returns how many of the submitted studies have arrived completely, and how many have an
+// image that arrived more than once.
+func (s *testSite) countStudies() (arrived, twice int) {
+	for _, uids := range s.submitted {
+		if s.archive.CheckHas(uids) == nil {
+			arrived++
+		}
+		if slices.ContainsFunc(uids, func(uid string) bool { return s.archive.Copies(uid) > 1 }) {
+			twice++
+		}
+	}
+	return arrived, twice
 }
 
 // startOrthanc starts an Orthanc. Each one uses the database of the previous one.
@@ -188,7 +202,7 @@ func (s *testSite) runOutage(t *testing.T, n int, beginOutage, endOutage func(*t
 		}
 	}
 	sleepUntil(t, began.Add(*outageTime))
-	arrived, _ := s.stored.countStudies(s.submitted)
+	arrived, _ := s.countStudies()
 	r.submitted, r.late = len(s.submitted), len(s.submitted)-arrived
 	must(t, endOutage(s))
 	ended := time.Now()
@@ -198,8 +212,8 @@ func (s *testSite) runOutage(t *testing.T, n int, beginOutage, endOutage func(*t
 	if err := proctest.Eventually(t.Context(), recoveryTimeout, s.checkAllArrived); err != nil {
 		t.Error(err)
 	}
-	r.arrived, r.twice = s.stored.countStudies(s.submitted)
-	r.last = s.stored.lastArrival().Sub(ended)
+	r.arrived, r.twice = s.countStudies()
+	r.last = s.archive.LastStoredAt().Sub(ended)
 	if r.twice > 0 {
 		t.Errorf("%d studies were sent again after the archive had confirmed them", r.twice)
 	}
@@ -264,7 +278,7 @@ func (s *testSite) jobStates(ctx context.Context) (states []string, err error) {
 
 // checkAllArrived returns an error unless all studies have arrived and nothing is left to send.
 func (s *testSite) checkAllArrived(ctx context.Context) error {
-	if arrived, _ := s.stored.countStudies(s.submitted); arrived < len(s.submitted) {
+	if arrived, _ := s.countStudies(); arrived < len(s.submitted) {
 		return fmt.Errorf("%d of %d studies have arrived", arrived, len(s.submitted))
 	}
 	var status struct{ Data struct{ Unsent int } }

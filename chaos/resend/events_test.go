@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+
+	"orthanc-oauth/chaos/stow"
 )
 
 // event is something that happens to the site. It receives two new studies, and sends both.
@@ -20,9 +22,9 @@ type event struct {
 
 func allEvents() []event {
 	return []event{
-		{"outage", 8, changeMode(down, busy, failing)},
-		{"partial storage", 8, changeMode(full, refusing, omitting, crashing)},
-		{"recovery", 7, changeMode(healthy)},
+		{"outage", 8, changeMode(stow.Down, stow.Busy, stow.Failing)},
+		{"partial storage", 8, changeMode(stow.Full, stow.Refusing, stow.Omitting, stow.Crashing)},
+		{"recovery", 7, changeMode(stow.Healthy)},
 		{"upload limit", 5, (*run).resendWithLimit},
 		{"duplicates", 4, (*run).sendDuplicates},
 		{"cancel", 9, (*run).cancel},
@@ -41,11 +43,11 @@ func allEvents() []event {
 	}
 }
 
-func changeMode(modes ...archiveMode) func(*run, *study, *study) {
+func changeMode(modes ...stow.Mode) func(*run, *study, *study) {
 	return func(r *run, first, second *study) {
 		server, mode := r.anyServer(), pick(r.random, modes)
-		r.t.Logf("  %s is %s", r.servers[server].name, mode)
-		r.servers[server].setMode(r.t, mode)
+		r.t.Logf("  %s is %s", r.servers[server].Name, mode)
+		r.servers[server].SetMode(r.t, mode)
 		r.send(r.anyMember(), server, first)
 		r.sendAnywhere(second)
 	}
@@ -54,7 +56,7 @@ func changeMode(modes ...archiveMode) func(*run, *study, *study) {
 // sendDuplicates has two jobs send the same study to an archive that refuses duplicates.
 func (r *run) sendDuplicates(first, second *study) {
 	server := r.anyServer()
-	r.servers[server].reportDuplicates()
+	r.servers[server].ReportDuplicates()
 	r.send(r.anyMember(), server, first)
 	r.send(r.anyMember(), server, first)
 	r.sendAnywhere(second)
@@ -65,7 +67,7 @@ func (r *run) sendDuplicates(first, second *study) {
 func (r *run) occupy(m *member, first, second *study) (running, queued *intent, release func()) {
 	var releases []func()
 	for _, a := range r.judge.archives {
-		releases = append(releases, a.stall())
+		releases = append(releases, a.Stall())
 	}
 	running = r.send(m, mainServer, first)
 	r.send(m, otherServer, first)
@@ -102,7 +104,7 @@ func (r *run) pause(first, second *study) {
 	release()
 	i.study.note("job %s is asked to pause, and is then %s", i.job, m.awaitJob(i.job).State)
 	if r.random.IntN(3) > 0 {
-		r.servers[i.server].setMode(r.t, healthy)
+		r.servers[i.server].SetMode(r.t, stow.Healthy)
 		m.controlJob(i.job, "resume")
 		i.study.note("job %s is resumed", i.job)
 	}
@@ -111,10 +113,10 @@ func (r *run) pause(first, second *study) {
 // resubmit has Orthanc repeat a failed job, which then skips the instances that it has already read.
 func (r *run) resubmit(first, second *study) {
 	m, server := r.anyMember(), r.anyServer()
-	r.servers[server].setMode(r.t, failing)
+	r.servers[server].SetMode(r.t, stow.Failing)
 	i := r.send(m, server, first)
 	m.awaitJob(i.job)
-	r.servers[server].setMode(r.t, healthy)
+	r.servers[server].SetMode(r.t, stow.Healthy)
 	m.controlJob(i.job, "resubmit")
 	first.note("job %s is resubmitted", i.job)
 	r.sendAnywhere(second)
@@ -124,7 +126,7 @@ func (r *run) resubmit(first, second *study) {
 // Orthanc skips that file when the job is resubmitted, and can then report success.
 func (r *run) resubmitAfterUnreadableFile(first, second *study) {
 	m, server := r.anyMember(), r.anyServer()
-	r.servers[server].setMode(r.t, healthy)
+	r.servers[server].SetMode(r.t, stow.Healthy)
 	var instance struct {
 		File string `json:"FileUuid"`
 	}
@@ -146,7 +148,7 @@ func (r *run) resubmitAfterUnreadableFile(first, second *study) {
 func (r *run) pauseForLong(pause time.Duration) {
 	var paused []*intent
 	for _, m := range r.members {
-		r.servers[mainServer].setMode(r.t, pick(r.random, []archiveMode{failing, failing, healthy}))
+		r.servers[mainServer].SetMode(r.t, pick(r.random, []stow.Mode{stow.Failing, stow.Failing, stow.Healthy}))
 		running, _, release := r.occupy(m, r.storeStudy(), r.storeStudy())
 		m.controlJob(running.job, "pause")
 		time.Sleep(time.Second) // Orthanc looks for a pause twice a second.
@@ -155,7 +157,7 @@ func (r *run) pauseForLong(pause time.Duration) {
 		paused = append(paused, running)
 	}
 	time.Sleep(pause)
-	r.servers[mainServer].setMode(r.t, healthy)
+	r.servers[mainServer].SetMode(r.t, stow.Healthy)
 	for _, i := range paused {
 		r.send(i.member, mainServer, r.storeStudy())
 		i.member.controlJob(i.job, "resume")
@@ -168,7 +170,7 @@ func (r *run) failOver(first, second *study) {
 	failOver, err := r.database.Snapshot(r.t.Context(), r.fleet)
 	must(r.t, err)
 	server := r.anyServer()
-	r.servers[server].setMode(r.t, failing)
+	r.servers[server].SetMode(r.t, stow.Failing)
 	for _, s := range []*study{first, second} {
 		i := r.send(r.anyMember(), server, s)
 		i.member.awaitJob(i.job)
@@ -196,7 +198,7 @@ const rewriteWindow = 12 * time.Second
 // resendWithLimit resends to an archive that stores a study only in parts.
 func (r *run) resendWithLimit(first, second *study) {
 	m, server := r.anyMember(), r.anyServer()
-	r.servers[server].setMode(r.t, pick(r.random, []archiveMode{limited, limited, choking}))
+	r.servers[server].SetMode(r.t, pick(r.random, []stow.Mode{stow.Limited, stow.Limited, stow.Choking}))
 	r.send(r.anyMember(), server, second)
 	m.awaitJob(r.send(m, server, first).job)
 	m.post(fmt.Sprintf("/dicomweb-oauth/servers/%s/resend", server), struct{}{}, nil)
@@ -308,14 +310,14 @@ func (r *run) switchMainServer() {
 	r.site.changeURL(mainServer, next, r.members)
 	r.spare = previous
 	r.judge.allowArchive(next, func(i *intent) bool { return i.server == mainServer && slices.Contains(open, i.job) })
-	r.t.Logf("  %s now stands for %s", mainServer, next.name)
+	r.t.Logf("  %s now stands for %s", mainServer, next.Name)
 }
 
 // resend is what a script does after an outage. Automatic resending begins only after five minutes.
 func (r *run) resend(first, second *study) {
 	r.sendAnywhere(first, second)
 	server := r.anyServer()
-	r.servers[server].setMode(r.t, pick(r.random, []archiveMode{healthy, healthy, full, crashing}))
+	r.servers[server].SetMode(r.t, pick(r.random, []stow.Mode{stow.Healthy, stow.Healthy, stow.Full, stow.Crashing}))
 	route := pick(r.random, []string{"resend", fmt.Sprintf("servers/%s/resend", server)})
 	for range 1 + r.random.IntN(2) {
 		r.anyMember().post("/dicomweb-oauth/"+route, struct{}{}, nil)

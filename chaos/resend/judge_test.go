@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"orthanc-oauth/chaos/stow"
 )
 
 // study is the test's record of a study.
@@ -40,7 +42,7 @@ type intent struct {
 	server string
 	// archives begins with the archive that the server stood for. The server's later archives
 	// follow only if the job was still open at the change, or if the operator has chosen them.
-	archives []*archive
+	archives []*stow.Archive
 
 	member *member
 	job    string
@@ -53,7 +55,7 @@ type intent struct {
 }
 
 func (i *intent) hasArrived(uid string) bool {
-	return slices.ContainsFunc(i.archives, func(a *archive) bool { return a.has(uid) })
+	return slices.ContainsFunc(i.archives, func(a *stow.Archive) bool { return a.Has(uid) })
 }
 
 func (i *intent) isRequired() bool { return !i.optional && !i.cancelled }
@@ -61,16 +63,16 @@ func (i *intent) isRequired() bool { return !i.optional && !i.cancelled }
 // judge knows what was meant from the test's own requests. It uses nothing of the engine but the
 // list that an operator sees.
 type judge struct {
-	archives []*archive
+	archives []*stow.Archive
 	intents  []*intent
 }
 
 // allowArchive lets the intents that match deliver to another archive.
-func (j *judge) allowArchive(a *archive, matches func(*intent) bool) {
+func (j *judge) allowArchive(a *stow.Archive, matches func(*intent) bool) {
 	for _, i := range j.intents {
 		if matches(i) && !slices.Contains(i.archives, a) {
 			i.archives = append(i.archives, a)
-			i.study.note("job %s may also deliver to %s", i.job, a.name)
+			i.study.note("job %s may also deliver to %s", i.job, a.Name)
 		}
 	}
 }
@@ -85,11 +87,11 @@ func (j *judge) checkUploads() error {
 	}
 	var violations []error
 	for _, a := range j.archives {
-		for uid, beganAt := range a.uploads() {
+		for uid, beganAt := range a.LastUploads() {
 			intents := intentsByUID[uid]
 			isForArchive := func(i *intent) bool { return slices.Contains(i.archives, a) }
 			permits := func(i *intent) bool { return isForArchive(i) && (!i.cancelled || beganAt.Before(i.uploadsEndAt)) }
-			upload := fmt.Sprintf("%s was sent to %s at %s", uid, a.name, beganAt.Format("15:04:05.000"))
+			upload := fmt.Sprintf("%s was sent to %s at %s", uid, a.Name, beganAt.Format("15:04:05.000"))
 			switch {
 			case len(intents) == 0:
 				violations = append(violations, fmt.Errorf("UNREQUESTED: %s", upload))
@@ -198,7 +200,7 @@ func (j *judge) summary() string {
 				meant++
 				if i.hasArrived(uid) {
 					arrived++
-					if !i.archives[0].has(uid) {
+					if !i.archives[0].Has(uid) {
 						afterChange++
 					}
 				}

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"orthanc-oauth/chaos/stow"
 	"orthanc-oauth/internal/testkit/fleettest"
 	"orthanc-oauth/internal/testkit/testenv"
 )
@@ -69,7 +70,7 @@ func measureOutage(t *testing.T, jobs int) cost {
 	s.database = fleettest.StartPostgres(t, s.fleet)
 	m, a := s.startLoadMember()
 	ids := m.storeInstances(jobs)
-	a.setMode(t, down)
+	a.SetMode(t, stow.Down)
 
 	query := func(sql string) float64 {
 		number, err := s.database.QueryNumber(t.Context(), sql)
@@ -94,11 +95,11 @@ func measureOutage(t *testing.T, jobs int) cost {
 	})
 	after := measure()
 
-	a.setMode(t, healthy)
+	a.SetMode(t, stow.Healthy)
 	recovered := time.Now()
 	m.post("/dicomweb-oauth/resend", struct{}{}, nil)
 	await(t, loadTimeout, func() error {
-		if arrived, waiting := a.countStored(), m.countWaiting(); arrived != jobs || waiting != 0 {
+		if arrived, waiting := a.CountStored(), m.countWaiting(); arrived != jobs || waiting != 0 {
 			return fmt.Errorf("%d of %d instances have arrived, and %d are listed", arrived, jobs, waiting)
 		}
 		return nil
@@ -115,7 +116,7 @@ func TestLoad_SuccessfulSendsComparedWithTheReleasedBuild(t *testing.T) {
 // loadedBuild is a site that runs one build of the plugin, with the instances that it is to send.
 type loadedBuild struct {
 	members []*member
-	archive *archive
+	archive *stow.Archive
 	ids     []string
 	total   cost
 }
@@ -151,11 +152,11 @@ func (b *loadedBuild) send(t *testing.T, from, to int) {
 	for n, m := range b.members {
 		m.submitEach(b.ids[from+(to-from)*n/len(b.members) : from+(to-from)*(n+1)/len(b.members)])
 	}
-	for b.archive.countStored() < to && time.Since(began) < loadTimeout {
+	for b.archive.CountStored() < to && time.Since(began) < loadTimeout {
 		time.Sleep(2 * time.Millisecond)
 	}
 	b.total.elapsed += time.Since(began)
-	if arrived := b.archive.countStored(); arrived != to {
+	if arrived := b.archive.CountStored(); arrived != to {
 		t.Fatalf("%d of %d instances have arrived", arrived, to)
 	}
 	time.Sleep(time.Second) // The work after the last upload counts as processor time, too.
@@ -179,7 +180,7 @@ func compareSuccessfulSends(t *testing.T, members int) {
 			t.Errorf("%s lists studies although all have arrived: %+v", m.Name, list)
 		}
 	}
-	if received := builds[1].archive.countReceived(); received != *sendsFlag {
+	if received := builds[1].archive.CountReceived(); received != *sendsFlag {
 		t.Errorf("the archive has received %d instances, want each of the %d once", received, *sendsFlag)
 	}
 }
@@ -194,8 +195,8 @@ func releasedPlugin(t *testing.T) string {
 
 // startLoadMember starts an Orthanc with many job workers, because a STOW job occupies its worker
 // for half a second, however small it is. That wait would hide the cost of the plugin.
-func (s *site) startLoadMember() (*member, *archive) {
-	s.servers[mainServer] = startArchive(s.t, "archive", s.provider)
+func (s *site) startLoadMember() (*member, *stow.Archive) {
+	s.servers[mainServer] = stow.Start(s.t, "archive", s.provider)
 	s.settings = map[string]any{"ConcurrentJobs": *workersFlag}
 	return s.startMember("orthanc", 0), s.servers[mainServer]
 }

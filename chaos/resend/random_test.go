@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"orthanc-oauth/chaos/stow"
 	"orthanc-oauth/internal/testkit/fleettest"
 )
 
@@ -37,7 +38,7 @@ type run struct {
 	random  *rand.Rand
 	judge   *judge
 	members []*member
-	spare   *archive // The main server's next Url leads to it.
+	spare   *stow.Archive // The main server's next Url leads to it.
 	studies []*study
 
 	sharedIdentifier bool // All members have the same DatabaseServerIdentifier.
@@ -86,7 +87,7 @@ func newRun(t *testing.T, seed uint64, plugin string) *run {
 	}
 	r.settings["MaximumStorageCacheSize"] = 0 // Otherwise Orthanc would not miss a file.
 	for _, name := range []string{"archive A", "archive B", "archive C"} {
-		r.judge.archives = append(r.judge.archives, startArchive(t, name, r.provider))
+		r.judge.archives = append(r.judge.archives, stow.Start(t, name, r.provider))
 	}
 	r.servers[mainServer], r.servers[otherServer], r.spare = r.judge.archives[0], r.judge.archives[1], r.judge.archives[2]
 	for range 3 {
@@ -133,7 +134,7 @@ func (r *run) storeStudy() *study {
 
 // send submits a job that names the study, its patient, or some of its instances.
 func (r *run) send(m *member, server string, s *study) *intent {
-	i := &intent{study: s, uids: s.uids, server: server, archives: []*archive{r.servers[server]}, member: m}
+	i := &intent{study: s, uids: s.uids, server: server, archives: []*stow.Archive{r.servers[server]}, member: m}
 	level, resources := pick(r.random, []string{"study", "study", "patient", "instances"}), []string{s.id}
 	switch level {
 	case "patient":
@@ -147,7 +148,7 @@ func (r *run) send(m *member, server string, s *study) *intent {
 	i.job, err = m.submit(r.t.Context(), server, resources...)
 	must(r.t, err)
 	r.judge.intents = append(r.judge.intents, i)
-	s.note("job %s of %s sends %d instances, named by %s, to %s (%s)", i.job, m.Name, len(i.uids), level, server, i.archives[0].name)
+	s.note("job %s of %s sends %d instances, named by %s, to %s (%s)", i.job, m.Name, len(i.uids), level, server, i.archives[0].Name)
 	return i
 }
 
@@ -192,7 +193,7 @@ func (r *run) lists() (lists [][]unsentEntry) {
 // endJobs lets all open jobs fail, and waits for that.
 func (r *run) endJobs() {
 	for _, a := range r.judge.archives {
-		a.setMode(r.t, failing)
+		a.SetMode(r.t, stow.Failing)
 	}
 	await(r.t, idleTimeout, func() (err error) {
 		for _, m := range r.members {
@@ -211,7 +212,7 @@ func (r *run) endJobs() {
 // for each of the main server's two Urls, and then selects the held studies that are still wanted.
 func (r *run) resendEverything() {
 	for _, a := range r.judge.archives {
-		a.setMode(r.t, limited)
+		a.SetMode(r.t, stow.Limited)
 	}
 	r.resendWaiting()
 	r.switchMainServer()

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"orthanc-oauth/chaos/stow"
 	"orthanc-oauth/internal/testkit/freeport"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/proctest"
@@ -45,8 +46,8 @@ type site struct {
 
 	// These fields configure the Orthancs that start from now on.
 	plugin   string
-	database *proctest.Postgres  // If it is nil, each Orthanc uses SQLite.
-	servers  map[string]*archive // by the name of the server
+	database *proctest.Postgres       // If it is nil, each Orthanc uses SQLite.
+	servers  map[string]*stow.Archive // by the name of the server
 	settings map[string]any
 	others   []string // the file names of further plugins
 }
@@ -59,7 +60,7 @@ func newSite(t *testing.T) *site {
 	fleet, err := proctest.New(context.WithoutCancel(t.Context()), proctest.Options{})
 	must(t, err)
 	t.Cleanup(fleet.Close)
-	s := &site{t: t, fleet: fleet, plugin: os.Getenv(pluginVar), servers: map[string]*archive{}, settings: map[string]any{}}
+	s := &site{t: t, fleet: fleet, plugin: os.Getenv(pluginVar), servers: map[string]*stow.Archive{}, settings: map[string]any{}}
 	t.Cleanup(s.saveLogs)
 	s.provider = idptest.New(idptest.Options{Clients: []idptest.Client{{ID: "orthanc", Secrets: []string{clientSecret}}}, Lifetime: time.Hour})
 	server, err := idptest.Listen(s.provider, idptest.ServerOptions{})
@@ -122,7 +123,7 @@ func (s *site) startMember(identifier string, port int) *member {
 	var servers []any
 	for name, a := range s.servers {
 		servers = append(servers, map[string]any{
-			"Name": name, "Url": a.url(), "TokenEndpoint": s.providerURL + "/token", "ClientId": "orthanc", "ClientSecret": clientSecret,
+			"Name": name, "Url": a.ServiceURL(), "TokenEndpoint": s.providerURL + "/token", "ClientId": "orthanc", "ClientSecret": clientSecret,
 		})
 	}
 	tools := proctest.FindTools()
@@ -154,13 +155,13 @@ func (s *site) startMember(identifier string, port int) *member {
 }
 
 // changeURL points a server at another archive, and has the members reload their configuration.
-func (s *site) changeURL(server string, to *archive, members []*member) {
+func (s *site) changeURL(server string, to *stow.Archive, members []*member) {
 	s.t.Helper()
 	for _, m := range members {
 		file := filepath.Join(s.fleet.Dir(), m.Name+".json")
 		config, err := os.ReadFile(file)
 		must(s.t, err)
-		must(s.t, os.WriteFile(file, bytes.ReplaceAll(config, []byte(s.servers[server].url()), []byte(to.url())), 0o600))
+		must(s.t, os.WriteFile(file, bytes.ReplaceAll(config, []byte(s.servers[server].ServiceURL()), []byte(to.ServiceURL())), 0o600))
 		m.post("/dicomweb-oauth/reload", struct{}{}, nil)
 	}
 	s.servers[server] = to

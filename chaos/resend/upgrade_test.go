@@ -6,6 +6,8 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"orthanc-oauth/chaos/stow"
 )
 
 // Three Orthancs on one database are upgraded one by one while the archives fail, and one of them is
@@ -13,8 +15,8 @@ import (
 func TestUpgrade_ABacklogSurvivesARollingUpgrade(t *testing.T) {
 	released, current := releasedPlugin(t), os.Getenv(pluginVar)
 	r := newRun(t, 1, released)
-	r.servers[mainServer].setMode(t, failing)
-	r.servers[otherServer].setMode(t, refusing)
+	r.servers[mainServer].SetMode(t, stow.Failing)
+	r.servers[otherServer].SetMode(t, stow.Refusing)
 	for step, plugin := range []string{current, current, released, current, current, current} {
 		index := []int{0, 1, 0, 2, 0, 1}[step]
 		m := r.members[index]
