@@ -228,6 +228,12 @@ func (a *adminHandler) dropStudies(ctx context.Context, selection resend.Selecti
 	selected, err := a.discardStudies(ctx, selection, discardDropped)
 	result := newUnsentResult("dropped", "dropped", "no waiting or held study to drop", selected)
 	result.LeftQueued = selected.LeftQueued
+	if len(selected.Names) > 0 {
+		result.Summary += ": " + selected.DescribeIDs()
+	}
+	if selected.Unlisted > 0 {
+		result.Summary += "; that includes " + Count(selected.Unlisted, "image", "images") + " that Forward had queued but not listed"
+	}
 	if selected.LeftQueued > 0 {
 		if selected.Studies == 0 {
 			result.Summary = "no study was dropped"

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	"orthanc-oauth/internal/app/resend"
@@ -22,13 +23,10 @@ type discardLog struct {
 	outcomes map[failureKey]string
 }
 
-type (
-	failureKey struct {
-		server, requestID string
-		unixNano          int64
-	}
-	studyKey struct{ server, study string }
-)
+type failureKey struct {
+	server, requestID string
+	unixNano          int64
+}
 
 func keyOfFailure(f *transfers.Failure) failureKey {
 	return failureKey{f.Server, f.RequestID, f.Time.UnixNano()}
@@ -36,13 +34,14 @@ func keyOfFailure(f *transfers.Failure) failureKey {
 
 // record notes the outcome for the failures of the given studies, and forgets the failures that are
 // no longer recent.
-func (d *discardLog) record(recent []transfers.Failure, studies map[studyKey]bool, outcome string) {
+func (d *discardLog) record(recent []transfers.Failure, studies []resend.StudyName, outcome string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	outcomes := map[failureKey]string{}
 	for i := range recent {
 		f := &recent[i]
-		if key := keyOfFailure(f); studies[studyKey{f.Server, f.Study}] {
+		isDiscarded := f.Study != "" && slices.Contains(studies, resend.StudyName{Server: f.Server, Study: f.Study})
+		if key := keyOfFailure(f); isDiscarded {
 			outcomes[key] = outcome
 		} else if earlier := d.outcomes[key]; earlier != "" {
 			outcomes[key] = earlier
@@ -68,20 +67,10 @@ func (a *adminHandler) discardStudies(ctx context.Context, s resend.Selection, o
 	if outcome == discardAcknowledged {
 		remove = a.cfg.Backlog.Acknowledge
 	}
-	if a.cfg.Failures == nil {
-		return remove(ctx, s)
-	}
-	studies := map[studyKey]bool{}
-	for _, e := range a.cfg.Backlog.List(ctx) {
-		matches := (s.Server == "" || s.Server == e.Server) && (s.Study == "" || s.Study == e.Study) && (s.State == "" || s.State == e.State)
-		if matches && e.Study != "" && (e.State == resend.StateLost) == (outcome == discardAcknowledged) {
-			studies[studyKey{e.Server, e.Study}] = true
-		}
-	}
 	selected, err := remove(ctx, s)
-	if selected.Studies > 0 {
+	if selected.Studies > 0 && a.cfg.Failures != nil {
 		recent, _ := a.cfg.Failures("") // Only an unknown server causes an error.
-		a.discards.record(recent.Failures, studies, outcome)
+		a.discards.record(recent.Failures, selected.Names, outcome)
 	}
 	return selected, err
 }

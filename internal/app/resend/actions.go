@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -39,6 +40,32 @@ type Selected struct {
 	Queued int
 	// LeftQueued counts the listed studies of Forward that Drop has matched but kept.
 	LeftQueued int
+	// Unlisted is the part of Instances that Drop has taken from the queue of Forward.
+	Unlisted int
+	// Names has an element for each of the Studies, the oldest first.
+	Names []StudyName
+}
+
+// StudyName identifies a study on its way to a server. A field is empty if it is not known.
+type StudyName struct{ Server, Study string }
+
+// maxNamedStudies bounds the ids in a message.
+const maxNamedStudies = 20
+
+// DescribeIDs lists Orthanc's ids of the first studies, and says how many it leaves out.
+func (s Selected) DescribeIDs() string {
+	var ids []string
+	isNamed := map[string]bool{}
+	for _, name := range s.Names {
+		if !isNamed[name.Study] {
+			isNamed[name.Study] = true
+			ids = append(ids, cmp.Or(name.Study, Unknown))
+		}
+	}
+	if omitted := len(ids) - maxNamedStudies; omitted > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(ids[:maxNamedStudies], ", "), omitted)
+	}
+	return strings.Join(ids, ", ")
 }
 
 // The errors of Resend, Drop and Acknowledge.
@@ -112,12 +139,13 @@ func (e *Engine) explainNoMatch(selection Selection) error {
 // Drop takes the selected waiting and held instances out of the backlog, and cancels the jobs that
 // are resending them. It does not delete anything from Orthanc. A study that waits only for the archive
 // of a server with Forward must be named, because scripts that clear a server do not expect such studies.
+// Naming a waiting study also drops its due images that are not listed yet. A held entry takes no others along.
 func (e *Engine) Drop(ctx context.Context, selection Selection) (Selected, error) {
 	selected := e.removeSelection(ctx, selection, func(g *group) bool { return g.hold != holdLost })
 	e.sender.cancelUnneededJobs(true)
 	if selected.Studies > 0 {
 		e.log.Warn("unsent studies were dropped on request", "studies", selected.Studies, "instances", selected.Instances,
-			"hint", "they will not be resent; if that was a mistake, send them from Orthanc again")
+			"study_ids", selected.DescribeIDs(), "hint", "they will not be resent; if that was a mistake, send them from Orthanc again")
 	}
 	return selected, e.finishRemoval(ctx, selection, selected)
 }
@@ -127,7 +155,7 @@ func (e *Engine) Acknowledge(ctx context.Context, selection Selection) (Selected
 	selected := e.removeSelection(ctx, selection, func(g *group) bool { return g.hold == holdLost })
 	if selected.Studies > 0 {
 		e.log.Warn("lost studies were acknowledged", "studies", selected.Studies, "instances", selected.Instances,
-			"hint", "they are no longer listed; no action is needed")
+			"study_ids", selected.DescribeIDs(), "hint", "they are no longer listed; no action is needed")
 	}
 	return selected, e.finishRemoval(ctx, selection, selected)
 }
@@ -143,22 +171,53 @@ func (e *Engine) removeSelection(ctx context.Context, selection Selection, appli
 		if !applies(g) || len(items) == 0 && selection.Job != "" {
 			continue
 		}
-		if e.isQueuedLocked(g) && selection.Study == "" {
+		if e.waitsOnlyForArchiveLocked(g) && selection.Study == "" {
 			count.LeftQueued++
 			continue
 		}
-		if g.hold != holdLost && selection.Study != "" { // The rest of the study may not be listed yet.
+		if g.hold == notHeld && selection.Study != "" { // The rest of the study may not be listed yet.
+			unlisted := e.countUnlistedLocked(g)
+			count.Unlisted += unlisted
+			count.add(g, unlisted)
 			e.orders.dropStudy(studyKey{g.hash, g.study})
 			e.awaited.failLocked(studyKey{g.hash, g.study})
 		}
 		count.add(g, len(items))
 		g.UnknownJobs = 0
 		for _, it := range items {
+			e.awaited.failItemLocked(it)
 			e.backlog.remove(it)
 		}
 		e.backlog.removeIfEmpty(g)
 	}
 	return count.Selected
+}
+
+// waitsOnlyForArchiveLocked reports whether Forward is going to send a group, and nothing shows that the
+// study itself is at fault. That includes the studies whose failures have revealed an outage.
+func (s *state) waitsOnlyForArchiveLocked(g *group) bool {
+	if g.hold != notHeld || !s.servers.forwards[g.hash] {
+		return false
+	}
+	archive := s.archiveLocked(g.hash)
+	isAtFault := archive.isStuck(g) || FailedInOrthanc(g.Cause)
+	return s.isQueuedLocked(g) || archive.schedule.IsDown() || !isAtFault
+}
+
+// countUnlistedLocked counts the ordered images of a group's study that are not in the group.
+func (e *Engine) countUnlistedLocked(g *group) int {
+	unlisted := map[string]bool{}
+	for o := range e.orders.undelivered(g.hash) {
+		if o.Study != g.study || o.isDropped {
+			continue
+		}
+		for _, image := range o.Images {
+			if g.items[image] == nil {
+				unlisted[image] = true
+			}
+		}
+	}
+	return len(unlisted)
 }
 
 // finishRemoval gives the worker a moment to remove the labels, so that other Orthancs agree. It also
@@ -214,19 +273,24 @@ func (s Selection) itemsOf(g *group) (items []*item) {
 // selectionCounter counts a study once per server, although it may have several groups.
 type selectionCounter struct {
 	Selected
-	seen map[[2]string]bool
+	seen map[StudyName]bool
 }
 
 func (c *selectionCounter) add(g *group, instances int) {
 	if c.seen == nil {
-		c.seen = map[[2]string]bool{}
+		c.seen = map[StudyName]bool{}
 	}
-	key := [2]string{g.To.Server, g.study}
-	if g.study == "" && !c.seen[key] {
+	c.Instances += instances
+	name := StudyName{g.To.Server, g.study}
+	if c.seen[name] {
+		return
+	}
+	c.seen[name] = true
+	c.Names = append(c.Names, name)
+	c.Studies++
+	if g.study == "" {
 		c.UnknownStudies++
 	}
-	c.seen[key] = true
-	c.Studies, c.Instances = len(c.seen), c.Instances+instances
 }
 
 // Progress returns the state of the requested resends without calling Orthanc.

@@ -1,6 +1,13 @@
 package resend
 
-import "testing"
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"orthanc-oauth/internal/app/resend/upload"
+)
 
 func TestAcknowledge_SelectsEntriesWithoutAServerOrStudyOnTheirOwn(t *testing.T) {
 	for selection, left := range map[Selection][]string{
@@ -35,5 +42,108 @@ func TestAcknowledge_PrefersAServerThatIsCalledUnknown(t *testing.T) {
 		m.configure(Server{Name: "pacs", URL: pacsURL}, Server{Name: Unknown, URL: otherURL})
 		_, _ = m.engine.Acknowledge(m.Context(), Selection{Server: Unknown})
 		m.wantBacklog("waiting running.1", "lost 1 jobs")
+	})
+}
+
+// queueBehindSlowUpload makes images due while the only job hangs.
+func (m *member) queueBehindSlowUpload(images ...string) (release func()) {
+	release = m.hang("slow")
+	m.receive("slow.1")
+	m.wait(dueTime)
+	m.receive(images...)
+	m.wait(dueTime)
+	return release
+}
+
+func TestDrop_OfAHeldEntryKeepsTheQueuedImages(t *testing.T) {
+	for _, selection := range []Selection{{Study: "a", State: StateHeld}, {Study: "a"}, {Server: "pacs"}} {
+		withForwarder(t, orthancOptions{}, func(m *member) {
+			m.respondWith(map[string]upload.Outcome{"a.1": upload.OutcomeRefused})
+			m.receive("a.1")
+			m.wait(dueTime)
+			m.respond(nil)
+			release := m.queueBehindSlowUpload("a.2")
+			m.wantBacklog("refused a.1")
+			if cause := m.engine.Summary().Servers["pacs"].HeldCause; cause != m.engine.List(m.Context())[0].Cause {
+				m.Errorf("the summary gives the cause %q", cause)
+			}
+			if selected, err := m.engine.Drop(m.Context(), selection); selected.Instances != 1 || err != nil {
+				m.Errorf("%+v: dropped %+v, %v", selection, selected, err)
+			}
+			release()
+			m.wantArrivals(time.Minute, "a.2", "slow.1")
+		})
+	}
+}
+
+func TestDrop_OfAWaitingStudyCountsItsQueuedImages(t *testing.T) {
+	withForwarder(t, orthancOptions{}, func(m *member) {
+		m.receiveInOutage(1)
+		m.setDown(false)
+		release := m.queueBehindSlowUpload("s00.2", "s00.3")
+		m.wantBacklog("waiting s00.1")
+		selected, _ := m.engine.Drop(m.Context(), Selection{Study: "s00"})
+		if selected.Studies != 1 || selected.Instances != 3 || selected.Unlisted != 2 {
+			m.Errorf("dropped %+v", selected)
+		}
+		release()
+		m.wantArrivals(longWait, "slow.1")
+	})
+}
+
+func TestDrop_ByServerLeavesEveryStudyOfAnOutage(t *testing.T) {
+	for name, pass := range map[string]func(*member) *member{
+		"at its start":    func(m *member) *member { return m },
+		"after an hour":   func(m *member) *member { m.wait(time.Hour); return m },
+		"after a restart": func(m *member) *member { return m.restartAfter((*member).kill) },
+		"just after it":   func(m *member) *member { m.setDown(false); m.resend(Selection{Study: "s00"}, 1); return m },
+	} {
+		for _, count := range []int{1, 2, 7} {
+			withForwarder(t, orthancOptions{}, func(m *member) {
+				images := m.receiveInOutage(count)
+				m = pass(m)
+				if selected, _ := m.engine.Drop(m.Context(), Selection{Server: "pacs"}); selected.Studies > 0 {
+					m.Errorf("%s, with %d studies: dropped %+v", name, count, selected)
+				}
+				m.setDown(false)
+				m.wantArrivals(longWait, images...)
+			})
+		}
+	}
+}
+
+func TestDrop_ByServerTakesAStudyThatFailsWhileOthersArrive(t *testing.T) {
+	withForwarder(t, orthancOptions{}, func(m *member) {
+		m.failByName()
+		m.receive("500-1.1")
+		m.wait(dueTime)
+		m.receive("good.1")
+		m.wait(2 * retryDelay)
+		selected, _ := m.engine.Drop(m.Context(), Selection{Server: "pacs"})
+		if !slices.Equal(selected.Names, []StudyName{{"pacs", "500-1"}}) || m.logged("study_ids=500-1") != 1 {
+			m.Errorf("dropped %+v", selected)
+		}
+	})
+}
+
+func TestDrop_NamesABoundedNumberOfStudies(t *testing.T) {
+	withOrthanc(t, orthancOptions{manual: true}, func(m *member) {
+		m.fail(numbered("s%02d", maxNamedStudies+3)...)
+		selected, _ := m.engine.Drop(m.Context(), Selection{Server: "pacs"})
+		if ids := selected.DescribeIDs(); strings.Count(ids, "s") != maxNamedStudies || !strings.HasSuffix(ids, " and 3 more") {
+			m.Errorf("the ids are %q", ids)
+		}
+	})
+}
+
+func TestResend_ThatFailsGivesTheSummaryItsCause(t *testing.T) {
+	withOrthanc(t, orthancOptions{manual: true}, func(m *member) {
+		m.fail("a")
+		before := m.engine.Summary().Servers["pacs"].RetryCause
+		m.setDown(true)
+		m.resendAndWait()
+		if after := m.engine.Summary().Servers["pacs"].RetryCause; before != "" || after != "the archive is down" {
+			m.Errorf("the cause is %q before the resend, and %q after it", before, after)
+		}
 	})
 }

@@ -349,14 +349,14 @@ func TestActions_SayThatAStudyIsOnlyQueued(t *testing.T) {
 func TestDrop_RemovesAQueuedStudyOnlyByName(t *testing.T) {
 	withForwarder(t, orthancOptions{}, func(m *member) {
 		m.receiveInOutage(5)
-		if selected, _ := m.engine.Drop(m.Context(), Selection{Server: "pacs"}); selected.Studies != 2 || selected.LeftQueued != 3 {
+		if selected, _ := m.engine.Drop(m.Context(), Selection{Server: "pacs"}); selected.Studies != 0 || selected.LeftQueued != 5 {
 			m.Errorf("by server: %+v", selected)
 		}
 		if selected, _ := m.engine.Drop(m.Context(), Selection{Study: "s02"}); selected.Studies != 1 {
 			m.Errorf("by name: %+v", selected)
 		}
 		m.configure(Server{Name: "pacs", URL: pacsURL})
-		if selected, _ := m.engine.Drop(m.Context(), Selection{Server: "pacs"}); selected.Studies != 2 {
+		if selected, _ := m.engine.Drop(m.Context(), Selection{Server: "pacs"}); selected.Studies != 4 {
 			m.Errorf("without Forward: %+v", selected)
 		}
 		m.setDown(false)

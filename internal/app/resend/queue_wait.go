@@ -136,6 +136,14 @@ func (w *queueWait) failLocked(key studyKey) {
 	}
 }
 
+// failItemLocked counts one item as not arrived, if it is awaited.
+func (w *queueWait) failItemLocked(it *item) {
+	requested := w.progress.Requested
+	w.releaseLocked(it)
+	w.progress.Failed += requested - w.progress.Requested
+	w.progress.Requested = requested
+}
+
 // describeLocked adds the open requests to a copy of the progress.
 func (w *queueWait) describeLocked(progress *Progress) {
 	for _, request := range w.requests {

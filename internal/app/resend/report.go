@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"orthanc-oauth/internal/app/resend/schedule"
@@ -67,6 +68,8 @@ type ServerSummary struct {
 	Untracked int
 	// GapCause is the cause of the lost entry that has IsGap set, or "" if there is none.
 	GapCause string
+	// HeldCause is the cause of the oldest held entry.
+	HeldCause string
 
 	// The following fields are set only for a configured server, and not in Summary.Total.
 
@@ -80,6 +83,10 @@ type ServerSummary struct {
 	// cause of the oldest.
 	Stuck      Counts
 	StuckCause string
+	// RetryCause says why the latest resend of a study that is in Failed, but not in Stuck, has failed at
+	// RetriedAt. It is empty if none has.
+	RetryCause string
+	RetriedAt  time.Time
 	// Sending counts the part of Waiting whose resend is requested or under way.
 	Sending Counts
 	// IsListFull is true if the archive is down, and Unlisted stays unlisted because of the list's bound.
@@ -181,25 +188,33 @@ func (s *state) stateOfLocked(g *group) (State, Hold) {
 func (e *Engine) entryOfLocked(g *group) Entry {
 	entry := Entry{
 		Server: g.To.Server, Study: g.study, Instances: slices.Sorted(maps.Keys(g.items)), UnknownJobs: g.UnknownJobs,
-		Since: g.Since, Cause: cmp.Or(g.Cause, causeUnconfirmed), Attempts: g.Attempts, IsQueued: e.isQueuedLocked(g),
+		Since: g.Since, Cause: e.causeOfLocked(g), Attempts: g.Attempts, IsQueued: e.isQueuedLocked(g),
 		IsGap: g.isGap(), Sending: g.isBeingSent(),
 	}
 	if e.caps.Labels && g.hold != holdLost {
 		entry.Label = g.label()
 	}
 	entry.State, entry.Hold = e.stateOfLocked(g)
-	if _, nameExists := e.servers.byName[g.To.Server]; entry.State == StateHeld && !e.servers.has(g.To) {
-		if nameExists {
-			entry.Cause = "the server's Url has changed, so the study is not sent automatically; original failure: " + entry.Cause
-		} else {
-			entry.Cause = "the server is no longer configured, so the study cannot be sent; original failure: " + entry.Cause
-		}
-	}
 	if entry.State == StateWaiting && e.isAutomaticLocked(g.hash) && !entry.Sending {
 		entry.NextAttemptAt = e.archiveLocked(g.hash).schedule.NextAttemptAt(e.asStudyLocked(g))
 	}
 	return entry
 }
+
+// causeOfLocked says why a group is listed.
+func (s *state) causeOfLocked(g *group) string {
+	cause := cmp.Or(g.Cause, causeUnconfirmed)
+	if g.hold == holdLost || s.servers.has(g.To) {
+		return cause
+	}
+	if _, nameExists := s.servers.byName[g.To.Server]; nameExists {
+		return "the server's Url has changed, so the study is not sent automatically; original failure: " + cause
+	}
+	return "the server is no longer configured, so the study cannot be sent; original failure: " + cause
+}
+
+// FailedInOrthanc reports whether a cause says that the archive has seen nothing of the job.
+func FailedInOrthanc(cause string) bool { return strings.HasPrefix(cause, causeNoUpload) }
 
 // isGap reports whether a group comes from ReportGap. Jobs without a study have only one cause.
 func (g *group) isGap() bool {
@@ -238,6 +253,9 @@ func (e *Engine) Summary() Summary {
 		if state == StateWaiting {
 			e.classifyWaitingLocked(g, &server)
 		}
+		if state == StateHeld && server.Held.OldestAt.Equal(g.Since) {
+			server.HeldCause = e.causeOfLocked(g)
+		}
 		if g.isGap() {
 			server.GapCause = g.Cause
 			summary.Gaps++
@@ -267,6 +285,9 @@ func (e *Engine) classifyWaitingLocked(g *group, server *ServerSummary) {
 		if server.Stuck.OldestAt.Equal(g.Since) {
 			server.StuckCause = cmp.Or(g.Cause, causeUnconfirmed)
 		}
+	} else if g.Attempts > 0 && !g.AttemptedAt.Before(server.RetriedAt) {
+		server.RetryCause = e.causeOfLocked(g)
+		server.RetriedAt = g.AttemptedAt
 	}
 }
 

@@ -107,12 +107,16 @@ func (b *sceneBacklog) apply(action string, s resend.Selection) resend.Selected 
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.actions = append(b.actions, fmt.Sprintf("%s server=%s study=%s state=%s", action, s.Server, s.Study, s.State))
-	before := len(b.entries)
+	var names []resend.StudyName
 	b.entries = slices.DeleteFunc(b.entries, func(e resend.Entry) bool {
-		return (s.Server == "" || s.Server == e.Server) && (s.Study == "" || s.Study == cmp.Or(e.Study, resend.Unknown)) && (s.State == "" || s.State == e.State) &&
+		matches := (s.Server == "" || s.Server == e.Server) && (s.Study == "" || s.Study == cmp.Or(e.Study, resend.Unknown)) && (s.State == "" || s.State == e.State) &&
 			(e.State == resend.StateLost) == (action == "acknowledge")
+		if matches {
+			names = append(names, resend.StudyName{Server: e.Server, Study: e.Study})
+		}
+		return matches
 	})
-	return resend.Selected{Studies: before - len(b.entries), Instances: before - len(b.entries)}
+	return resend.Selected{Studies: len(names), Instances: len(names), Names: names}
 }
 
 // takeActions returns the actions since the last call.
