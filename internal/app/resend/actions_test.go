@@ -1,6 +1,7 @@
 package resend
 
 import (
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -146,4 +147,10 @@ func TestResend_ThatFailsGivesTheSummaryItsCause(t *testing.T) {
 			m.Errorf("the cause is %q before the resend, and %q after it", before, after)
 		}
 	})
+}
+
+// hasCounts compares all fields except the names.
+func hasCounts(got, want Selected) bool {
+	got.Names = nil
+	return reflect.DeepEqual(got, want)
 }

@@ -21,10 +21,10 @@ func TestResend_AppliesToFailedJobsThatAreStillBeingRead(t *testing.T) {
 				if n := m.engine.Summary().JobsBeingRead; n != 1 {
 					m.Errorf("%d jobs are being read", n)
 				}
-				if selected, err := m.engine.Resend(m.Context(), Selection{Server: "other"}); selected.Studies != 0 || selected.Instances != 0 || selected.LeftHeld != 0 || err != nil {
+				if selected, err := m.engine.Resend(m.Context(), Selection{Server: "other"}); !hasCounts(selected, Selected{}) || err != nil {
 					m.Errorf("a resend to another server: %+v, %v", selected, err)
 				}
-				if selected, err := m.engine.Resend(m.Context(), Selection{}); selected.Studies != 0 || selected.Instances != 0 || selected.LeftHeld != 0 || selected.JobsBeingRead != 1 || err != nil {
+				if selected, err := m.engine.Resend(m.Context(), Selection{}); !hasCounts(selected, Selected{JobsBeingRead: 1}) || err != nil {
 					m.Errorf("%+v, %v", selected, err)
 				}
 				if progress := m.engine.Progress(); progress.JobsBeingRead != 1 {

@@ -132,7 +132,7 @@ func TestSettle_HoldsAJobWithItsOwnHeadersUntilItIsSelected(t *testing.T) {
 		m.submit("pacs", tenantHeader, "a")
 		m.submit("pacs", tenantHeader, "b")
 		m.fail("c")
-		if selected, err := m.engine.Resend(m.Context(), Selection{Server: "pacs"}); selected.Studies != 1 || selected.Instances != 1 || selected.LeftHeld != 2 || err != nil {
+		if selected, err := m.engine.Resend(m.Context(), Selection{Server: "pacs"}); !hasCounts(selected, Selected{Studies: 1, Instances: 1, LeftHeld: 2}) || err != nil {
 			m.Errorf("%+v, %v", selected, err)
 		}
 		m.wantArrivals(longWait, "c.1")
