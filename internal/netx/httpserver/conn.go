@@ -22,7 +22,8 @@ type trackedConn struct {
 	tracker    *connTracker
 	remoteAddr netip.Addr
 
-	onOversized func(r *http.Request, limit string) // Config.OnOversized
+	onOversized  func(r *http.Request, limit string) // Config.OnOversized
+	mayStartLate bool                                // firstByteTimeout applies to the next read; used only by the reading goroutine
 
 	// These fields are guarded by the tracker's lock.
 	since       time.Time // when it was accepted or became idle
@@ -53,7 +54,7 @@ func (c *trackedConn) Read(p []byte) (int, error) {
 		return c.Conn.Read(p)
 	}
 	c.evictableSince.Store(c.tracker.elapsedNanos())
-	n, err := c.Conn.Read(p)
+	n, err := c.readHeaderBytes(p)
 	c.evictableSince.Store(0)
 	c.header.scan(p[:n])
 	if limit := c.header.describeExceededLimit(); limit != "" {
@@ -63,6 +64,27 @@ func (c *trackedConn) Read(p []byte) (int, error) {
 	if plain, ok := errors.AsType[tls.RecordHeaderError](err); ok && plain.Conn != nil && looksLikeHTTP(plain.RecordHeader) {
 		// Like net/http, tell a client that used http instead of https.
 		_, _ = io.WriteString(plain.Conn, "HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n")
+	}
+	return n, err
+}
+
+// readHeaderBytes reads a part of a header. On a new connection to a data path, headerTimeout applies to the
+// TLS handshake, and then again from the first byte of the request.
+func (c *trackedConn) readHeaderBytes(p []byte) (int, error) {
+	if !c.mayStartLate {
+		return c.Conn.Read(p)
+	}
+	c.mayStartLate = false
+	if secure, ok := c.Conn.(*tls.Conn); ok {
+		if err := secure.HandshakeContext(context.Background()); err != nil {
+			return 0, err
+		}
+	}
+	// Setting a deadline fails only on a closed connection, which the reads report.
+	_ = c.SetReadDeadline(time.Now().Add(firstByteTimeout))
+	n, err := c.Conn.Read(p)
+	if err == nil {
+		_ = c.SetReadDeadline(time.Now().Add(headerTimeout))
 	}
 	return n, err
 }

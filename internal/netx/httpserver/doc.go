@@ -2,7 +2,7 @@
 // the sidecar's data path and admin routes, and the plugin's loopback port inside Orthanc.
 //
 // A connection is unauthenticated until a request on it has carried valid credentials.
-// Unauthenticated connections get one response each, short timeouts, and a limited number of slots.
+// Unauthenticated connections get one response each, little time for a header, and limited slots.
 // When these slots run out, the oldest such connection of the busiest address is evicted.
 // Authenticated clients have slots that unauthenticated connections cannot take. Each listener has
 // its own connection tracker, so that a flood on one listener does not affect another.

@@ -60,6 +60,10 @@ const (
 	// headerTimeout limits the time for one request header, and for a TLS handshake. Two lost
 	// packets in a row cost a client 3 s, and three cost 7 s.
 	headerTimeout = 10 * time.Second
+	// firstByteTimeout limits how long a new connection to a data path may stay silent. Orthanc connects,
+	// reads the first file of an upload, and only then sends the header. The proxy waits as long for each
+	// later file. Limits.SlowUnauthenticated bounds the number of such connections.
+	firstByteTimeout = 5 * time.Minute
 	// idleTimeout limits how long a keep-alive connection may be idle. It exceeds the timeouts of
 	// clients and proxies (libcurl 118 s, nginx 60 s, Go 90 s), so that they close the connection
 	// first. If the server closed it, it could do so just as the client sends a request.

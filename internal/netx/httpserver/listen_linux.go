@@ -9,7 +9,7 @@ import (
 )
 
 // deferAcceptSeconds is how long the kernel holds back a connection on which no data has arrived.
-// It is at least headerTimeout, after which a silent connection would be closed anyway.
+// After that, a silent connection counts as unauthenticated.
 const deferAcceptSeconds = 10
 
 // Listen opens a listener for a Server. Like Apache, it sets TCP_DEFER_ACCEPT, so that the kernel

@@ -59,6 +59,7 @@ func New(cfg Config) *Server {
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			if tracked, ok := c.(*trackedConn); ok {
 				tracked.onOversized = cfg.OnOversized
+				tracked.mayStartLate = !cfg.Small
 			}
 			return context.WithValue(ctx, connKey{}, c)
 		},

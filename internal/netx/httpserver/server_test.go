@@ -250,10 +250,14 @@ func TestServer_HalfHeadersAndIdleConnectionsAreBounded(t *testing.T) {
 				if n := w.openConns(); n > testLimits.SlowUnauthenticated+1 {
 					t.Errorf("%d connections after %v", n, excessTimeout)
 				}
-				time.Sleep(headerTimeout)
+				timeout := headerTimeout
+				if text == "" {
+					timeout = firstByteTimeout
+				}
+				time.Sleep(timeout)
 				synctest.Wait()
 				if n := w.openConns(); n > 1 {
-					t.Errorf("%d connections after %v", n, headerTimeout)
+					t.Errorf("%d connections after %v", n, timeout)
 				}
 			})
 		})
@@ -538,4 +542,49 @@ func TestServer_LimitsAlsoApplyToTLS(t *testing.T) {
 			t.Errorf("plain HTTP got %q", text)
 		}
 	})
+}
+
+// Orthanc connects, and completes the TLS handshake, before it reads the first file of an upload.
+func TestServer_FirstRequestOnADataPathMayBeginLate(t *testing.T) {
+	ca, err := idptest.NewCA()
+	must(t, err)
+	secure, err := ca.Server("localhost")
+	must(t, err)
+	valid := time.Now() // the synctest bubble's clock is in another year
+	for _, serverTLS := range []*tls.Config{nil, secure} {
+		withTestServer(t, Config{TLS: serverTLS}, func(t *testing.T, w *testServer) {
+			sendLate := func(text string) net.Conn {
+				c := w.dial(hostA, "")
+				if serverTLS != nil {
+					client := tls.Client(c, &tls.Config{RootCAs: ca.Pool(), ServerName: "localhost", Time: func() time.Time { return valid }, MinVersion: tls.VersionTLS12})
+					must(t, client.HandshakeContext(t.Context()))
+					c = client
+				}
+				time.Sleep(4 * time.Minute)
+				_, err := io.WriteString(c, text)
+				must(t, err)
+				return c
+			}
+			upload := sendLate(rawRequest("POST", "/read", authHeader+"Content-Length: 2\r\n") + "1")
+			time.Sleep(4 * time.Minute) // The next file is as slow.
+			_, err := io.WriteString(upload, "2")
+			must(t, err)
+			if status, kept := readResponse(t, upload); status != 200 || !kept {
+				t.Errorf("status %d, kept %v", status, kept)
+			}
+			if took := closedAfter(t, sendLate("POST / HTTP/1.1\r\n")); took.Round(time.Second) != headerTimeout {
+				t.Errorf("half a header was held for %v", took)
+			}
+		})
+	}
+}
+
+func TestServer_SilentConnectionsAreClosed(t *testing.T) {
+	for isSmall, want := range map[bool]time.Duration{true: headerTimeout, false: firstByteTimeout} {
+		withTestServer(t, Config{Small: isSmall}, func(t *testing.T, w *testServer) {
+			if took := closedAfter(t, w.dial(hostA, "")); took.Round(time.Second) != want {
+				t.Errorf("held for %v, want %v", took, want)
+			}
+		})
+	}
 }
