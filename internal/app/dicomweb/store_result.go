@@ -19,13 +19,14 @@ type StoreResult struct {
 	Reason      int // the first reason that is not "duplicate", if there is one (PS3.18, table I.2-2); 0 if none was given
 	Unconfirmed int // instances that were sent but not listed; set by Reconcile
 
-	decompressor  *streamDecompressor // nil for an uncompressed response
-	inFailureList bool                // the current sequence lists failures
-	itemHasUID    bool                // the current item names an instance
-	itemReason    int                 // the failure reason of the current item
-	itemUID       []byte              // the UID of the current item, if OnItem is set
-	expectsUID    bool                // the current attribute holds that UID
-	expectsReason bool                // the next number is the failure reason
+	decompressor   *streamDecompressor // nil for an uncompressed response
+	inFailureList  bool                // the current sequence lists failures
+	inInstanceList bool                // the current sequence is tagStoredInstances or tagFailedInstances
+	itemHasUID     bool                // the current item names an instance
+	itemReason     int                 // the failure reason of the current item
+	itemUID        []byte              // the UID of the current item, if OnItem is set
+	expectsUID     bool                // the current attribute holds that UID
+	expectsReason  bool                // the next number is the failure reason
 
 	// The response is JSON or XML (PS3.18, F.2.2; PS3.19, A.1). Both nest in the same way: depth 1
 	// is the dataset, 2 an attribute such as a sequence, 3 an item of that sequence, and 4 an
@@ -56,6 +57,7 @@ const tagLength = 8
 
 // The tags of a STOW-RS response that the parser needs (PS3.18, I.1).
 const (
+	tagInstance           = "00080018" // not standard here, but Amazon's sample for HealthImaging reads it from failed items
 	tagReferencedInstance = "00081155"
 	tagFailureReason      = "00081197"
 	tagFailedInstances    = "00081198"
@@ -189,9 +191,15 @@ func (r *StoreResult) handleTag(name string) {
 	switch r.depth {
 	case 1:
 		r.inFailureList = name == tagFailedInstances || strings.EqualFold(name, tagOtherFailures)
+		r.inInstanceList = name == tagFailedInstances || name == tagStoredInstances
 	case 3:
-		r.itemHasUID = r.itemHasUID || name == tagReferencedInstance
-		r.expectsUID = name == tagReferencedInstance && r.OnItem != nil
+		isSubstitute := name == tagInstance && r.inInstanceList && !r.itemHasUID
+		holdsUID := name == tagReferencedInstance || isSubstitute
+		if holdsUID {
+			r.itemHasUID = true
+			r.itemUID = r.itemUID[:0] // The standard attribute replaces a substitute that came before it.
+		}
+		r.expectsUID = holdsUID && r.OnItem != nil
 		r.expectsReason = name == tagFailureReason
 	}
 }
@@ -212,6 +220,9 @@ func (r *StoreResult) closeLevel() {
 		r.countItem()
 		r.itemHasUID, r.itemReason, r.expectsReason = false, 0, false
 		r.itemUID, r.expectsUID = r.itemUID[:0], false
+	}
+	if r.depth == 2 {
+		r.inInstanceList = false
 	}
 	r.depth = max(0, r.depth-1)
 }

@@ -241,3 +241,27 @@ func TestStoreResult_AFailureOutranksAConfirmation(t *testing.T) {
 		t.Errorf("%+v", v)
 	}
 }
+
+func TestStoreResult_SOPInstanceUIDNamesAnItemWithoutAReference(t *testing.T) {
+	const own, referenced = `"00080018":{"vr":"UI","Value":["1.8"]}`, `"00081155":{"vr":"UI","Value":["1.5"]}`
+	for response, want := range map[string][]StoreItem{
+		stowResponse(`{`+own+`}`, ""):                                         {{UID: "1.8"}},
+		stowResponse("", `{`+own+`}`):                                         {{UID: "1.8", Failed: true}},
+		stowResponse(`{`+own+`,`+referenced+`},{`+referenced+`,`+own+`}`, ""): {{UID: "1.5"}, {UID: "1.5"}},
+		stowResponse(`{"04000561":{"vr":"SQ","Value":[{`+own+`}]}}`, ""):      nil,
+		`{` + own + `}`: nil,
+		`{"00081199":{"vr":"SQ"},"00081140":{"vr":"SQ","Value":[{` + own + `}]}}`: nil,
+		`{"00081199":{"vr":"SQ"},"rejected items":{"Value":[{` + own + `}]}}`:     nil,
+		`{"0008119A":{"vr":"SQ","Value":[{` + own + `}]}}`:                        nil,
+		`<NativeDicomModel><DicomAttribute tag="00081199" vr="SQ"><Item number="1"><DicomAttribute tag="00080018" vr="UI">
+			<Value number="1">1.8</Value></DicomAttribute></Item></DicomAttribute></NativeDicomModel>`: {{UID: "1.8"}},
+	} {
+		var got []StoreItem
+		result := &StoreResult{OnItem: func(item StoreItem) { got = append(got, item) }}
+		result.Feed([]byte(response))
+		counted := parseInPieces("", response, 1)
+		if !slices.Equal(got, want) || counted.Stored+counted.Failed != len(want) {
+			t.Errorf("%s: %+v, want %+v; counted %+v", response, got, want, counted)
+		}
+	}
+}
