@@ -44,16 +44,28 @@ func (e *ErrorText) Feed(piece []byte) {
 }
 
 var (
-	markupPattern        = regexp.MustCompile(`(?s)<(?:style|script|!--).*?(?:</style>|</script>|-->)|<[^>]*>`)
-	jsonStringPattern    = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+	// markupPattern includes the signatures on the error pages of Apache and nginx.
+	markupPattern        = regexp.MustCompile(`(?s)<(?:style|script|address|!--).*?(?:</style>|</script>|</address>|-->)|<hr><center>.*?</center>|<[^>]*>`)
+	jsonStringPattern    = regexp.MustCompile(`("(?:[^"\\]|\\.)*")\s*(:?)`)
 	uidPattern           = regexp.MustCompile(`[0-9]+(?:\.[0-9]+){3,}`)
 	warningPrefixPattern = regexp.MustCompile(`^[0-9]{3} \S+ ?`)
 	whitespacePattern    = regexp.MustCompile(`\s+`)
 	maxRedactedLength    = 300
 )
 
+// These patterns describe a DICOM data set in JSON or XML (PS3.18, F.2.2; PS3.19, A.1).
+var (
+	tagPattern          = regexp.MustCompile(`^[[:xdigit:]]{8}$`)
+	xmlTagPattern       = regexp.MustCompile(`^[^>]*\btag=["'](\w+)`)
+	attributeKeyPattern = regexp.MustCompile(`^(?:vr|Value|Alphabetic|Ideographic|Phonetic)$`)
+	// explanationTagPattern matches Error Comment, Warning Reason, Failure Reason, and private attributes
+	// other than the names of their creators.
+	explanationTagPattern = regexp.MustCompile(`(?i)^(?:00000902|0008119[67]|...[13579BDF][^0]...)$`)
+)
+
 // extractSentences returns the human-readable messages in the text, joined by "; ". A message has
-// at least two words, which excludes numbers, tags and identifiers.
+// at least two words, which excludes numbers, tags and identifiers. UIDs are replaced, so that a
+// message that is repeated for each image appears once.
 func (e *ErrorText) extractSentences() string {
 	if e == nil {
 		return ""
@@ -64,22 +76,65 @@ func (e *ErrorText) extractSentences() string {
 	}
 	text := strings.TrimSpace(string(e.body))
 	if strings.HasPrefix(text, "{") || strings.HasPrefix(text, "[") {
-		for _, value := range jsonStringPattern.FindAllString(text, -1) {
-			var plain string
-			_ = json.Unmarshal([]byte(value), &plain)
-			candidates = append(candidates, plain)
-		}
+		candidates = append(candidates, jsonTexts(text)...)
 	} else {
-		candidates = append(candidates, strings.Split(markupPattern.ReplaceAllString(text, "\n"), "\n")...)
+		candidates = append(candidates, markupTexts(text)...)
 	}
 	var sentences []string
 	for _, candidate := range candidates {
 		candidate = strings.Trim(whitespacePattern.ReplaceAllString(candidate, " "), ` "`)
-		if strings.Contains(candidate, " ") && !slices.Contains(sentences, candidate) {
-			sentences = append(sentences, candidate)
+		if strings.Contains(candidate, " ") {
+			sentences = appendOnce(sentences, uidPattern.ReplaceAllString(candidate, "(UID)"))
 		}
 	}
 	return strings.Join(sentences, "; ")
+}
+
+// appendOnce adds a sentence. Of two sentences of which one repeats the other, only the longer one stays.
+func appendOnce(sentences []string, added string) []string {
+	if slices.ContainsFunc(sentences, func(earlier string) bool { return strings.Contains(earlier, added) }) {
+		return sentences
+	}
+	sentences = slices.DeleteFunc(sentences, func(earlier string) bool { return strings.Contains(added, earlier) })
+	return append(sentences, added)
+}
+
+// jsonTexts returns the string values of JSON that may be truncated, except for DICOM data.
+func jsonTexts(text string) (values []string) {
+	isData := false
+	for _, match := range jsonStringPattern.FindAllStringSubmatch(text, -1) {
+		var plain string
+		_ = json.Unmarshal([]byte(match[1]), &plain) // An invalid string stays empty.
+		isKey := match[2] != ""
+		switch {
+		case isKey && !attributeKeyPattern.MatchString(plain):
+			isData = isDataTag(plain)
+		case !isKey && !isData:
+			values = append(values, plain)
+		}
+	}
+	return values
+}
+
+// markupTexts returns the lines of plain text, HTML or XML, except for DICOM data.
+func markupTexts(text string) (lines []string) {
+	const attributeStart = "<DicomAttribute"
+	for i, part := range strings.Split(text, attributeStart) {
+		if i > 0 {
+			if tag := xmlTagPattern.FindStringSubmatch(part); tag == nil || isDataTag(tag[1]) {
+				continue
+			}
+			part = attributeStart + part
+		}
+		lines = append(lines, strings.Split(markupPattern.ReplaceAllString(part, "\n"), "\n")...)
+	}
+	return lines
+}
+
+// isDataTag reports whether name is the tag of a DICOM attribute that explains nothing, such as the
+// character set or the patient's name.
+func isDataTag(name string) bool {
+	return tagPattern.MatchString(name) && !explanationTagPattern.MatchString(name)
 }
 
 // Redacted returns the messages without UIDs and without the given secrets. The result may still
@@ -89,7 +144,7 @@ func (e *ErrorText) Redacted(secrets []string) string {
 	if sentences == "" {
 		return ""
 	}
-	return provider.NewScrubber(secrets...).Clean(uidPattern.ReplaceAllString(sentences, "(UID)"), maxRedactedLength)
+	return provider.NewScrubber(secrets...).Clean(sentences, maxRedactedLength)
 }
 
 // knownPhrases maps lower-case phrases that archives and their proxies write to explanations.
