@@ -27,6 +27,7 @@ import (
 type cuttablePath struct {
 	t       *testing.T
 	archive *httptest.Server
+	timeout time.Duration
 
 	mu              sync.Mutex
 	from            net.Addr // the proxy's local address; nil for any
@@ -42,7 +43,7 @@ const deadPathTimeout = time.Second
 // deadPathTimeout.
 func newCuttablePath(r *proxyFixture, secure bool, archive http.HandlerFunc) *cuttablePath {
 	r.t.Helper()
-	w := &cuttablePath{t: r.t, archive: httptest.NewUnstartedServer(archive)}
+	w := &cuttablePath{t: r.t, timeout: deadPathTimeout, archive: httptest.NewUnstartedServer(archive)}
 	w.archive.Config.ConnState = w.trackConn
 	if secure {
 		w.archive.StartTLS()
@@ -79,7 +80,7 @@ func (p *cuttablePath) dial(ctx context.Context, network, addr string) (net.Conn
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.proxyConns = append(p.proxyConns, conn.(*net.TCPConn))
-	return tcpwatch.Watch(conn.(*net.TCPConn), deadPathTimeout), nil
+	return tcpwatch.Watch(conn.(*net.TCPConn), p.timeout), nil
 }
 
 // cut makes both ends of all connections drop incoming packets before TCP sees them.
@@ -182,7 +183,8 @@ func TestDeadPath_UploadIsNET001AndNeverArrives(t *testing.T) {
 	wantEqual(t, "stored", stored.Load(), 0)
 }
 
-// The write and the read fail at the same time, and net/http may report either error.
+// The write and the read fail at the same time, and net/http may report either error. The upload is
+// large, so it gets ten times as long as other requests.
 func TestDeadPath_InterruptedUploadIsNET001(t *testing.T) {
 	testenv.RequireSocketFilter(t)
 	for _, secure := range []bool{false, true} {
@@ -193,6 +195,8 @@ func TestDeadPath_InterruptedUploadIsNET001(t *testing.T) {
 			close(begun)
 			io.Copy(io.Discard, req.Body)
 		})
+		w.timeout = deadPathTimeout / 4
+		startedAt := time.Now()
 		go func() {
 			<-begun
 			w.cut()
@@ -200,6 +204,9 @@ func TestDeadPath_InterruptedUploadIsNET001(t *testing.T) {
 		resp, body := r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(newPatternReader(1<<40))))
 		wantEqual(t, "status", resp.StatusCode, http.StatusGatewayTimeout)
 		wantEqual(t, "code", parseErrorBody(t, body).ErrorCode, "NET-001")
+		if took := time.Since(startedAt); took < 9*w.timeout {
+			t.Errorf("a large upload was given up after %v", took)
+		}
 	}
 }
 

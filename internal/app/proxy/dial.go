@@ -18,6 +18,7 @@ import (
 
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/netx/netutil"
+	"orthanc-oauth/internal/netx/tcpwatch"
 )
 
 const (
@@ -200,12 +201,15 @@ func (u *upstream) recycleConnections() {
 // request.
 func (u *upstreamRequest) gotConn(info httptrace.GotConnInfo) {
 	u.conn = info.Conn
+	u.transfer.connectedAt = time.Now()
 	for conn := info.Conn; conn != nil; {
 		switch c := conn.(type) {
 		case *lenientConn:
 			c.expectsHeader.Store(true)
 		case *lingeringConn:
 			c.isUpload.Store(u.body != nil)
+		case *tcpwatch.Conn:
+			c.BeginRequest(u.body != nil)
 		}
 		wrapper, ok := conn.(interface{ NetConn() net.Conn })
 		if !ok {

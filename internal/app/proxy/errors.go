@@ -8,8 +8,10 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/app/transfers"
 	"orthanc-oauth/internal/netx/netutil"
 	"orthanc-oauth/internal/netx/tcpwatch"
 )
@@ -96,7 +98,10 @@ func timeoutProblem(message string, err error) *problem.Problem {
 	return &problem.Problem{Code: problem.CodeTimeout, Side: problem.SideArchive, Message: message, Err: err, Result: problem.ResultTimeout}
 }
 
-const textInvalidHTTP = "the response is not valid HTTP"
+const (
+	textInvalidHTTP = "the response is not valid HTTP"
+	textInterrupted = "the connection was interrupted"
+)
 
 const hintSchemeAndPort = "check the scheme (http or https) and the port of Url"
 
@@ -109,7 +114,11 @@ func (t *transfer) incompleteResponseProblem(ctx context.Context, err error) *pr
 	if i := slices.Index(f.Hints, hintSchemeAndPort); i >= 0 && addressWorks {
 		f.Hints = slices.Delete(f.Hints, i, i+1)
 	}
-	if u, ok := errors.AsType[*redactedError](f.Err); ok && u.text == textInvalidHTTP && t.upload != nil && t.upload.sourceExhausted() {
+	switch redacted, ok := errors.AsType[*redactedError](f.Err); {
+	case !ok:
+	case redacted.text == textInterrupted:
+		transfers.ExplainInterruptedUpload(f, t.uploadTime(time.Now()))
+	case redacted.text == textInvalidHTTP && t.upload != nil && t.upload.sourceExhausted():
 		f.Cause = "the archive's response is not valid HTTP, but the images may have been stored"
 		f.Hints = []string{"look for the study in the archive before you send it again", "report the invalid response to the operator of the archive or of the proxy in front of it"}
 	}
@@ -137,7 +146,7 @@ func redactTransportError(err error) error {
 	case strings.Contains(text, `"`), strings.Contains(text, "malformed"), strings.Contains(text, "chunk"):
 		return &redactedError{text: textInvalidHTTP, cause: err}
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, net.ErrClosed), netutil.IsConnReset(err):
-		return &redactedError{text: "the connection was interrupted", cause: err}
+		return &redactedError{text: textInterrupted, cause: err}
 	}
 	return err
 }

@@ -118,7 +118,10 @@ func withoutAdviceToSendAgain(f *problem.Problem) *problem.Problem {
 
 // explainErrorResponse explains a failure whose response was forwarded to the caller unchanged.
 func (t *transfer) explainErrorResponse(r *http.Request, status int) *problem.Problem {
-	f := transfers.Response{Status: status, Text: t.errorText, StoreResult: t.storeResult}.Explain(t.operation)
+	f := transfers.Response{
+		Status: status, Text: t.errorText, StoreResult: t.storeResult,
+		UploadTime: t.uploadTime(t.respondedAt), IsEarly: t.upload != nil && !t.upload.sourceExhausted(),
+	}.Explain(t.operation)
 	f.ApplyHint(t.exceededLimit(r))
 	if status >= http.StatusBadRequest {
 		t.up.nameDroppedHeaders(f, r)

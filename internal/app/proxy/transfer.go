@@ -36,6 +36,8 @@ type transfer struct {
 	credentials     sentCredentials
 	watchdog        idleWatchdog
 	callerDeadline  time.Time // when the caller gives up; zero if unknown
+	connectedAt     time.Time // when the last attempt got its connection; zero if it got none
+	respondedAt     time.Time // when the header of the last response arrived
 	metrics         *Metrics
 
 	waitingForCaller         atomic.Bool  // a read of the caller's body is blocked
@@ -92,6 +94,15 @@ func (t *transfer) instancesSent() (n int, ok bool) {
 		return 0, false
 	}
 	return t.instanceCounter.Count()
+}
+
+// uploadTime returns how long the last attempt of a STOW request had run at the given time, as a gateway
+// sees it: without waits for a token or a busy archive. It returns 0 for other requests.
+func (t *transfer) uploadTime(at time.Time) time.Duration {
+	if t.operation != dicomweb.OpStore || t.connectedAt.IsZero() {
+		return 0
+	}
+	return at.Sub(t.connectedAt)
 }
 
 // stallCause returns the cancellation cause for an idle timeout, depending on which side has

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptrace"
+	"time"
 
 	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
@@ -175,6 +176,7 @@ func (u *upstreamRequest) sendAttempt(token tokens.Token, body io.ReadCloser) (*
 			job.abortIfCancelled() // The transport then sends nothing.
 		}
 		u.conn = nil
+		u.transfer.connectedAt = time.Time{}
 		u.watchResponseWait()
 		resp, err := u.up.Transport.RoundTrip(u.traceExpectResponse(req))
 		if err != nil {
@@ -185,6 +187,7 @@ func (u *upstreamRequest) sendAttempt(token tokens.Token, body io.ReadCloser) (*
 			return u.sendAttempt(token, u.nextBody)
 		}
 		u.transfer.remoteStatus = resp.StatusCode
+		u.transfer.respondedAt = time.Now()
 		if !isRedirect(resp.StatusCode) || u.isForeignRedirect(req, resp) {
 			return resp, nil
 		}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"time"
 
 	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
@@ -14,12 +15,16 @@ type Response struct {
 	Status      int
 	Text        *ErrorText            // may be nil
 	StoreResult *dicomweb.StoreResult // nil unless it is a readable response to a STOW request
+
+	UploadTime time.Duration // how long a STOW request had run when the response came; otherwise 0
+	IsEarly    bool          // the response came before the end of the upload
 }
 
 // Explain returns the problem behind a response to the given operation that is an error, or that
 // does not confirm all instances.
 func (r Response) Explain(operation string) *problem.Problem {
 	f := r.bestExplanation()
+	r.explainCutOff(f)
 	if r.Status == http.StatusNotAcceptable && operation == dicomweb.OpQuery { // The usual advice is about retrievals.
 		f.Hints = []string{"the archive must answer queries in the format that the caller accepts, usually application/dicom+json; enable that format in the archive or its gateway"}
 	}

@@ -33,6 +33,19 @@ var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interva
 // virtual machine.
 const ackTimeout = 15 * time.Second
 
+// A large upload is costly to repeat, so it outlasts a blackout of a minute.
+const (
+	// largeUploadBytes is how much an upload must have written to count as large. Orthanc does not
+	// announce the size, so the threshold is low enough to be reached within the first CT image.
+	largeUploadBytes = 256 << 10
+	// largeUploadFactor turns ackTimeout into 150 s. TCP doubles the pause between retransmissions, so
+	// the first one after a blackout of one minute can come after two.
+	largeUploadFactor = 10
+	// largeUploadProbes lets keepAlive wait as long. It applies while Orthanc reads the next file, and
+	// while the archive prepares its response.
+	largeUploadProbes = 72
+)
+
 // errAckTimeout wraps ETIMEDOUT, which the kernel would take 15 minutes to report.
 var errAckTimeout = fmt.Errorf("the remote host stopped acknowledging data: %w", syscall.ETIMEDOUT)
 
@@ -63,6 +76,8 @@ type Conn struct {
 	dead          atomic.Bool
 	createdAt     time.Time
 	lastReadNanos atomic.Int64 // time of the last read, in ns since createdAt; 0 if there was none since the last write
+	isUpload      atomic.Bool
+	uploadedBytes atomic.Int64 // written for the current request, if that is an upload
 }
 
 // Watch wraps conn so that it is closed once the remote host has left sent data unacknowledged for
@@ -74,13 +89,45 @@ func Watch(conn *net.TCPConn, limit time.Duration) *Conn {
 	return c
 }
 
+// BeginRequest announces the next request on the connection. A large upload gets more time to survive a
+// dead path. Reads cannot mark the end of an upload, because TLS and interim responses arrive during it.
+func (c *Conn) BeginRequest(isUpload bool) {
+	c.isUpload.Store(isUpload)
+	if c.uploadedBytes.Swap(0) >= largeUploadBytes {
+		c.setKeepAliveProbes(keepAlive.Count)
+	}
+}
+
+// countUploaded counts bytes that are about to be written, and relaxes keep-alive once the upload is large.
+func (c *Conn) countUploaded(bytes int64) {
+	total := c.uploadedBytes.Add(bytes)
+	hasBecomeLarge := total >= largeUploadBytes && total-bytes < largeUploadBytes
+	if hasBecomeLarge {
+		c.setKeepAliveProbes(largeUploadProbes)
+	}
+}
+
+func (c *Conn) setKeepAliveProbes(count int) {
+	config := keepAlive
+	config.Count = count
+	_ = c.SetKeepAliveConfig(config) // It fails if the connection is closed, or if the system has a fixed count.
+}
+
+// currentLimit returns how long data of the current request may stay unacknowledged.
+func (c *Conn) currentLimit() time.Duration {
+	if c.uploadedBytes.Load() >= largeUploadBytes {
+		return largeUploadFactor * c.limit
+	}
+	return c.limit
+}
+
 // checkPath closes the connection if its path is dead, and otherwise schedules the next check for
 // the earliest time at which it could be. Checks stop once the connection is closed.
 func (c *Conn) checkPath() {
 	sinceAck, unacknowledged, err := ackStatus(c.TCPConn)
 	switch {
 	case err != nil:
-	case unacknowledged && sinceAck >= c.limit:
+	case unacknowledged && sinceAck >= c.currentLimit():
 		c.dead.Store(true)
 		// Close with a reset. Otherwise the kernel would keep retransmitting, and a STOW request
 		// that was reported as failed could be stored once the path recovers.
@@ -109,6 +156,9 @@ const addrCheckInterval = 10 * time.Millisecond
 func (c *Conn) Write(p []byte) (int, error) {
 	if lastRead := time.Duration(c.lastReadNanos.Swap(0)); lastRead != 0 && time.Since(c.createdAt)-lastRead >= addrCheckInterval && localAddrLost(c.TCPConn) {
 		return 0, ErrLocalAddrLost
+	}
+	if c.isUpload.Load() {
+		c.countUploaded(int64(len(p)))
 	}
 	n, err := c.TCPConn.Write(p)
 	return n, c.translateError(err)

@@ -2,6 +2,7 @@ package tcpwatch
 
 import (
 	"errors"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -119,5 +120,43 @@ func TestDialer_ProbesIdleConnections(t *testing.T) {
 	// A retried request must not pick another connection on the same dead path.
 	if watched.limit <= time.Duration(seconds)*time.Second {
 		t.Errorf("a connection in use is given up after %v, idle ones later: %d s", watched.limit, seconds)
+	}
+}
+
+func TestConn_OnlyALargeUploadOutlastsABlackout(t *testing.T) {
+	remote := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) }))
+	defer remote.Close()
+	conn, err := Dialer(time.Minute)(t.Context(), "tcp", remote.Listener.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	watched := conn.(*Conn)
+	_, _ = io.WriteString(conn, "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 100000000\r\n\r\n")
+	for _, request := range []struct {
+		isUpload    bool
+		bytes       int
+		least, most time.Duration
+	}{
+		{true, 500_000, 125 * time.Second, 150 * time.Second},
+		{false, 500_000, 10 * time.Second, 15 * time.Second},
+		{true, 200_000, 10 * time.Second, 15 * time.Second},
+		{true, 200_000, 10 * time.Second, 15 * time.Second},
+	} {
+		watched.BeginRequest(request.isUpload)
+		if _, err := conn.Write(make([]byte, request.bytes)); err != nil {
+			t.Fatal(err)
+		}
+		raw, err := watched.SyscallConn()
+		if err != nil {
+			t.Fatal(err)
+		}
+		var probes int // After an error it is 0, which fails the check below.
+		_ = raw.Control(func(fd uintptr) { probes, _ = unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_KEEPCNT) })
+		for state, limit := range map[string]time.Duration{"sending": watched.currentLimit(), "idle": keepAlive.Idle + time.Duration(probes)*keepAlive.Interval} {
+			if limit < request.least || limit > request.most {
+				t.Errorf("%+v is given up after %v while %s", request, limit, state)
+			}
+		}
 	}
 }
