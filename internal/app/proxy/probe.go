@@ -27,6 +27,22 @@ type ProbeResult struct {
 // Probe tests a server by sending a query for a study that does not exist, with the server's token.
 // The body of a successful response is discarded.
 func (p *Proxy) Probe(ctx context.Context, name string) ProbeResult {
+	return p.probe(ctx, name, true)
+}
+
+// ProbeQuietly is like Probe, but a failure changes neither the server's state nor the count of failures.
+func (p *Proxy) ProbeQuietly(ctx context.Context, name string) ProbeResult {
+	return p.probe(ctx, name, false)
+}
+
+// EndOutage is [transfers.Tracker.EndOutage] for the server with a name.
+func (p *Proxy) EndOutage(name string) {
+	if up := (*p.upstreams.Load())[name]; up != nil {
+		up.tracker.EndOutage()
+	}
+}
+
+func (p *Proxy) probe(ctx context.Context, name string, recordsFailure bool) ProbeResult {
 	up := (*p.upstreams.Load())[name]
 	if up == nil {
 		return failedProbeResult(&problem.Problem{Code: problem.CodeRequest, Message: "no server of this name is configured", Hints: []string{"run orthanc-oauth servers to list the configured servers"}})
@@ -42,6 +58,9 @@ func (p *Proxy) Probe(ctx context.Context, name string) ProbeResult {
 	t.credentials.upstream = &up.Upstream
 	defer t.release()
 	r, f := up.sendProbe(ctx, t)
+	if f != nil && !recordsFailure {
+		return failedProbeResult(f)
+	}
 	t.failure = f
 	t.recordReachability()
 	if f != nil {

@@ -2,10 +2,12 @@ package transfers
 
 import (
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/tokens/provider"
 )
 
 // The states of an archive, derived from its latest responses.
@@ -64,6 +66,7 @@ type archiveHealth struct {
 	hasResponded  bool      // the archive has responded normally at least once
 	lastSuccessAt time.Time // zero if no transfer has succeeded
 	lastUploadAt  time.Time // zero if no upload has succeeded
+	lastFailureAt time.Time // zero if no request has failed
 }
 
 // failureStreak is a series of consecutive failures.
@@ -114,6 +117,9 @@ func (h *archiveHealth) recordSuccess(upload bool) {
 func (h *archiveHealth) recordFailure(f *problem.Problem, upload bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	if f.Side == problem.SideToken || f.Side == problem.SideArchive {
+		h.lastFailureAt = time.Now()
+	}
 	if f.Side == problem.SideToken {
 		h.noToken = f
 	}
@@ -142,6 +148,26 @@ func (h *archiveHealth) recordFailure(f *problem.Problem, upload bool) {
 // be full, refuse such images, grant only read access, or hang during uploads.
 func AffectsOnlyUploads(f *problem.Problem) bool {
 	return f.Code == "" || f.Code == problem.CodeScope || f.Code == problem.CodeTimeout
+}
+
+// IsOutage reports whether a problem says that the archive or the identity provider was unavailable. Such
+// a problem ends without any change here.
+func IsOutage(p *problem.Problem) bool {
+	if p.Side == problem.SideToken {
+		return slices.Contains([]provider.Code{provider.CodeTimeout, provider.CodeConnection, provider.CodeUnavailable}, provider.Code(p.Code))
+	}
+	statuses := []int{http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout}
+	return p.Code == problem.CodeConnection || p.Code == problem.CodeTimeout || slices.Contains(statuses, p.RemoteStatus)
+}
+
+// endOutage forgets the failed uploads if the archive was unavailable.
+func (h *archiveHealth) endOutage() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if last := h.uploadStreak.last; last != nil && IsOutage(last) {
+		h.uploadStreak = failureStreak{}
+		h.failedUploads = 0
+	}
 }
 
 // hasStored reports whether the archive has stored at least one upload.

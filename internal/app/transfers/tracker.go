@@ -19,6 +19,7 @@ type Record struct {
 	NoToken          *problem.Problem // set if the last request failed for lack of a usable token
 	LastSuccessAt    time.Time        // when a transfer last succeeded; zero if none has
 	LastUploadAt     time.Time        // when an upload last succeeded; zero if none has
+	LastFailureAt    time.Time        // when a request, which may be a probe, last failed; zero if none has
 	LastFailure      *Failure         // the most recent failure, or nil
 	LastFailedUpload *Failure         // the most recent failure of an upload or a job, or nil
 	Uploads          UploadsByHour
@@ -66,6 +67,9 @@ func (t *Tracker) RecordFailure(failure Failure, p *problem.Problem) Failure {
 // RecordProbeFailure records a failed probe. It affects the health, but is not a failed transfer.
 func (t *Tracker) RecordProbeFailure(p *problem.Problem) { t.health.recordFailure(p, false) }
 
+// EndOutage makes the archive count as working if its uploads have failed only because it was unavailable.
+func (t *Tracker) EndOutage() { t.health.endOutage() }
+
 // SetJob sets the Orthanc job and the study of the failed uploads with these request IDs.
 func (t *Tracker) SetJob(requests []string, job, study string) {
 	t.failures.setJob(requests, truncateText(job), study)
@@ -92,6 +96,7 @@ func (t *Tracker) Record() Record {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	r := Record{Archive: h.statusLocked(), NoToken: h.noToken, LastSuccessAt: h.lastSuccessAt, LastUploadAt: h.lastUploadAt, Uploads: *f.uploads.advanceTo(time.Now())}
+	r.LastFailureAt = h.lastFailureAt
 	r.LastFailure = copyOf(f.last)
 	r.LastFailedUpload = copyOf(f.failedUploads.newest())
 	return r
