@@ -27,8 +27,8 @@ import (
 // on real Orthancs and search the output for each quoted line.
 const symptomsPage = "../docs/operations/troubleshooting.md"
 
-// selfExplainingSymptoms have no entry on the page, because the product prints their fix. Each has
-// the lines that must be printed: the symptom and the fix.
+// selfExplainingSymptoms have no entry on the page, because the product's output explains them. Each has
+// the lines that must be printed.
 var selfExplainingSymptoms = map[string][]string{
 	"The archive answers 401": {
 		`request failed ... error="AUTH-001: server \"archive\" responded with 401 (Unauthorized)...`,
@@ -76,6 +76,36 @@ var selfExplainingSymptoms = map[string][]string{
 	},
 	"The plugin is installed twice": {
 		`the plugin is already loaded from /usr/local/lib/libOrthancDicomWebOAuth.so, so the copy /usr/share/orthanc/plugins/libOrthancDicomWebOAuth.so is ignored; delete one of the two files`,
+	},
+	"The provider limits requests: 429": {
+		`cannot get a token; ... code=AUTH-003 retry_after=1m0s cause="token endpoint: status 429: ...`,
+	},
+	"The provider is down: 503": {
+		`cannot get a token; ... code=AUTH-003 retry_after=1m0s cause="token endpoint: status 503 ...`,
+	},
+	"A web page arrives instead of a token": {
+		`cannot get a token; ... code=TOK-005 ... cause="token endpoint: status 200: the response body is not a JSON object ...`,
+		`TokenEndpoint`,
+	},
+	"The plugin is idle": {
+		`the plugin stays idle reason="no section \"DicomWeb.OAuth\" or \"DicomWebOAuth\"; run \"orthanc-oauth init\" to create one"`,
+		`http://... idle ...`,
+	},
+	"The backend is `memory`": {
+		`INSTANCE ... STATUS   BACKEND  MEMBERS  SERVER   TOKEN             SOURCE  ARCHIVE`,
+		`http://... healthy  memory   1        archive  valid for ...  idp     ok`,
+	},
+	"No other instance answers": {
+		`no peer reachable; this instance requests its own tokens and keeps trying peers=1 err="join 127.0.0.1:...: connect: connection refused"`,
+		`http://...: gossip: alone; no other instance has responded yet`,
+		`check that the instances in Gossip.Peers are running`,
+	},
+	"Redis does not answer": {
+		`redis unavailable; transfers continue, but this instance requests its own tokens reason=unreachable ...`,
+		`redis unavailable; ... hint=`,
+	},
+	"Orthanc starts slowly": {
+		`the configuration is invalid, so Orthanc cannot start: CFG-002 DicomWeb.OAuth.Servers "archive": ClientSecretFile: file "/etc/orthanc/archive.secret" cannot be read: its file system does not respond`,
 	},
 	"The provider rejects the client": {
 		`cannot get a token; ... code=AUTH-001 ... cause="token endpoint: status 401: invalid_client: ..."`,
