@@ -287,7 +287,7 @@ func (f *lockFlight) releaseLock(ctx context.Context, snapshot keySnapshot, caus
 	defer cancel()
 	// An error needs no handling here: the health tracker counts and logs it, and the lock expires
 	// by itself.
-	_, _ = f.r.runScript(ctx, f.key, releaseScript, []string{suffixBackoff, suffixLock},
+	_, _ = f.r.runScript(ctx, f.key, releaseScript, []string{suffixBackoff, suffixLock, suffixProbe},
 		f.nonce, shared, px, pxat, f.r.channelName(), f.r.changeMessage(f.key))
 }
 

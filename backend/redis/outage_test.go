@@ -115,7 +115,14 @@ func TestOutage_IsNoticedWhileIdle(t *testing.T) {
 func TestOutage_DelayedCommandStoresNoExpiredToken(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
-	m := newMember(t, defaultConfigFor(s))
+	checkDelayedCommand(t, s, newMember(t, defaultConfigFor(s)))
+}
+
+func checkDelayedCommand(t *testing.T, s *redistest.Server, m *redis.Redis) {
+	t.Helper()
+	// A first token loads the script. Otherwise the delayed command would fail with NOSCRIPT.
+	mustFill(t, m, backend.Stamp{}, new(fakeProvider).fill)
+	m.Delete(t.Context(), key)
 	var acquired time.Time
 	mustFill(t, m, backend.Stamp{}, func(context.Context) (backend.Seal, error) {
 		s.Hang()

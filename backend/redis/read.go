@@ -66,7 +66,7 @@ func (r *Redis) readAndLock(ctx context.Context, key string, unusable unusableVa
 		sinceDelete = strconv.FormatInt((sent - deletedAt.(time.Duration)).Milliseconds(), 10)
 	}
 	reply, err := r.runScript(ctx, key, readAndLockScript,
-		[]string{suffixValue, suffixBackoff, suffixLock, suffixFloor, cooldownSuffix(cooldownKeys[0]), cooldownSuffix(cooldownKeys[len(cooldownKeys)-1])},
+		[]string{suffixValue, suffixBackoff, suffixLock, suffixFloor, cooldownSuffix(cooldownKeys[0]), cooldownSuffix(cooldownKeys[len(cooldownKeys)-1]), suffixProbe},
 		stampText(unusable.stamp), nonce, lockTTL.Milliseconds(), maxRawSize, unusable.foreignPrefix,
 		floorText(floor.Gen), max(1, floor.TTL.Milliseconds()),
 		rejectedID, rejection.Due, rejection.Confirmed, backend.PaceMargin.Milliseconds(),

@@ -50,8 +50,8 @@ func newScript(source string) lazyScript {
 // does not apply if no token is stored, or if the rejected token was requested before the last
 // replacement.
 //
-// KEYS: value, backoff, lock, floor, the archive's cooldown, and the shared cooldown (the archive's
-// again if only that applies).
+// KEYS: value, backoff, lock, floor, the archive's cooldown, the shared cooldown (the archive's
+// again if only that applies), probe.
 //
 // ARGV:
 //
@@ -81,9 +81,8 @@ func newScript(source string) lazyScript {
 //	 2  the same, after overwriting a key of the wrong type or without an expiry
 //	 0  another node holds the lock, or it was not requested
 //	-1  Redis refused the write
-var readAndLockScript = newScript(luaHelpers + `
-local t = redis.call('TIME')
-local now = t[1] * 1000 + math.floor(t[2] / 1000)
+var readAndLockScript = newScript(luaHelpers + luaClock + `
+local now = clock()
 local value, pttl = read(KEYS[1], tonumber(ARGV[4]))
 local ours = string.sub(value, 1, 4) == 'oo1 '
 local callerFloor, callerTTL = ARGV[6], ARGV[7]
@@ -143,15 +142,14 @@ return {value, pttl, refusal, rttl, lock, denial, now, floor, fttl, left}`)
 // token's age. Unless the value is below the floor, it releases the lock if the caller still holds
 // it.
 //
-// KEYS: value, backoff, lock, floor, and then the cooldowns to start.
+// KEYS: value, backoff, lock, floor, the cooldowns to start, probe.
 //
 // ARGV: lock nonce, value, px, pxat, foreign prefix, channel, change message, age of the token,
 // minimum cooldown, maximum cooldown, how long to remember a cooldown after its end, maxGen.
 //
 // It returns 1 if it stored the value, -1 if the value is at or below the floor, and otherwise 0.
-var storeScript = newScript(luaHelpers + `
-local t = redis.call('TIME')
-local now = t[1] * 1000 + math.floor(t[2] / 1000)
+var storeScript = newScript(luaHelpers + luaClock + `
+local now = clock()
 local px = math.min(tonumber(ARGV[3]), tonumber(ARGV[4]) - now)
 local held, stored = read(KEYS[1], 131072), 0
 local gen = string.sub(ARGV[2], 5, 20)
@@ -163,7 +161,7 @@ elseif px > 0 and (string.sub(held, 1, 4) ~= 'oo1 ' or ARGV[5] ~= '' and string.
   redis.call('SET', KEYS[1], string.sub(ARGV[2], 1, 53) .. life .. string.sub(ARGV[2], 54), 'PX', px)
   redis.call('DEL', KEYS[2])
   stored = 1
-  for i = 5, #KEYS do
+  for i = 5, #KEYS - 1 do
     local _, pause = paceOf(KEYS[i])
     pause = math.min(math.max(2 * pause, tonumber(ARGV[9])), tonumber(ARGV[10]))
     redis.call('SET', KEYS[i], string.format('%d %d %s', now - ARGV[8], pause, gen), 'PX', pause + ARGV[11])
@@ -175,13 +173,12 @@ return stored`)
 
 // releaseScript releases the lock if the caller holds it, and stores a refusal if one is given.
 //
-// KEYS: backoff, lock.
+// KEYS: backoff, lock, probe.
 //
 // ARGV: lock nonce, refusal or "", px, pxat, channel, change message.
-var releaseScript = newScript(`
+var releaseScript = newScript(luaClock + `
 if ARGV[2] ~= '' then
-  local t = redis.call('TIME')
-  local px = math.min(tonumber(ARGV[3]), tonumber(ARGV[4]) - (t[1] * 1000 + math.floor(t[2] / 1000)))
+  local px = math.min(tonumber(ARGV[3]), tonumber(ARGV[4]) - clock())
   if px > 0 then redis.call('SET', KEYS[1], ARGV[2], 'PX', px) end
 end
 if redis.pcall('GET', KEYS[2]) == ARGV[1] then redis.call('DEL', KEYS[2]) end
@@ -250,12 +247,30 @@ return 1`)
 // replaced. An ACL that denies one of them would otherwise go unnoticed until a token is shared.
 //
 // KEYS: probe.
-var inspectScript = newScript(`
+var inspectScript = newScript(luaClock + `
+clock()
 redis.call('SET', KEYS[1], '1', 'PX', 1000)
 redis.call('PEXPIRE', KEYS[1], 1000)
-redis.call('TIME')
 for _, command in ipairs({'STRLEN', 'GET', 'PTTL', 'DEL'}) do redis.call(command, KEYS[1]) end
 return 1`)
+
+// luaClock is prepended to the scripts that read Redis's clock, in milliseconds. Their last key must
+// be the probe key.
+//
+// Some services do not allow TIME in a script, as users report of ElastiCache Serverless. The clock
+// then follows from the TTL of a key that expires at a known time, in the year 2255. A time passed by
+// the caller would not do, because it cannot show that the command was delayed.
+const luaClock = `
+local function clock()
+  local t = redis.pcall('TIME')
+  if not t.err then return t[1] * 1000 + math.floor(t[2] / 1000) end
+  local probe, expiry = KEYS[#KEYS], '9000000000000'
+  redis.call('SET', probe, '1', 'PXAT', expiry)
+  local now = tonumber(expiry) - redis.call('PTTL', probe)
+  redis.call('DEL', probe)
+  return now
+end
+`
 
 // luaHelpers is prepended to the scripts that read keys which another program may have corrupted.
 //
