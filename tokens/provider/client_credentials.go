@@ -56,6 +56,8 @@ type Config struct {
 	// connection time. Its httptrace calls (GetConn, WroteRequest) decide whether a failed request
 	// counts as sent, and it may implement [Prober].
 	Transport http.RoundTripper
+
+	omitsEmptySecret bool // AuthPost sends no empty client_secret, like x/oauth2
 }
 
 // String implements fmt.Stringer.
@@ -215,7 +217,8 @@ func (c *ClientCredentials) buildRequest(style AuthStyle, assertion string) Requ
 	if style == AuthPost || style == AuthTLS || assertion != "" {
 		f.Set("client_id", c.cfg.ClientID)
 	}
-	if style == AuthPost {
+	omitsSecret := c.cfg.omitsEmptySecret && c.cfg.ClientSecret.IsZero()
+	if style == AuthPost && !omitsSecret {
 		f.Set("client_secret", c.cfg.ClientSecret.Reveal())
 	}
 	if assertion != "" {
