@@ -25,6 +25,9 @@ linters:
       # A test that needs a call to succeed says so by what it asserts next.
       - path: _test\.go
         linters: [bodyclose, errcheck, unparam]
+      # Examples use the short forms of net/http, as those of the standard library do.
+      - path: example_test\.go
+        linters: [noctx]
   settings:
     errcheck:
       exclude-functions:

@@ -3,7 +3,7 @@ package tokens_test
 import (
 	"context"
 	"fmt"
-	"io"
+	"log"
 	"net/http"
 	"net/http/httptest"
 
@@ -14,89 +14,151 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// openExampleManager starts a provider and an archive, and returns a manager for the archive and
-// its URL.
-func openExampleManager() (manager *tokens.Manager, url string, stop func()) {
-	idp := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = fmt.Fprint(w, `{"access_token":"secret-token","token_type":"Bearer","expires_in":3600}`)
-	}))
-	archive := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		_, _ = fmt.Fprint(w, "got ", r.Header.Get("Authorization"))
-	}))
-	manager, err := tokens.Open(tokens.Config{Backend: backend.NewMemory(nil)}, tokens.Server{Name: "archive", URL: archive.URL, Client: provider.Config{
-		TokenEndpoint: idp.URL, ClientID: "radiology", ClientSecret: provider.NewSecret("a client secret of more than 20 characters"),
-	}})
-	if err != nil {
-		panic(err)
-	}
-	return manager, archive.URL, func() {
-		_ = manager.Close(context.Background())
-		archive.Close()
-		idp.Close()
-	}
-}
-
 // A standalone program. Its client sends each request with a token that is renewed in time, and
 // replaced if the server rejects it.
 func Example() {
-	manager, archive, stop := openExampleManager()
-	defer stop()
+	idp := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Println("the identity provider gets a request")
+		fmt.Fprint(w, `{"access_token":"secret-token","token_type":"Bearer","expires_in":3600}`)
+	}))
+	defer idp.Close()
+	archive := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		fmt.Println("the archive gets", r.Header.Get("Authorization"))
+	}))
+	defer archive.Close()
 
-	resp, err := manager.Client("archive").Get(archive) //nolint:noctx // an example
+	manager, err := tokens.Open(tokens.Config{Backend: backend.NewMemory(nil)}, tokens.Server{
+		Name: "archive",
+		URL:  archive.URL,
+		Client: provider.Config{
+			TokenEndpoint: idp.URL,
+			ClientID:      "radiology",
+			ClientSecret:  provider.NewSecret("a client secret of more than 20 characters"),
+		},
+	})
 	if err != nil {
-		fmt.Println(err)
-		return
+		log.Fatal(err)
 	}
-	defer resp.Body.Close()
-	body, _ := io.ReadAll(resp.Body)
-	fmt.Println(string(body))
-	// Output: got Bearer secret-token
+	defer manager.Close(context.Background())
+
+	resp, err := manager.Client("archive").Get(archive.URL)
+	if err != nil {
+		log.Fatal(err)
+	}
+	resp.Body.Close()
+	// Output:
+	// the identity provider gets a request
+	// the archive gets Bearer secret-token
 }
 
 // A program that uses golang.org/x/oauth2 can use a Source as its TokenSource.
 func ExampleSource_OAuth2() {
-	manager, _, stop := openExampleManager()
-	defer stop()
+	idp := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Println("the identity provider gets a request")
+		fmt.Fprint(w, `{"access_token":"secret-token","token_type":"Bearer","expires_in":3600}`)
+	}))
+	defer idp.Close()
+	archive := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		fmt.Println("the archive gets", r.Header.Get("Authorization"))
+	}))
+	defer archive.Close()
+
+	manager, err := tokens.Open(tokens.Config{Backend: backend.NewMemory(nil)}, tokens.Server{
+		Name: "archive",
+		URL:  archive.URL,
+		Client: provider.Config{
+			TokenEndpoint: idp.URL,
+			ClientID:      "radiology",
+			ClientSecret:  provider.NewSecret("a client secret of more than 20 characters"),
+		},
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer manager.Close(context.Background())
 
 	source, _ := manager.Source("archive")
-	ts := oauth2.ReuseTokenSource(nil, source.OAuth2())
-	t, err := ts.Token()
+	// Do not use oauth2.NewClient here. It would keep a token that has been deleted or replaced.
+	client := &http.Client{Transport: &oauth2.Transport{Source: source.OAuth2()}}
+	resp, err := client.Get(archive.URL)
 	if err != nil {
-		fmt.Println(err)
-		return
+		log.Fatal(err)
 	}
-	fmt.Println(t.Type(), t.AccessToken, t.Valid())
-	// Output: Bearer secret-token true
+	resp.Body.Close()
+	// Output:
+	// the identity provider gets a request
+	// the archive gets Bearer secret-token
 }
 
 // Transport adds the token to the requests of your own http.Client.
 func ExampleSource_Transport() {
-	manager, archive, stop := openExampleManager()
-	defer stop()
+	idp := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Println("the identity provider gets a request")
+		fmt.Fprint(w, `{"access_token":"secret-token","token_type":"Bearer","expires_in":3600}`)
+	}))
+	defer idp.Close()
+	archive := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		fmt.Println("the archive gets", r.Header.Get("Authorization"))
+	}))
+	defer archive.Close()
+
+	manager, err := tokens.Open(tokens.Config{Backend: backend.NewMemory(nil)}, tokens.Server{
+		Name: "archive",
+		URL:  archive.URL,
+		Client: provider.Config{
+			TokenEndpoint: idp.URL,
+			ClientID:      "radiology",
+			ClientSecret:  provider.NewSecret("a client secret of more than 20 characters"),
+		},
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer manager.Close(context.Background())
 
 	source, _ := manager.Source("archive")
 	client := &http.Client{Transport: source.Transport(http.DefaultTransport)}
-	resp, err := client.Get(archive) //nolint:noctx // an example
+	resp, err := client.Get(archive.URL)
 	if err != nil {
-		fmt.Println(err)
-		return
+		log.Fatal(err)
 	}
-	defer resp.Body.Close()
-	body, _ := io.ReadAll(resp.Body)
-	fmt.Println(string(body))
-	// Output: got Bearer secret-token
+	resp.Body.Close()
+	// Output:
+	// the identity provider gets a request
+	// the archive gets Bearer secret-token
 }
 
 // A Token is redacted when it is printed.
 func ExampleToken() {
-	manager, _, stop := openExampleManager()
-	defer stop()
+	idp := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Println("the identity provider gets a request")
+		fmt.Fprint(w, `{"access_token":"secret-token","token_type":"Bearer","expires_in":3600}`)
+	}))
+	defer idp.Close()
+
+	manager, err := tokens.Open(tokens.Config{Backend: backend.NewMemory(nil)}, tokens.Server{
+		Name: "archive",
+		URL:  "https://archive.example.org/dicom-web",
+		Client: provider.Config{
+			TokenEndpoint: idp.URL,
+			ClientID:      "radiology",
+			ClientSecret:  provider.NewSecret("a client secret of more than 20 characters"),
+		},
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer manager.Close(context.Background())
 
 	source, _ := manager.Source("archive")
 	t, err := source.Token(context.Background())
-	fmt.Println(t, err)
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(t)
 	fmt.Println(t.Header())
 	// Output:
-	// [redacted] <nil>
+	// the identity provider gets a request
+	// [redacted]
 	// Bearer secret-token
 }

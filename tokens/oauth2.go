@@ -10,6 +10,10 @@ import (
 
 // OAuth2 returns the source as an oauth2.TokenSource. If rejected tokens should be replaced, use
 // Transport instead: an oauth2.Transport cannot report that the server rejected a token.
+//
+// Use the result directly as the Source of an oauth2.Transport. Do not pass it to oauth2.NewClient
+// or oauth2.ReuseTokenSource. They keep their own copy of the token until it expires, and so keep
+// sending a token that the fleet has deleted or replaced.
 func (s *Source) OAuth2() oauth2.TokenSource { return oauth2Source{s} }
 
 type oauth2Source struct{ source *Source }

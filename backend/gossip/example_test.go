@@ -2,92 +2,69 @@ package gossip_test
 
 import (
 	"context"
-	"errors"
+	"crypto/rand"
 	"fmt"
-	"io"
-	"log/slog"
+	"log"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
 
 	"orthanc-oauth/backend/gossip"
 	"orthanc-oauth/cluster"
-	"orthanc-oauth/internal/testkit/freeport"
 	"orthanc-oauth/tokens"
 	"orthanc-oauth/tokens/provider"
 )
 
-var (
-	keyFile              string // written by orthanc-oauth keygen
-	bindAddr             = "127.0.0.1"
-	port                 int // usually 7946
-	peers                = []string{"127.0.0.1"}
-	tokenURL, archiveURL string
-)
-
-// A program joins a fleet. Its HTTP client adds a token to each request, and the whole fleet
-// requests that token only once.
+// Two members share one token. In a real fleet, each is a process on its own machine, and all have
+// the same BindPort and Peers.
 func Example() {
-	stop, err := startExampleEnvironment()
-	defer stop()
-	if err == nil {
-		err = joinFleetAndQuery(context.Background(), os.Stdout)
-	}
-	if err != nil {
-		fmt.Println(err)
-	}
-	// Output: the archive gets Bearer secret-token
-}
-
-func joinFleetAndQuery(ctx context.Context, out io.Writer) error {
-	secrets, err := cluster.ReadSecrets(keyFile)
-	if err != nil {
-		return err
-	}
-	member, err := gossip.NewMember(cluster.Config{BindAddr: bindAddr, BindPort: port, Peers: peers, Secrets: secrets, Log: slog.Default()})
-	if err != nil {
-		return err
-	}
-	manager, err := tokens.Open(tokens.Config{Backend: member}, tokens.Server{Name: "archive", URL: archiveURL, Client: provider.Config{
-		TokenEndpoint: tokenURL, ClientID: "radiology", ClientSecret: provider.NewSecret(os.Getenv("CLIENT_SECRET")), Scope: "dicom",
-	}})
-	if err != nil {
-		return err
-	}
-	defer manager.Close(context.Background())
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, archiveURL+"/studies", nil)
-	if err != nil {
-		return err
-	}
-	resp, err := manager.Client("archive").Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	_, err = io.Copy(out, resp.Body)
-	return err
-}
-
-// startExampleEnvironment sets up the example's environment: a key file, a provider, and an archive that echoes the
-// Authorization header.
-func startExampleEnvironment() (stop func(), err error) {
 	idp := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = fmt.Fprint(w, `{"access_token":"secret-token","token_type":"Bearer","expires_in":3600}`)
+		fmt.Println("the identity provider gets a request")
+		fmt.Fprint(w, `{"access_token":"secret-token","token_type":"Bearer","expires_in":3600}`)
 	}))
-	pacs := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		_, _ = fmt.Fprintln(w, "the archive gets", r.Header.Get("Authorization"))
+	defer idp.Close()
+	archive := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		fmt.Println("the archive gets", r.Header.Get("Authorization"))
 	}))
-	tokenURL, archiveURL = idp.URL, pacs.URL
-	dir, err := os.MkdirTemp("", "")
-	stop = func() { idp.Close(); pacs.Close(); _ = os.RemoveAll(dir) }
-	if err != nil {
-		return stop, err
+	defer archive.Close()
+
+	// A real fleet reads its gossip secret from a file, with cluster.ReadSecrets.
+	secret := make([]byte, 32)
+	rand.Read(secret)
+
+	var peers []string
+	for range 2 {
+		member, err := gossip.NewMember(cluster.Config{BindAddr: "127.0.0.1", Peers: peers, Secrets: [][]byte{secret}})
+		if err != nil {
+			log.Fatal(err)
+		}
+		peers = append(peers, member.Cluster.Self().Addr.String())
+		manager, err := tokens.Open(tokens.Config{Backend: member}, tokens.Server{
+			Name: "archive",
+			URL:  archive.URL,
+			Client: provider.Config{
+				TokenEndpoint: idp.URL,
+				ClientID:      "radiology",
+				ClientSecret:  provider.NewSecret("a client secret of more than 20 characters"),
+			},
+		})
+		if err != nil {
+			log.Fatal(err)
+		}
+		defer manager.Close(context.Background())
+
+		// This wait is optional. Without it, a member waits a second for its peers, and then requests a
+		// token of its own.
+		if len(peers) > 1 {
+			<-member.Cluster.Joined()
+		}
+		resp, err := manager.Client("archive").Get(archive.URL)
+		if err != nil {
+			log.Fatal(err)
+		}
+		resp.Body.Close()
 	}
-	if port, err = freeport.Take(); err != nil {
-		return stop, err
-	}
-	keyFile = filepath.Join(dir, "gossip.key")
-	err = os.WriteFile(keyFile, []byte("YXQgbGVhc3QgMzIgYnl0ZXMsIHRoZSBzYW1lIGV2ZXJ5d2hlcmU=\n"), 0o600)
-	return stop, errors.Join(err, os.Setenv("CLIENT_SECRET", "a client secret of more than 20 characters"))
+	// Output:
+	// the identity provider gets a request
+	// the archive gets Bearer secret-token
+	// the archive gets Bearer secret-token
 }

@@ -29,15 +29,15 @@ func joinCodeBlocks(t *testing.T, page, language string) (all string) {
 	return all
 }
 
-// The code in docs/embedding.md must equal the Go example, which go test runs and whose output it
+// The code in docs/embedding.md must equal the copy, which go test runs and whose output it
 // checks.
 func TestEmbedding_CodeMatchesTheExample(t *testing.T) {
-	example, err := os.ReadFile(filepath.Join(moduleRoot(t), "backend", "gossip", "example_test.go"))
+	example, err := os.ReadFile(filepath.Join(moduleRoot(t), "backend", "gossip", "embedding_test.go"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, code, _ := strings.Cut(joinCodeBlocks(t, "embedding.md", "go"), "\nfunc joinFleetAndQuery(")
 	if code == "" || !strings.Contains(string(example), "\nfunc joinFleetAndQuery("+code) {
-		t.Error("docs/embedding.md shows something else than what backend/gossip/example_test.go runs")
+		t.Error("docs/embedding.md shows something else than what backend/gossip/embedding_test.go runs")
 	}
 }
