@@ -276,7 +276,19 @@ type Backend interface {
 	// Get returns the live entry of a key, or ErrMiss.
 	Get(ctx context.Context, key string) (Entry, error)
 
-	// Set stores value as a new entry that replaces the current one.
+	// Set stores a copy of value as a new entry. The entry that it replaces does not return, even if
+	// the new one expires first. A backend is not a general key-value store, and has these limits:
+	//   - Set fails if value exceeds [MaxValue] bytes, or ttl is not positive or exceeds [MaxTTL].
+	//   - A process keeps 1,024 keys, and then evicts the least recently updated one.
+	//   - Set does not encrypt value. Package tokens cannot use such a value, so do not set the keys
+	//     of a token manager.
+	//   - If the peers or Redis do not respond, Set stores the value locally and succeeds. Of two
+	//     values that were set concurrently or during such an outage, either may win.
+	//   - Gossip shares a value only if its key satisfies [IsKey], and the members have passed the
+	//     key to Serve with [Credentials] that resolve it, compute the same MAC and accept the value.
+	//     If this member has not, the value stays local, and the log says so once.
+	//   - A gossip member that has missed a value catches up in the background only if the value has
+	//     at least 9 s left, and no other key begins with the same 16 digits.
 	Set(ctx context.Context, key string, value []byte, ttl time.Duration) error
 
 	// Delete leaves a tombstone (the floor) at the highest generation seen so far. It reports whether
@@ -319,7 +331,8 @@ type Backend interface {
 
 	// Serve makes the process take part in its fleet, with the keys that it is configured for and
 	// their credentials. Call it again whenever the keys change. Until Serve is called, a backend
-	// works only for its own process, or with entries that are already stored.
+	// works only for its own process, or with entries that are already stored. If credentials is
+	// nil, a gossip member cannot authenticate its messages, and shares nothing.
 	Serve(keys []string, credentials Credentials) error
 
 	// Clock returns the clock that measures the age of entries.
@@ -357,6 +370,10 @@ type Refusal struct {
 	Client     bool          // the client was refused, perhaps only because one provider instance does not know it yet
 	RetryAfter time.Duration // time until the next token request for this key; 0 selects a randomized backoff
 	Err        error         // the cause, on the node where the request failed; nil on other nodes
+
+	// ReportedBy is the name of the gossip member whose token request failed, and whose log has the
+	// cause. It is empty on that member itself, and with other backends.
+	ReportedBy string
 
 	// Deliberate means that the response was meant as a refusal, like a 429 from a service of this
 	// machine, although Reach limits it to this node. Its randomized backoff then keeps growing

@@ -1,6 +1,7 @@
 package backend
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -557,11 +558,11 @@ func (a Acquisition) sealEntry(gen uint64, now time.Duration) Entry {
 	return e
 }
 
-// Set stores value as a new entry, with a generation above every one seen so far.
+// Set stores a copy of value as a new entry, with a generation above every one seen so far.
 func (s *Store) Set(key string, value []byte, ttl time.Duration) error {
 	held := false
 	s.update(key, func(r *keyState, now time.Duration) {
-		held = r.mergeEntry(Entry{Stamp: Stamp{Gen: r.nextGen(), ID: NewID()}, Value: value, TTL: ttl}, now)
+		held = r.mergeEntry(Entry{Stamp: Stamp{Gen: r.nextGen(), ID: NewID()}, Value: bytes.Clone(value), TTL: ttl}, now)
 	})
 	if !held {
 		return fmt.Errorf("cannot store %d bytes for %v: the size limit is %d bytes, and the lifetime must be between 0 and %v", len(value), ttl, MaxValue, MaxTTL)

@@ -16,12 +16,14 @@ func TestMain(m *testing.M) {
 }
 
 func TestMemory_KeepsTheContract(t *testing.T) {
-	backendtest.Run(t, backendtest.Harness{
+	harness := backendtest.Harness{
 		Bubble: true,
 		Fleet: func(t testing.TB, _ int, _ func(int) backend.Resolver) []backend.Backend {
 			m := backend.NewMemory(backend.NewClock(nil))
 			t.Cleanup(func() { _ = m.Close(t.Context()) })
 			return []backend.Backend{m}
 		},
-	})
+	}
+	backendtest.Run(t, harness)
+	backendtest.RunSet(t, harness)
 }

@@ -23,6 +23,7 @@ package backendtest
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -55,13 +56,20 @@ type testCase struct {
 	run    func(t *testing.T, h Harness)
 }
 
-// Run runs the whole suite as subtests of t.
+// Run runs the cases that every backend must pass, as subtests of t.
 func Run(t *testing.T, h Harness) {
-	for _, cases := range [][]testCase{storeCases, fillCases, refusalCases, rejectionCases, deleteCases, closeCases} {
-		for _, c := range cases {
-			if c.shared && !h.Shared || c.long && !h.Bubble {
-				continue
-			}
+	h.runCases(t, slices.Concat(storeCases, fillCases, refusalCases, rejectionCases, deleteCases, closeCases))
+}
+
+// RunSet runs further cases for Set, such as that it copies the value, and that a replaced value
+// does not return. They are not part of [Run], because package tokens does not depend on them.
+func RunSet(t *testing.T, h Harness) { h.runCases(t, setCases) }
+
+func (h Harness) runCases(t *testing.T, cases []testCase) {
+	for _, c := range cases {
+		lacksSharing := c.shared && !h.Shared
+		lacksVirtualTime := c.long && !h.Bubble
+		if !lacksSharing && !lacksVirtualTime {
 			t.Run(c.name, func(t *testing.T) { h.runCase(t, c) })
 		}
 	}

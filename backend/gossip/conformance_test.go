@@ -14,7 +14,9 @@ import (
 )
 
 func TestBackendContract(t *testing.T) {
-	backendtest.Run(t, backendtest.Harness{Fleet: newConformanceFleet, Shared: true, Bubble: true})
+	harness := backendtest.Harness{Fleet: newConformanceFleet, Shared: true, Bubble: true}
+	backendtest.Run(t, harness)
+	backendtest.RunSet(t, harness)
 }
 
 // newConformanceFleet returns n joined members that are configured for the suite's keys. There are more

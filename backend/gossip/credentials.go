@@ -7,7 +7,7 @@ func (g *Gossip) credentials() backend.Credentials { return *g.creds.Load() }
 
 func (g *Gossip) setCredentials(credentials backend.Credentials) { g.creds.Store(&credentials) }
 
-// noCredentials implements backend.Credentials for a node on which Serve has not been called yet.
+// noCredentials implements backend.Credentials for a node that has not received any from Serve.
 // It knows no key and cannot authenticate anything.
 type noCredentials struct{}
 

@@ -35,6 +35,7 @@
 //
 // # Files
 //
+//	cache.go           Get, Set, Exists, Delete and Clear
 //	find_leader.go     the requesting side: find a node to lead
 //	lead.go            the leading side: yield to competing leaders, then acquire
 //	replication.go     peek at peers, and push entries to them

@@ -3,6 +3,7 @@ package gossip
 import (
 	"context"
 	"net/http"
+	"slices"
 	"time"
 
 	"orthanc-oauth/cluster"
@@ -53,6 +54,26 @@ func (g *Gossip) eligiblePeers(key string) (out []cluster.Member) {
 		}
 	}
 	return out
+}
+
+// hasPeerWithKey reports whether the key's order contains another member, responsive or not.
+func (g *Gossip) hasPeerWithKey(key string) bool {
+	return slices.ContainsFunc(g.leaderOrder(key), func(m cluster.Member) bool { return !m.Self })
+}
+
+// isCutOff reports whether this node sees no other member, although it has peers configured or has
+// been part of a fleet.
+func (g *Gossip) isCutOff() bool {
+	p := g.peers.Load()
+	if p == nil || len((*p).Members()) > 1 {
+		return false
+	}
+	select {
+	case <-(*p).Joined():
+		return true
+	default:
+		return (*p).HasPeers()
+	}
 }
 
 // peerByID returns the member with the given ID, unless that is this node.

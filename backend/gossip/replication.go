@@ -30,13 +30,13 @@ const (
 const readFanout = 3
 
 // peekPeers queries peers in parallel for their state of key, and merges the responses. It returns
-// the peers that are leading a flight for the key. It stops early once the store satisfies want.
-// Peers whose IDs are in skip are left out.
+// the peers that are leading a flight for the key, and the number of peers that responded. It stops
+// early once the store satisfies want. Peers whose IDs are in skip are left out.
 //
 // A node that is about to supersede an entry must know every existing entry, so it queries all
 // peers that have the key. A node that only reads queries the first readFanout peers of the order.
 // For each query that fails, it tries one more peer, up to twice that number in total.
-func (g *Gossip) peekPeers(ctx context.Context, key string, want backend.Want, purpose peekPurpose, skip ...string) (leaders []cluster.Member) {
+func (g *Gossip) peekPeers(ctx context.Context, key string, want backend.Want, purpose peekPurpose, skip ...string) (leaders []cluster.Member, responses int) {
 	targets := slices.DeleteFunc(g.eligiblePeers(key), func(m cluster.Member) bool { return slices.Contains(skip, m.ID) })
 	initial := len(targets)
 	if purpose < peekToSupersede {
@@ -64,6 +64,9 @@ func (g *Gossip) peekPeers(ctx context.Context, key string, want backend.Want, p
 	for got := 0; got < started; got++ {
 		select {
 		case a := <-results:
+			if !errors.Is(a.err, errSilent) {
+				responses++
+			}
 			if a.isLeading {
 				leaders = append(leaders, a.from)
 			}
@@ -71,15 +74,15 @@ func (g *Gossip) peekPeers(ctx context.Context, key string, want backend.Want, p
 				startPeek(targets[started])
 			}
 		case <-ctx.Done():
-			return leaders
+			return leaders, responses
 		case <-g.tasks.Context().Done():
-			return leaders
+			return leaders, responses
 		}
 		if _, err := g.store.Decide(key, want); err == nil {
-			return leaders
+			return leaders, responses
 		}
 	}
-	return leaders
+	return leaders, responses
 }
 
 // unsatisfiable is a Want that no entry satisfies. It makes peekPeers wait for every response.
@@ -113,6 +116,22 @@ func (g *Gossip) pushToPeers(ctx context.Context, key string, refusal *backend.R
 	taskgroup.ForEach(g.cfg.Log, "push to peer", 0, g.eligiblePeers(key), func(m cluster.Member) { g.pushToPeer(ctx, m, key, refusal) })
 }
 
+// pushValueToPeers offers the live entry of key to all peers that have the key, however soon it
+// expires. Unlike a token, a value from Set is not renewed, so the peers need this very entry.
+func (g *Gossip) pushValueToPeers(ctx context.Context, key string) {
+	taskgroup.ForEach(g.cfg.Log, "push value to peer", 0, g.eligiblePeers(key), func(m cluster.Member) {
+		g.sendPush(ctx, m, key, func() http.Header { return g.pushHeader(key, nil, 0) })
+	})
+}
+
+// pushFloorToPeers sends the floor of key to all peers that have the key. A caller is waiting, so
+// the push has a short timeout. Peers that miss it learn the floor by gossip.
+func (g *Gossip) pushFloorToPeers(ctx context.Context, key string) {
+	ctx, cancel := context.WithTimeout(ctx, maxPeekTimeout)
+	defer cancel()
+	g.pushToPeers(ctx, key, nil)
+}
+
 // pushToNewMembers offers this node's state to the members that have entered a key's order since
 // the last call, and updates previousOrders. To avoid duplicate pushes, a node pushes only if it
 // comes first in the order among the members that were already there.
@@ -138,14 +157,19 @@ func (g *Gossip) pushToNewMembers(previousOrders map[string][]cluster.Member) {
 	}
 }
 
-// pushToPeer offers this node's state of key to one peer. It retries if the peer does not respond
-// or fails to fetch it.
+// pushToPeer offers this node's state of key to one peer.
 func (g *Gossip) pushToPeer(ctx context.Context, m cluster.Member, key string, refusal *backend.Refusal) {
+	g.sendPush(ctx, m, key, func() http.Header { return g.pushHeader(key, refusal, minReplicatedTTL) })
+}
+
+// sendPush sends a push to one peer. It retries with a new header if the peer does not respond or
+// fails to fetch the offered state.
+func (g *Gossip) sendPush(ctx context.Context, m cluster.Member, key string, newHeader func() http.Header) {
 	for try := range maxPushAttempts {
 		if try > 0 {
 			taskgroup.Sleep(ctx, time.Duration(try)*minPeekTimeout)
 		}
-		r, err := g.callPeerAndMergeReply(ctx, m, opPush, key, g.pushHeader(key, refusal), g.pushStageTimeout)
+		r, err := g.callPeerAndMergeReply(ctx, m, opPush, key, newHeader(), g.pushStageTimeout)
 		missed := errors.Is(err, errSilent) || err == nil && r.status == statusNone
 		if !missed || ctx.Err() != nil {
 			return
@@ -155,13 +179,14 @@ func (g *Gossip) pushToPeer(ctx context.Context, m cluster.Member, key string, r
 }
 
 // pushHeader returns the header of a push, which describes the entry and the refusal that the peer
-// can fetch. See servePush for why the value itself is not sent.
-func (g *Gossip) pushHeader(key string, refusal *backend.Refusal) http.Header {
+// can fetch. It leaves out an entry with less than minTTL left. See servePush for why the value
+// itself is not sent.
+func (g *Gossip) pushHeader(key string, refusal *backend.Refusal, minTTL time.Duration) http.Header {
 	header := http.Header{}
 	if refusal != nil {
 		setRefusal(header, refusal)
 	}
-	if e, ok := g.store.Get(key); ok && e.TTL >= minReplicatedTTL {
+	if e, ok := g.store.Get(key); ok && e.TTL >= minTTL {
 		setEntry(header, e)
 	}
 	return header

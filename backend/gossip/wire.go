@@ -6,9 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
+	"unicode/utf8"
 
 	"orthanc-oauth/backend"
 	"orthanc-oauth/cluster"
@@ -62,6 +65,7 @@ const (
 	hCooldown      = "Oauth-Pause-Ms"
 	hCode          = "Oauth-Code"
 	hHintCode      = "Oauth-Clue"
+	hReportedBy    = "Oauth-Reported-By" // name of the member that got a refusal, unless that is the sender
 	hReach         = "Oauth-Reach"
 	hSecondOpinion = "Oauth-Second" // another node's token request was unanswered
 	hRetry         = "Oauth-Retry-Ms"
@@ -95,6 +99,7 @@ const (
 // Limits on the messages of a peer (protocol.md, Requests between instances).
 const (
 	maxBody = 96 << 10
+	maxName = 64 // bytes in the name of a member
 	maxIDs  = 64 // member IDs in one list of suspects or intents
 )
 
@@ -280,6 +285,9 @@ func setRefusal(h http.Header, r *backend.Refusal) {
 	if r.Clue != "" {
 		h.Set(hHintCode, r.Clue)
 	}
+	if r.ReportedBy != "" {
+		h.Set(hReportedBy, url.QueryEscape(r.ReportedBy))
+	}
 	if r.Reach != backend.ProviderRefused {
 		h.Set(hReach, strconv.Itoa(int(r.Reach)))
 	}
@@ -307,7 +315,18 @@ func readRefusal(h http.Header) (*backend.Refusal, error) {
 	if !backend.IsCode(hintCode) {
 		hintCode = ""
 	}
-	return &backend.Refusal{Code: code, Clue: hintCode, Reach: backend.Reach(reach), RetryAfter: min(after, backend.MaxRetryAfter)}, nil
+	return &backend.Refusal{Code: code, Clue: hintCode, ReportedBy: readReporter(h), Reach: backend.Reach(reach), RetryAfter: min(after, backend.MaxRetryAfter)}, nil
+}
+
+// readReporter returns the member name in a relayed refusal. The name ends up in logs and responses,
+// so it returns "" for a text that no member could have as its name.
+func readReporter(h http.Header) string {
+	name, err := url.QueryUnescape(h.Get(hReportedBy))
+	isPrintable := utf8.ValidString(name) && !strings.ContainsFunc(name, func(r rune) bool { return !unicode.IsPrint(r) })
+	if err != nil || len(name) > maxName || !isPrintable {
+		return ""
+	}
+	return name
 }
 
 // splitList splits a comma-separated list and returns at most maxIDs elements. The empty string is

@@ -261,3 +261,13 @@ func TestReadReply_SubtractsTheRoundTripFromARefusal(t *testing.T) {
 		}
 	})
 }
+
+func TestReadReporter_AcceptsOnlyMemberNames(t *testing.T) {
+	for name, want := range map[string]string{" Zürich 1 ": " Zürich 1 ", "two\nlines": "", "\xff": "", strings.Repeat("n", maxName+1): ""} {
+		header := http.Header{}
+		setRefusal(header, &backend.Refusal{ReportedBy: name})
+		if got := readReporter(header); got != want {
+			t.Errorf("%q is read as %q", name, got)
+		}
+	}
+}

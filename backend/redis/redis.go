@@ -114,7 +114,9 @@ func New(cfg Config) (*Redis, error) {
 
 // Serve implements backend.Backend. It succeeds even if Redis is down.
 func (r *Redis) Serve(keys []string, credentials backend.Credentials) error {
-	r.creds.Store(&credentials)
+	if credentials != nil {
+		r.creds.Store(&credentials)
+	}
 	added := slices.DeleteFunc(slices.Clone(keys), r.isConfigured) // Serve is called repeatedly while keys are derived at start-up
 	r.SetKeys(keys)
 	r.prefetchKeys(added)
@@ -142,6 +144,9 @@ func (r *Redis) prefetchKeys(keys []string) {
 		r.queueReads(keys...)
 	}
 }
+
+// BackendName returns "redis", the backend's label in the metrics of package tokens.
+func (r *Redis) BackendName() string { return "redis" }
 
 // Clock implements backend.Backend.
 func (r *Redis) Clock() *backend.Clock { return r.clock }
@@ -190,10 +195,18 @@ func (r *Redis) Set(ctx context.Context, key string, value []byte, ttl time.Dura
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	if err := r.local.Set(key, value, ttl); err != nil || readErr != nil {
+	replaced := backend.Floor{Gen: r.local.Highest(key), TTL: backend.MaxTTL}
+	if err := r.local.Set(key, value, ttl); err != nil {
 		return err
 	}
-	r.writeBackLocalEntry(ctx, key, backend.Want{}, v)
+	if readErr == nil {
+		r.writeBackLocalEntry(ctx, key, backend.Want{}, v)
+	}
+	// Without a floor, a node that has missed the new value would serve its copy of the replaced one
+	// when the new one expires. The floor follows the value, so that no reader finds the key empty.
+	if r.local.Raise(key, replaced) && readErr == nil {
+		_, _ = r.readKey(ctx, key) // Every read stores the floor in Redis, so a later one makes up for a failure.
+	}
 	return nil
 }
 

@@ -62,7 +62,7 @@ func getAsNewMember(t *testing.T, cfg redis.Config) (backend.Entry, error) {
 func TestRedis_KeepsTheContract(t *testing.T) {
 	s := redistest.Start(t)
 	stores := 0
-	backendtest.Run(t, backendtest.Harness{
+	harness := backendtest.Harness{
 		Shared: true,
 		Fleet: func(t testing.TB, n int, _ func(int) backend.Resolver) []backend.Backend {
 			stores++
@@ -76,5 +76,7 @@ func TestRedis_KeepsTheContract(t *testing.T) {
 			}
 			return members
 		},
-	})
+	}
+	backendtest.Run(t, harness)
+	backendtest.RunSet(t, harness)
 }
