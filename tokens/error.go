@@ -93,10 +93,7 @@ const hintPeerRefused = "the token request of another instance failed; see that 
 // addProviderDetails copies the provider's error response and the hint from a refusal.
 func (e *Error) addProviderDetails(r *backend.Refusal) {
 	if r.Err == nil {
-		e.Hint, e.Err = hintPeerRefused, fmt.Errorf("another instance requested the token for the fleet and failed: %w", r)
-		if hint := provider.HintOf(r.Clue); hint != "" {
-			e.Hint = hint + " (reported by another instance)"
-		}
+		e.describePeerRefusal(r)
 		return
 	}
 	for err := r.Err; err != nil; { // among wrapped errors, the innermost details win
@@ -109,6 +106,20 @@ func (e *Error) addProviderDetails(r *backend.Refusal) {
 		}
 		e.Hint = cmp.Or(p.Hint, e.Hint)
 		err = p.Err
+	}
+}
+
+// describePeerRefusal sets the cause and the hint for a refusal that another node received.
+func (e *Error) describePeerRefusal(r *backend.Refusal) {
+	instance := "another instance"
+	e.Hint = hintPeerRefused
+	if r.ReportedBy != "" {
+		instance = "the instance " + r.ReportedBy
+		e.Hint = "the token request of another instance failed; see the log of " + r.ReportedBy
+	}
+	e.Err = fmt.Errorf("%s requested the token for the fleet and failed: %w", instance, r)
+	if hint := provider.HintOf(r.Clue); hint != "" {
+		e.Hint = hint + " (reported by " + instance + ")"
 	}
 }
 

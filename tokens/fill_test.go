@@ -154,7 +154,7 @@ func checkRepeatedUntilExpiry(t *testing.T, life time.Duration, round func(float
 	})
 	cfg, err := Server{Client: provider.Config{
 		TokenEndpoint: "https://idp.example/token", ClientID: "a", ClientSecret: secret.New("b"), Transport: idptest.InMemory(cache),
-	}, Root: func() []byte { return nil }}.sourceConfig(nil)
+	}, Root: func() []byte { return nil }}.sourceConfig(nil, newClientlessAccounts())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,7 +25,7 @@ import (
 // Config configures a Manager.
 type Config struct {
 	Backend     backend.Backend // stores and shares the tokens; the Manager starts and closes it
-	BackendName string          // the backend's label in metrics; "memory" if empty
+	BackendName string          // the backend's label in metrics; if empty, "gossip" or "redis" for those backends, and otherwise "memory"
 	Clock       *backend.Clock  // the backend's clock if nil
 	Log         *slog.Logger
 	Registerer  prometheus.Registerer // no metrics are exported if nil
@@ -58,6 +58,7 @@ type Manager struct {
 	localFlights *backend.Flights // singleflight calls for acquisitions without the backend
 	tasks        *taskgroup.Group // background work such as refreshes
 	derivations  *derivationQueue
+	accounts     *clientlessAccounts
 
 	registerMu sync.Mutex // serializes calls of Backend.Serve, so that the last call has the newest keys
 	started    bool       // guarded by registerMu
@@ -82,16 +83,26 @@ func New(cfg Config) (*Manager, error) {
 	m := &Manager{
 		backend: cfg.Backend, clock: cfg.Clock, log: cfg.Log,
 		base: time.Now(), localStore: backend.NewStore(cfg.Clock), localFlights: backend.NewFlights(), tasks: taskgroup.New(cfg.Log),
-		sources: make(map[string]*Source), keys: make(map[string][]*activeCredential),
+		accounts: newClientlessAccounts(),
+		sources:  make(map[string]*Source), keys: make(map[string][]*activeCredential),
 	}
 	m.derivations = &derivationQueue{tasks: m.tasks, cores: sync.OnceValue(cpulimit.UsableCores)}
 	var err error
-	if m.metrics, err = newMetrics(cfg.Registerer, cmp.Or(cfg.BackendName, "memory"), usageCollector{m}); err != nil {
+	if m.metrics, err = newMetrics(cfg.Registerer, cmp.Or(cfg.BackendName, backendName(cfg.Backend)), usageCollector{m}); err != nil {
 		closeAfterFailedStart(cfg.Backend.Close)
 		return nil, fmt.Errorf("tokens: %w", err)
 	}
 	cfg.Backend.Watch(m.applyChange)
 	return m, nil
+}
+
+// backendName returns the name that a backend gives itself. The method is optional, so that
+// backends of other modules need not have it.
+func backendName(b backend.Backend) string {
+	if named, ok := b.(interface{ BackendName() string }); ok {
+		return named.BackendName()
+	}
+	return "memory"
 }
 
 // cleanupTimeout limits how long closeAfterFailedStart waits.
@@ -202,7 +213,7 @@ func (m *Manager) Resolve(key string) (backend.FillFunc, bool) {
 	if !ok {
 		return nil, false
 	}
-	return c.fill, true
+	return c.fillForPeer, true
 }
 
 // Age makes every cached token older by leap, the length of a suspend that the monotonic clock did
@@ -229,8 +240,14 @@ func (m *Manager) applyChange(key string, change backend.Change) {
 	}
 }
 
-// Clear deletes all tokens in the backend.
+// Clear deletes all tokens in the backend. Right after the start, it first waits for the servers'
+// cache keys, because the backend cannot delete a peer's token without its key.
 func (m *Manager) Clear(ctx context.Context) error {
+	for _, s := range m.Sources() {
+		if _, err := m.ensureCredentialReady(ctx, s); err != nil && m.isCurrent(s) {
+			return fmt.Errorf("cannot clear the token cache: %w", err)
+		}
+	}
 	if err := m.backend.Clear(ctx); err != nil {
 		return fmt.Errorf("cannot clear the token cache: %w", err)
 	}

@@ -18,6 +18,7 @@ func Open(cfg Config, servers ...Server) (*Manager, error) {
 	if err != nil {
 		return nil, err
 	}
+	m.accounts.claimAll(servers)
 	sources := make([]*Source, len(servers))
 	for i, s := range servers {
 		if slices.ContainsFunc(servers[:i], func(other Server) bool { return other.Name == s.Name }) {
@@ -107,7 +108,7 @@ func (m *Manager) installCredential(c *activeCredential) (*Source, error) {
 
 // SetServer is like Set, but takes a Server and builds the provider from its Client or Account.
 func (m *Manager) SetServer(s Server) (*Source, error) {
-	cfg, err := s.sourceConfig(m.log)
+	cfg, err := s.sourceConfig(m.log, m.accounts)
 	if err != nil {
 		return nil, fmt.Errorf("server %q: %w", s.Name, err)
 	}
@@ -120,7 +121,7 @@ func (m *Manager) SetServer(s Server) (*Source, error) {
 
 // NewSource creates a source to be passed to Replace. It must not be used before then.
 func (m *Manager) NewSource(s Server) (*Source, error) {
-	cfg, err := s.sourceConfig(m.log)
+	cfg, err := s.sourceConfig(m.log, m.accounts)
 	if err != nil {
 		return nil, err
 	}

@@ -17,10 +17,18 @@ import (
 // Assertion, EncryptionKey takes its place. If that is empty too, the token is not shared with
 // other processes.
 type Server struct {
-	Name          string // identifies the server in metrics, logs and Manager.Client
-	URL           string // the server's base URL; see SourceConfig.URL
-	Client        provider.Config
-	Account       provider.Fetcher          // if set, requests the tokens; Client then only determines the cache key
+	Name   string // identifies the server in metrics, logs and Manager.Client
+	URL    string // the server's base URL; see SourceConfig.URL
+	Client provider.Config
+
+	// Account, if set, requests the tokens, and Client then only determines the cache key. Servers
+	// with equal Clients share one token even if their Accounts differ, so give each account a Client
+	// of its own, for example with the account's name as ClientID.
+	//
+	// Within one Manager, servers with different Accounts and no Client do not share a token. A
+	// Manager cannot see the Accounts of others, so always set Client if managers share a backend.
+	Account provider.Fetcher
+
 	Resilience    provider.ResilienceConfig // the zero value selects the defaults; Server and Log are filled in
 	RefreshBuffer time.Duration             // DefaultRefreshBuffer if 0
 	Budget        Budget
@@ -72,20 +80,21 @@ func (s Server) deriveRoot() []byte {
 
 // sourceConfig builds the server's provider and returns its SourceConfig, without the credential's
 // root.
-func (s Server) sourceConfig(log *slog.Logger) (cfg SourceConfig, err error) {
+func (s Server) sourceConfig(log *slog.Logger, accounts *clientlessAccounts) (cfg SourceConfig, err error) {
 	fetcher := s.Account
 	if fetcher == nil {
 		if fetcher, err = provider.NewClientCredentials(s.Client); err != nil {
 			return cfg, err
 		}
 	}
-	s.Resilience.Server, s.Resilience.Log = s.Name, log
+	s.Resilience.Server = s.Name
+	s.Resilience.Log = log
 	resilient, err := provider.NewResilient(fetcher, s.Resilience)
 	if err != nil {
 		return cfg, err
 	}
 	cfg = SourceConfig{
-		Name: s.Name, URL: s.URL, Provider: resilient, Credential: s.credentialWithoutRoot(),
+		Name: s.Name, URL: s.URL, Provider: resilient, Credential: accounts.credentialOf(s),
 		RefreshBuffer: s.RefreshBuffer, Budget: s.Budget,
 	}
 	if repeater, ok := fetcher.(provider.Repeater); ok {

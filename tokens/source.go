@@ -55,6 +55,8 @@ type Source struct {
 	lastErrAt    time.Duration // when lastErr occurred, on backend.Clock
 	outage       outageLevel
 	renewed      uint64 // number of tokens cached so far
+
+	failureForPeer failureKind // the last logged failure of a token request for a peer; zero after a success
 }
 
 // newSource returns a source without metrics. They are set when the source is added to the manager.
@@ -195,6 +197,7 @@ func (s *Source) replaceCredential(c *activeCredential) {
 	s.configChanged.Store(old != nil)
 	s.noRefreshUntil.Store(0)
 	s.outage, s.lastErr = noOutage, nil
+	s.failureForPeer = failureKind{}
 	if held == nil {
 		return
 	}
