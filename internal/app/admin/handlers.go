@@ -13,6 +13,7 @@ import (
 
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/reply"
+	"orthanc-oauth/internal/util/localonly"
 )
 
 // serveLive reports that the process is running, regardless of the identity provider. An
@@ -95,7 +96,8 @@ func (a *adminHandler) serveConfiguration(w http.ResponseWriter, _ *http.Request
 }
 
 func (a *adminHandler) serveClearCache(w http.ResponseWriter, r *http.Request) {
-	if err := a.cfg.ClearCache(r.Context()); err != nil {
+	ctx, isLocalOnly := localonly.Track(r.Context())
+	if err := a.cfg.ClearCache(ctx); err != nil {
 		f := tokenProblem(r.Context(), "", err)
 		f.Status, f.Message = http.StatusServiceUnavailable, "the shared cache was not cleared, so other instances may still use the old tokens"
 		f.Hints = []string{"run orthanc-oauth doctor to find the cause, fix it, then run orthanc-oauth clear again"}
@@ -103,7 +105,8 @@ func (a *adminHandler) serveClearCache(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	result := map[string]string{"status": "cleared"}
-	if a.cfg.Status != nil && a.cfg.Status(r.Context()).Backend.HasProblem() {
+	hasSharingProblem := a.cfg.Status != nil && a.cfg.Status(ctx).Backend.HasProblem()
+	if hasSharingProblem || isLocalOnly() {
 		result["summary"] = "this instance cannot share tokens at the moment, so other instances may still use the old tokens, and those can return to this one; " +
 			"clear them on all instances, and again once sharing works"
 	}

@@ -6,12 +6,14 @@ import (
 	"strings"
 	"time"
 
+	"orthanc-oauth/backend"
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/resend/upload"
 	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/util/localonly"
 	"orthanc-oauth/tokens"
 )
 
@@ -267,10 +269,15 @@ func (n *Node) testToken(ctx context.Context, name string) (admin.TestResult, er
 	if err != nil {
 		return admin.TestResult{}, err
 	}
+	began := time.Now()
 	requestsBefore := s.source.Status().Fills
 	t, err := s.source.Proven(ctx)
 	result := s.testResult(t)
-	result.TokenCached = t.Valid() && s.source.Status().Fills == requestsBefore
+	after := s.source.Status()
+	// Only the token's age shows that a gossip leader has requested it for this test. Redis
+	// understates the age, but there each instance makes its own requests.
+	isNew := after.Origin != backend.FromRedis && after.Life-after.ExpiresIn <= time.Since(began)
+	result.TokenCached = t.Valid() && after.Fills == requestsBefore && !isNew
 	return result, err
 }
 
@@ -279,13 +286,15 @@ func (n *Node) invalidateToken(ctx context.Context, name string) (admin.TestResu
 	if err != nil {
 		return admin.TestResult{}, err
 	}
+	ctx, isLocalOnly := localonly.Track(ctx)
 	t, repeated, err := s.source.Invalidate(ctx)
 	result := s.testResult(t)
 	var notes []string
 	if repeated {
 		notes = append(notes, "the identity provider issued the same token again; to get a different token, revoke this one at the identity provider")
 	}
-	if shared, _ := s.sharingStatus(); shared && n.backend.status().State != "ok" {
+	isCutOff := isLocalOnly() || n.backend.status().State != "ok"
+	if shared, _ := s.sharingStatus(); shared && isCutOff {
 		notes = append(notes, "this instance cannot share tokens at the moment, so other instances may still use the old token, and it can return to this one; "+
 			"invalidate it on all instances, and again once sharing works")
 	}

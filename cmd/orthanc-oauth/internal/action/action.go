@@ -184,11 +184,24 @@ func Print(w io.Writer, instances []Result) error {
 			}
 		}
 	}
-	usedCache := func(outcome Result) bool { return outcome.OK && outcome.Result != nil && outcome.Result.TokenCached }
-	if terminal.Width(w) > 0 && slices.ContainsFunc(instances, usedCache) {
+	if terminal.Width(w) > 0 && hasUsedCachedToken(instances) {
 		t.AddNote("The token came from the cache, so this test did not send the secret or key to the identity provider. To test that, see: orthanc-oauth test --help")
 	}
 	return t.Print(nil)
+}
+
+// hasUsedCachedToken reports whether an instance was tested with a token that the test has not
+// requested, on that instance or on another.
+func hasUsedCachedToken(instances []Result) bool {
+	requested := map[string]bool{}
+	for _, outcome := range instances {
+		if outcome.Result != nil && !outcome.Result.TokenCached {
+			requested[outcome.Result.TokenID] = true
+		}
+	}
+	return slices.ContainsFunc(instances, func(outcome Result) bool {
+		return outcome.OK && outcome.Result != nil && !requested[outcome.Result.TokenID]
+	})
 }
 
 // addUploadNotes says how to clear the error of an earlier upload. It replaces the advice for that
