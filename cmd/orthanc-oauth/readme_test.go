@@ -124,7 +124,7 @@ func TestReadme_RestartsOrthancOnlyIfTheCheckPasses(t *testing.T) {
 	}
 }
 
-// Orthanc responds with 500 to a request that sends no resources. The README's example must
+// Orthanc responds with 500 to a request that sends no resources. The guide's example must
 // therefore send no request if Orthanc has no study.
 func TestReadme_SendExampleNeedsAStudy(t *testing.T) {
 	t.Parallel()
@@ -137,7 +137,7 @@ func TestReadme_SendExampleNeedsAStudy(t *testing.T) {
 			}
 			_, _ = io.Copy(w, r.Body)
 		})
-		out, err := runShell(t, t.TempDir(), "", strings.ReplaceAll(readmeBlock(t, "/stow"), apiclient.DefaultInstance, orthanc))
+		out, err := runShell(t, t.TempDir(), "", strings.ReplaceAll(pageBlock(t, "docs/install/plugin.md", "/stow"), apiclient.DefaultInstance, orthanc))
 		if err != nil || !strings.HasPrefix(out, want) {
 			t.Errorf("studies %q: %v\n%s", studies, err, out)
 		}
