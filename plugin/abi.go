@@ -74,7 +74,14 @@ func oauthStarted() { withActivePlugin("start", (*plugin).Started) }
 func oauthAllStarted() { withActivePlugin("start", (*plugin).AllStarted) }
 
 //export oauthStopped
-func oauthStopped() { withActivePlugin("stop", (*plugin).Stopped) }
+func oauthStopped() {
+	withActivePlugin("stop", func(p *plugin) {
+		p.Stopped()
+		if sdk := p.sdk(); sdk.queuesJobEvents {
+			p.EndCalls(&sdk.gate)
+		}
+	})
+}
 
 //export oauthJobChanged
 func oauthJobChanged(id, state *C.char) {

@@ -32,6 +32,7 @@ type orthancSDK struct {
 	mu       sync.RWMutex // held for reading during a call
 	detached atomic.Bool
 	context  *C.OrthancPluginContext
+	gate     callGate
 
 	setsErrorContentType bool // Orthanc labels the body of any status but 200 as text/plain
 	logsThreadNames      bool // Orthanc's log shows thread names
@@ -41,6 +42,9 @@ type orthancSDK struct {
 	// decodesQueries is true if Orthanc is known to decode the query of an HTTP client. In older
 	// versions that depends on the web server library with which Orthanc was built.
 	decodesQueries bool
+	// queuesJobEvents is true if Orthanc reports jobs from a thread of its own. Otherwise a call about a
+	// job can wait for the stop callback, which must then not wait for that call.
+	queuesJobEvents bool
 }
 
 func newOrthancSDK(context *C.OrthancPluginContext) *orthancSDK {
@@ -51,6 +55,7 @@ func newOrthancSDK(context *C.OrthancPluginContext) *orthancSDK {
 	o.logsPluginNames = o.versionAtLeast(1, 12, 4)
 	o.canStream = o.versionAtLeast(1, 12, 6)
 	o.decodesQueries = o.versionAtLeast(1, 13, 0)
+	o.queuesJobEvents = o.versionAtLeast(1, 12, 2)
 	return o
 }
 
@@ -68,6 +73,11 @@ func (o *orthancSDK) withContext(f func(*C.OrthancPluginContext) error) error {
 		return errDetached
 	}
 	return f(o.context)
+}
+
+// withDatabase is withContext for a call that may use Orthanc's database.
+func (o *orthancSDK) withDatabase(kind callKind, f func(*C.OrthancPluginContext) error) error {
+	return o.gate.Run(kind, func() error { return o.withContext(f) })
 }
 
 // detach invalidates the plugin context. It polls with TryLock because a waiting writer would block
@@ -152,7 +162,7 @@ func (o *orthancSDK) Call(method, uri string, body []byte) (response []byte, err
 	curi, cbody, size := C.CString(uri), C.CBytes(body), C.uint32_t(len(body))
 	defer C.free(unsafe.Pointer(curi))
 	defer C.free(cbody)
-	err = o.withContext(func(context *C.OrthancPluginContext) error {
+	err = o.withDatabase(kindOfURI(uri), func(context *C.OrthancPluginContext) error {
 		var target C.OrthancPluginMemoryBuffer
 		var code C.OrthancPluginErrorCode
 		switch method {
@@ -188,7 +198,7 @@ func (o *orthancSDK) Do(request orthanc.Request) (response orthanc.Response, err
 	if request.OfPlugin {
 		afterPlugins = 1
 	}
-	err = o.withContext(func(context *C.OrthancPluginContext) error {
+	err = o.withDatabase(kindOfURI(request.URI), func(context *C.OrthancPluginContext) error {
 		var content, header C.OrthancPluginMemoryBuffer
 		var status C.uint16_t
 		code := C.OrthancPluginCallRestApi(context, &content, &header, &status, sdkMethods[request.Method], uri,
@@ -222,7 +232,7 @@ var sdkMethods = map[string]C.OrthancPluginHttpMethod{
 func (o *orthancSDK) GlobalProperty(id int) (text string, err error) {
 	none := C.CString("")
 	defer C.free(unsafe.Pointer(none))
-	err = o.withContext(func(context *C.OrthancPluginContext) error {
+	err = o.withDatabase(propertyCall, func(context *C.OrthancPluginContext) error {
 		value := C.OrthancPluginGetGlobalProperty(context, C.int32_t(id), none)
 		if value == nil {
 			return errors.New("orthanc's database does not respond")
@@ -238,7 +248,7 @@ func (o *orthancSDK) GlobalProperty(id int) (text string, err error) {
 func (o *orthancSDK) SetGlobalProperty(id int, text string) error {
 	value := C.CString(text)
 	defer C.free(unsafe.Pointer(value))
-	return o.withContext(func(context *C.OrthancPluginContext) error {
+	return o.withDatabase(propertyCall, func(context *C.OrthancPluginContext) error {
 		return errorFromCode(context, C.OrthancPluginSetGlobalProperty(context, C.int32_t(id), value))
 	})
 }

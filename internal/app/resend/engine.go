@@ -55,6 +55,8 @@ type Engine struct {
 	legacy     *legacyList
 	handover   *lossHandover
 	worker     *worker
+
+	lateJobs []string // These jobs had not ended when Stop gave up waiting for them.
 }
 
 // New returns an engine that does not call Orthanc before Start. Each part uses only the parts that

@@ -3,8 +3,10 @@ package resend
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
+	"orthanc-oauth/internal/app/resend/orthanc"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
@@ -27,6 +29,8 @@ const (
 	minLossesTimeout = 500 * time.Millisecond
 	// closeJournalTimeout bounds the last write of the journal.
 	closeJournalTimeout = time.Second
+	// lateJobsTimeout bounds the wait for jobs that are still reading images from a slow database.
+	lateJobsTimeout = 30 * time.Second
 )
 
 const handOverHint = "start this Orthanc again with the same DatabaseServerIdentifier; orthanc-oauth unsent then lists the remaining studies"
@@ -52,6 +56,7 @@ func (e *Engine) Drain(ctx context.Context) {
 // connections. Orthanc crashes if a STOW job outlives its stop, so queued jobs are cancelled.
 func (e *Engine) Stop() {
 	e.runFor(e.tracker.timeToEndJobs(), "end jobs", func(ctx context.Context) { e.awaitJobs(ctx, true) })
+	e.noteLateJobs()
 	handOverEndsAt := time.Now().Add(handOverTimeout)
 	e.settleAtStop()
 	caps := e.Capabilities()
@@ -71,6 +76,46 @@ func (e *Engine) Stop() {
 		})
 	}
 	e.tasks.Cancel()
+}
+
+// FinishStop follows Stop, and waits without a limit for the goroutines that Stop has left in slow calls. One
+// of them may be storing the journal, or submitting a job that must not outlive the stop. It must not be
+// used with an Orthanc whose calls can wait for the stop callback.
+func (e *Engine) FinishStop() {
+	_ = e.tasks.Close(context.Background()) // Without a deadline, Close cannot fail.
+	ctx, cancel := context.WithTimeout(context.Background(), lateJobsTimeout)
+	defer cancel()
+	for ids := e.noteLateJobs(); ; {
+		ids = slices.DeleteFunc(ids, e.endLateJob)
+		if len(ids) == 0 || !taskgroup.Sleep(ctx, stopPollInterval) {
+			return
+		}
+	}
+}
+
+// noteLateJobs adds the open jobs that send to a configured server to lateJobs, and returns a copy.
+func (e *Engine) noteLateJobs() []string {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for j := range e.jobs.allOpenLocked() {
+		if j.isIdentified() {
+			e.lateJobs = append(e.lateJobs, j.id)
+		}
+	}
+	return slices.Clone(e.lateJobs)
+}
+
+// endLateJob cancels a job if it is queued. A running job fails by itself, because the proxy is closed.
+func (e *Engine) endLateJob(id string) (isOver bool) {
+	status, err := e.client.Job(id)
+	if err != nil || status == nil {
+		return true
+	}
+	if status.State == orthanc.JobPending {
+		_ = e.client.CancelJob(id) // The next poll shows whether the job had started.
+		return false
+	}
+	return status.State != orthanc.JobRunning
 }
 
 // settleAtStop enters the remaining jobs into the backlog, as far as time allows. Jobs that ran go

@@ -1,0 +1,54 @@
+package main
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"orthanc-oauth/internal/app/config"
+)
+
+func TestEndCalls_WaitsForARunningCallAndNamesIt(t *testing.T) {
+	for uri, want := range map[string]callKind{
+		"/tools/find":                    searchCall,
+		"/dicom-web/servers/canary/stow": submissionCall,
+		"/studies?name=canary":           resourceCall,
+		"/jobs/canary":                   jobCall,
+		"/dicom-web/servers/canary":      otherCall,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			o, conf := newFakeOrthanc(), &config.Config{}
+			p := &plugin{host: o, log: newLogger(o, conf.LogLevel)}
+			p.createSenders(nil, conf)
+			var gate callGate
+			go gate.Run(kindOfURI(uri), func() error {
+				time.Sleep(time.Hour)
+				return nil
+			})
+			synctest.Wait()
+
+			startedAt := time.Now()
+			p.EndCalls(&gate)
+			if waited := time.Since(startedAt); waited != time.Hour {
+				t.Errorf("%s: the stop has waited for %v", uri, waited)
+			}
+			if len(o.logLinesWith(string(want))) < 2 || len(o.logLinesWith("canary")) > 0 {
+				t.Errorf("%s: the log is %.300q", uri, o.logLinesWith(""))
+			}
+			if err := gate.Run(propertyCall, func() error { return nil }); !errors.Is(err, errStopping) {
+				t.Errorf("a call after the stop: %v", err)
+			}
+		})
+	}
+}
+
+func TestCallGate_RefusesOnlyTheNamedKinds(t *testing.T) {
+	var gate callGate
+	gate.Refuse(searchCall)
+	for kind, want := range map[callKind]error{searchCall: errStopping, propertyCall: nil} {
+		if err := gate.Run(kind, func() error { return nil }); !errors.Is(err, want) {
+			t.Errorf("%s: %v, want %v", kind, err, want)
+		}
+	}
+}
