@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"time"
 
+	"orthanc-oauth/internal/app/resend/labelsearch"
 	"orthanc-oauth/internal/app/resend/orthanc"
 )
 
@@ -18,7 +19,7 @@ const (
 	// takes only a small share of the database's time.
 	refreshPauseFactor = 20
 	// slowRefresh is the duration from which a refresh is too costly to repeat for each request.
-	slowRefresh = 100 * time.Millisecond
+	slowRefresh = labelsearch.SlowAfter
 	// importChunk is the number of foreign labels that are looked up together.
 	importChunk = 100
 )
@@ -35,15 +36,26 @@ type labelSync struct {
 	foreign          []labelRef // These labels are in the database, but not yet in the backlog.
 	suspects         map[string]suspicion
 
-	refreshedAt time.Time // The last complete refresh began then.
+	refreshedAt time.Time // The last successful refresh began then.
 	namesInUse  []string  // That refresh found these labels, including those of users.
+
+	planner labelsearch.Planner
+	// labelledStudies tell a refresh where to look if a search is slow. The studyLabeller has found them with
+	// the namesInUse of the refresh that began at labelledStudiesAsOf.
+	labelledStudies     map[studyLabel]bool
+	labelledStudiesAsOf time.Time
+	// announced belongs to the worker, which has written these labels since the last refresh.
+	announced map[studyLabel]bool
 
 	handledRewinds int  // The refreshes have dealt with this many of journal.Rewinds.
 	holdsForeign   bool // The foreign labels were found just after the database had gone back in time.
 }
 
 func newLabelSync(s *state, jobs *jobTable, metadata *studyMetadata, handover *lossHandover) *labelSync {
-	return &labelSync{state: s, jobs: jobs, metadata: metadata, handover: handover, suspects: map[string]suspicion{}}
+	return &labelSync{
+		state: s, jobs: jobs, metadata: metadata, handover: handover,
+		suspects: map[string]suspicion{}, announced: map[studyLabel]bool{},
+	}
 }
 
 // applySharedWrites brings the labels and the metadata in line with the backlog.
@@ -91,6 +103,9 @@ func (l *labelSync) writeLabel(ref labelRef) error {
 	method := http.MethodDelete
 	if missing {
 		method = http.MethodPut
+		if err := l.announceStudy(studyLabel{ref.label, it.group.study}); err != nil {
+			return err
+		}
 	}
 	err := l.client.Call(method, "/instances/"+ref.instance+"/labels/"+ref.label, nil, nil)
 	if err != nil && !errors.Is(err, orthanc.ErrNotFound) {
@@ -110,13 +125,27 @@ func (l *labelSync) writeLabel(ref labelRef) error {
 	return nil
 }
 
+// announceStudy labels a study before its instances, so that other Orthancs find those without a search even
+// if this one stops or crashes.
+func (l *labelSync) announceStudy(ref studyLabel) error {
+	if l.announced[ref] || !l.capabilities().SharedDatabase {
+		return nil
+	}
+	if err := ref.write(l.client, http.MethodPut); err != nil {
+		return err
+	}
+	l.announced[ref] = true
+	return nil
+}
+
 // refresh compares the backlog with the labels in the database, which other Orthancs change.
 func (l *labelSync) refresh(context.Context) error {
 	startedAt := time.Now()
 	l.mu.Lock()
 	// Before the journal is loaded, the labels of dropped instances would bring them back.
 	rewinds := l.journal.Rewinds()
-	if rewinds != l.handledRewinds {
+	rewound := rewinds != l.handledRewinds
+	if rewound {
 		l.refreshAt = time.Time{}
 		l.foreign = nil
 	}
@@ -133,7 +162,7 @@ func (l *labelSync) refresh(context.Context) error {
 	if err := l.handover.takeOffers(labels); err != nil {
 		return err
 	}
-	stored, err := l.findLabelled(labels)
+	reading, err := l.readLabelled(labels, rewound)
 	if err != nil {
 		return err
 	}
@@ -145,7 +174,6 @@ func (l *labelSync) refresh(context.Context) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	rewound := rewinds != l.handledRewinds
 	if rewound {
 		l.log.Warn("the database went back to an earlier state; the list of unsent studies is written again",
 			"hint", "run orthanc-oauth unsent to see the studies that are held because of this, and orthanc-oauth verify SERVER to check the archive")
@@ -153,22 +181,26 @@ func (l *labelSync) refresh(context.Context) error {
 	l.handledRewinds = rewinds
 	l.refreshedAt = startedAt
 	l.namesInUse = labels
-	l.compareLocked(stored, rewound)
-	l.scheduleRefreshLocked(startedAt)
+	clear(l.announced)
+	l.compareLocked(reading, rewound)
+	l.scheduleRefreshLocked(l.recordReadingLocked(reading, startedAt))
 	return nil
 }
 
 // compareLocked notes the differences between the backlog and the labels in the database.
-func (l *labelSync) compareLocked(stored []labelRef, rewound bool) {
+func (l *labelSync) compareLocked(reading labelReading, rewound bool) {
 	l.holdsForeign = rewound
-	found := make(map[labelRef]bool, len(stored))
-	for _, ref := range stored {
+	found := make(map[labelRef]bool, len(reading.refs))
+	for _, ref := range reading.refs {
 		found[ref] = true
 		if l.backlog.isUnknown(ref) {
 			l.foreign = append(l.foreign, ref)
 		}
 	}
 	for _, g := range l.backlog.groups {
+		if !reading.covers(g.study) {
+			continue
+		}
 		label := g.label()
 		for id, it := range g.items {
 			if !it.Labelled || found[labelRef{label, id}] {
@@ -182,46 +214,27 @@ func (l *labelSync) compareLocked(stored []labelRef, rewound bool) {
 	}
 }
 
-func (l *labelSync) scheduleRefreshLocked(startedAt time.Time) {
+func (l *labelSync) scheduleRefreshLocked(cost time.Duration) {
 	interval := localRefreshInterval
 	if l.caps.SharedDatabase {
 		interval = sharedRefreshInterval
 	}
 	now := time.Now()
-	took := now.Sub(startedAt)
-	l.refreshAt = now.Add(max(interval, refreshPauseFactor*took))
+	l.refreshAt = now.Add(max(interval, refreshPauseFactor*cost))
 	l.refreshRestUntil = now
-	if took > slowRefresh {
+	if cost > slowRefresh {
 		l.refreshRestUntil = l.refreshAt
 	}
-}
-
-// findLabelled returns the instances that carry those of the labels that belong to the backlog.
-func (l *labelSync) findLabelled(labels []string) ([]labelRef, error) {
-	var refs []labelRef
-	for _, label := range labels {
-		if !labelPattern.MatchString(label) {
-			continue
-		}
-		ids, err := l.client.LabelledInstances(label)
-		if err != nil {
-			return nil, err
-		}
-		for _, id := range ids {
-			refs = append(refs, labelRef{label, id})
-		}
-	}
-	return refs, nil
 }
 
 // hasSearchedSinceLocked reports whether the backlog has all instances that were labelled at a time. Only
 // then does the absence of an instance show that no other Orthanc has listed it.
 func (l *labelSync) hasSearchedSinceLocked(t time.Time) bool {
-	return l.refreshedAt.After(t) && len(l.foreign) == 0
+	return l.planner.IsCompleteSince(t) && len(l.foreign) == 0
 }
 
-// requestSearchLocked asks for a search that makes hasSearchedSinceLocked true. Each refresh is one.
-func (l *labelSync) requestSearchLocked(time.Time) {}
+// requestSearchLocked asks for a search that makes hasSearchedSinceLocked true.
+func (l *labelSync) requestSearchLocked(t time.Time) { l.planner.Request(t) }
 
 // isCatchingUpLocked reports whether the database holds unsent instances that the backlog lacks.
 func (l *labelSync) isCatchingUpLocked() bool {

@@ -150,7 +150,8 @@ func (l *labelSync) handleMissingLabelLocked(it *item, info *orthanc.Instance) {
 		if !slices.ContainsFunc(info.Labels, func(label string) bool { return strings.HasSuffix(label, it.group.hash) }) {
 			l.progress.countConfirmed(it, upload.OutcomeStored)
 		}
-		l.backlog.forget(it) // Another Orthanc has delivered, held or dropped it.
+		l.backlog.forget(it)          // Another Orthanc has delivered, held or dropped it.
+		l.journal.RequestCheckpoint() // If a failover brings the label back, this Orthanc must notice that too.
 		return
 	}
 	details := it.itemDetails

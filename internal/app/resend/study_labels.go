@@ -18,13 +18,26 @@ const (
 	// studyLabelWriteTime is how long one pass may write. With the pause, it leaves the database to
 	// other work for at least two thirds of the time.
 	studyLabelWriteTime = time.Second
+	// idlePauseFactor and maxIdlePause apply in a large database while all labels are right, because each pass
+	// reads all studies. They decide how soon an Orthanc there sees the failures of the others.
+	idlePauseFactor = 100
+	maxIdlePause    = 30 * time.Second
 )
 
 // studyLabel names one label on one study.
 type studyLabel struct{ label, study string }
 
+// write puts or deletes the label. It is no error if the study has been deleted.
+func (s studyLabel) write(client orthanc.Client, method string) error {
+	err := client.Call(method, "/studies/"+s.study+"/labels/"+s.label, nil, nil)
+	if errors.Is(err, orthanc.ErrNotFound) {
+		return nil
+	}
+	return err
+}
+
 // studyLabeller gives each study the labels of its unsent instances, because Orthanc Explorer 2
-// counts and lists only studies. These labels are a view: nothing else reads them, and nothing about
+// counts and lists only studies. These labels only tell a refresh where to look, and nothing about
 // them is in the journal. The labeller has a goroutine of its own, so the worker never waits for it.
 // Its fields belong to that goroutine.
 type studyLabeller struct {
@@ -54,7 +67,7 @@ func (l *studyLabeller) run(ctx context.Context) {
 			readTime, err = l.reconcile(ctx)
 			return err
 		})
-		pause = max(studyLabelInterval, refreshPauseFactor*readTime)
+		pause = l.pauseAfter(readTime)
 		if err != nil {
 			pause = errorPause
 			if !failing && ctx.Err() == nil {
@@ -63,6 +76,16 @@ func (l *studyLabeller) run(ctx context.Context) {
 		}
 		failing = err != nil
 	}
+}
+
+func (l *studyLabeller) pauseAfter(readTime time.Duration) time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	pause := max(studyLabelInterval, refreshPauseFactor*readTime)
+	if l.labels.planner.IsSlow() && len(l.differsSince) == 0 {
+		return max(pause, min(idlePauseFactor*readTime, maxIdlePause))
+	}
+	return pause
 }
 
 // reconcile makes one pass. It calls Orthanc only after the backlog has changed or has been
@@ -79,6 +102,10 @@ func (l *studyLabeller) reconcile(ctx context.Context) (readTime time.Duration, 
 	}
 	readTime = time.Since(startedAt)
 	l.refreshedAt = view.refreshedAt
+	l.withLock(func() { // This comes first, so that a refresh reads each study before it loses its label.
+		l.labels.labelledStudies = maps.Clone(l.stored)
+		l.labels.labelledStudiesAsOf = view.refreshedAt
+	})
 	l.noteDifferences(view.wanted)
 	ctx, cancel := context.WithTimeout(ctx, studyLabelWriteTime)
 	defer cancel()
@@ -176,8 +203,7 @@ func (l *studyLabeller) correctDifferences(ctx context.Context, view backlogView
 		if view.wanted[ref] {
 			method = http.MethodPut
 		}
-		err := l.client.Call(method, "/studies/"+ref.study+"/labels/"+ref.label, nil, nil)
-		if err != nil && !errors.Is(err, orthanc.ErrNotFound) {
+		if err := ref.write(l.client, method); err != nil {
 			return err
 		}
 		delete(l.differsSince, ref)

@@ -111,6 +111,22 @@ func (c Client) FirstExistingInstance(ids []string) (Instance, error) {
 	return Instance{}, nil
 }
 
+// InstanceLabels holds the labels of one instance.
+type InstanceLabels struct {
+	ID     string
+	Labels []string
+}
+
+// LabelsInStudy returns the labels of each instance of a study, or nothing if the study has been deleted.
+func (c Client) LabelsInStudy(study string) ([]InstanceLabels, error) {
+	var instances []InstanceLabels
+	err := c.Get("/studies/"+study+"/instances", &instances)
+	if errors.Is(err, ErrNotFound) {
+		return nil, nil
+	}
+	return instances, err
+}
+
 // findPageSize is the number of resources that one search asks for.
 const findPageSize = 10000
 
