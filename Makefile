@@ -44,11 +44,14 @@ help:
 
 ##@ Build and run
 
-.PHONY: demo build release clean
+.PHONY: demo build generate release clean
 demo: demo-deps build orthanc ## Three real Orthancs share one token. BACKEND=gossip|redis|memory, ORTHANC=trixie|sid
 	$(LAB) demo --orthanc --plugin $(PLUGIN) --backend $(or $(BACKEND),gossip)
 
 build: $(PLUGIN) $(BINARY) $(LAB) $(BUILD)/THIRD-PARTY-LICENSES ## Build the plugin and the programs into build/
+
+generate: ## Rewrite the generated tables and lists after you add a setting, metric, flag or the like. Needs only Go
+	@scripts/generate
 
 RELEASE_TOOLS := $(BIN)/nfpm-$(NFPM) $(BIN)/cyclonedx-gomod-$(CYCLONEDX)
 release: $(RELEASE_TOOLS) ## Build packages, checksums and SBOMs into dist/. ARCH=amd64|arm64 (default: both)
@@ -72,12 +75,12 @@ test-all: ## Run every suite in its short form and print one table. Do this befo
 	@scripts/test-all
 
 LINTERS := $(BIN)/gofumpt-$(GOFUMPT) $(BIN)/golangci-lint-$(GOLANGCI_LINT)
-lint: $(LINTERS) ## Run gofumpt, golangci-lint, and go vet for Linux, Windows and macOS
+lint: $(LINTERS) ## Run gofumpt, golangci-lint, gosec on new product code, and go vet for Linux, Windows and macOS
 	@scripts/lint $(LINTERS)
 
-promise: deps build before orthanc ## Check that what worked with a released build still works. UPDATE=1 lists what is new
-	ORTHANC_OAUTH_REQUIRE_REAL=1 ORTHANC_OAUTH_BINARY="$$(realpath $(BINARY))" ORTHANC_OAUTH_PLUGIN="$$(realpath $(PLUGIN))" $(if $(UPDATE),PROMISE_UPDATE=1) \
-		go test -count=1 $(if $(UPDATE),-p 1) -run 'Promise|Released' ./internal/... ./cmd/orthanc-oauth/... ./chaos
+promise: $(if $(UPDATE),generate) deps build before orthanc ## Check that what worked with a released build still works
+	ORTHANC_OAUTH_REQUIRE_REAL=1 ORTHANC_OAUTH_BINARY="$$(realpath $(BINARY))" ORTHANC_OAUTH_PLUGIN="$$(realpath $(PLUGIN))" \
+		go test -count=1 -run 'Promise|Released' ./internal/... ./cmd/orthanc-oauth/... ./chaos
 
 ##@ Long suites (SHORT=1 runs the short form; docs/design/testing.md has times and requirements)
 

@@ -1,16 +1,14 @@
 package redis_test
 
 import (
-	"flag"
 	"os"
 	"slices"
 	"strings"
 	"testing"
 
 	"orthanc-oauth/backend/redis"
+	"orthanc-oauth/internal/testkit/doctest"
 )
-
-var update = flag.Bool("update", false, "write the rules in docs/operations/distributed-caching.md")
 
 const docsFile = "../../docs/operations/distributed-caching.md"
 
@@ -28,21 +26,13 @@ func TestDocs_RulesAreThoseTested(t *testing.T) {
 		"acl cluster": "```\n" + strings.Join(clusterACL, " ") + "\n```\n",
 	} {
 		before, rest, found := strings.Cut(page, "<!-- "+mark+" -->\n")
-		old, after, ended := strings.Cut(rest, "\n\n")
-		old += "\n"
-		switch {
-		case !found || !ended && !*update:
-			t.Errorf("the document has no section for %q", mark)
-		case old != want && !*update:
-			t.Errorf("%q differs; run: go test ./backend/redis -run Docs -update\ngot\n%s\nwant\n%s", mark, old, want)
+		_, after, ended := strings.Cut(rest, "\n\n")
+		if !found || !ended {
+			t.Fatalf("the document has no section for %q", mark)
 		}
 		page = before + "<!-- " + mark + " -->\n" + want + "\n" + after
 	}
-	if *update {
-		if err := os.WriteFile(docsFile, []byte(page), 0o644); err != nil { //nolint:gosec // a document
-			t.Fatal(err)
-		}
-	}
+	doctest.CheckFile(t, docsFile, page)
 }
 
 // An operator whose ACL is too narrow learns from the log which commands to allow.

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
-	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -13,36 +12,17 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-)
 
-var update = flag.Bool("update", false, "write the generated tables of docs/reference/configuration.md")
+	"orthanc-oauth/internal/testkit/doctest"
+)
 
 const docsFile = "../../../docs/reference/configuration.md"
 
 // TestDocs_TablesMatchTheSchema checks that the tables in docs/reference/configuration.md match
-// schema.json and legacyKeys. With -update it rewrites them.
+// schema.json and legacyKeys.
 func TestDocs_TablesMatchTheSchema(t *testing.T) {
-	raw, err := os.ReadFile(docsFile)
-	if err != nil {
-		t.Fatal(err)
-	}
-	text := string(raw)
 	for name, table := range generateTables(t) {
-		begin, end := "<!-- "+name+": generated -->\n", "<!-- end -->"
-		before, rest, found := strings.Cut(text, begin)
-		old, after, closed := strings.Cut(rest, end)
-		if !found || !closed {
-			t.Fatalf("docs/reference/configuration.md has no place for the table %q", name)
-		}
-		if old != table && !*update {
-			t.Errorf("the table %q differs from the schema; run: go test ./internal/app/config -run Docs -update\ngot\n%s\nwant\n%s", name, old, table)
-		}
-		text = before + begin + table + end + after
-	}
-	if *update {
-		if err := os.WriteFile(docsFile, []byte(text), 0o644); err != nil { //nolint:gosec // a document
-			t.Fatal(err)
-		}
+		doctest.CheckSection(t, docsFile, name, table)
 	}
 }
 

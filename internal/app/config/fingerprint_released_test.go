@@ -1,10 +1,13 @@
 package config
 
-import "testing"
+import (
+	"cmp"
+	"maps"
+	"testing"
+)
 
 // Operators compare fingerprints across an upgrade, so an unchanged file must keep the fingerprint
-// that commit db827ff gives it. If this test fails because you added a setting with a default,
-// leave that default out of Fingerprint. Do not change the expected values.
+// that commit db827ff gives it.
 func TestFingerprint_MatchesTheLastRelease(t *testing.T) {
 	const (
 		archive = `"Url": "https://dicom.example.com/"`
@@ -29,7 +32,34 @@ func TestFingerprint_MatchesTheLastRelease(t *testing.T) {
 		if err != nil {
 			t.Errorf("%s: %v", c.name, err)
 		} else if got := conf.Fingerprint(); got != c.want {
-			t.Errorf("%s: fingerprint %s, want %s", c.name, got, c.want)
+			cause := cmp.Or(findAddedSetting(conf, conf.effective, c.want), "a changed default, or several new ones")
+			t.Fatalf("%s: the fingerprint has changed from %s to %s because of %s.\n%s", c.name, c.want, got, cause, fingerprintAdvice)
 		}
 	}
+}
+
+const fingerprintAdvice = `During an upgrade, instances with the same file would seem to have different settings.
+In schema.json, give a new setting "x-default" instead of "default", and apply its default in Go.
+Do not change the expected values. See "Add a setting" in docs/design/architecture.md.`
+
+// findAddedSetting names the setting without which conf has the fingerprint want, or returns "". It
+// searches tree, which is a part of conf.effective.
+func findAddedSetting(conf *Config, tree any, want string) (found string) {
+	switch node := tree.(type) {
+	case []any:
+		for _, child := range node {
+			found = cmp.Or(found, findAddedSetting(conf, child, want))
+		}
+	case map[string]any:
+		for key, child := range maps.Clone(node) {
+			delete(node, key)
+			isCause := conf.Fingerprint() == want
+			node[key] = child
+			if isCause {
+				return "the new setting " + key
+			}
+			found = cmp.Or(found, findAddedSetting(conf, child, want))
+		}
+	}
+	return found
 }

@@ -2,10 +2,11 @@ package config
 
 import (
 	"encoding/json"
-	"os"
 	"regexp"
 	"strings"
 	"testing"
+
+	"orthanc-oauth/internal/testkit/doctest"
 )
 
 // imageFile maps environment variables to keys for the start-up program of the Orthanc team's
@@ -14,7 +15,7 @@ import (
 const imageFile = "../../../deploy/image/orthanc/env-var-non-standards-oauth.json"
 
 // TestDocs_ImageKnowsEveryKey checks that imageFile has a variable for every key of the section and
-// of its nested objects. With -update it rewrites the file.
+// of its nested objects.
 func TestDocs_ImageKnowsEveryKey(t *testing.T) {
 	root := sectionSchema
 	names := map[string]string{"ORTHANC__DICOM_WEB_OAUTH": topLevelSectionPath}
@@ -23,15 +24,7 @@ func TestDocs_ImageKnowsEveryKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := string(table) + "\n"
-	if *update {
-		if err := os.WriteFile(imageFile, []byte(want), 0o644); err != nil { //nolint:gosec // no secret
-			t.Fatal(err)
-		}
-	}
-	if got, err := os.ReadFile(imageFile); err != nil || string(got) != want {
-		t.Errorf("%s differs from the schema (%v); run: go test ./internal/app/config -run Docs -update", imageFile, err)
-	}
+	doctest.CheckFile(t, imageFile, string(table)+"\n")
 }
 
 func addVariableNames(names map[string]string, variable, path string, p *schemaProperty) {

@@ -74,8 +74,8 @@ func adviceTable(t *testing.T, part string, lines []logLine) string {
 	rows, order := map[string]string{}, []string(nil)
 	for _, message := range slices.Compact(messages) {
 		action := known[message]
-		if action == "" {
-			t.Errorf("messages.md does not say what to do about %q", message)
+		if action == "" || action == "?" {
+			t.Errorf("messages.md does not say what to do about %q; log it with a hint, or run make generate and replace the ? in its row", message)
 			action = "?"
 		}
 		if rows[action] == "" {

@@ -17,6 +17,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"orthanc-oauth/internal/testkit/doctest"
 )
 
 const (
@@ -25,15 +27,12 @@ const (
 	// exceptionPrefix begins a line that excuses an entry that was removed or changed: "except KIND
 	// ENTRY | REASON".
 	exceptionPrefix = "except "
-
-	// updateVariable is the environment variable that makes CheckOffered add new entries to the
-	// file.
-	updateVariable = "PROMISE_UPDATE"
 )
 
 // CheckOffered compares have, the current build's entries of one kind, with offered.txt. It fails
 // the test for each listed entry that the build lacks, and for each entry of the build that is not
-// listed. Entries must be the same in every run.
+// listed. make generate adds the latter, and never removes an entry. Entries must be the same in
+// every run.
 func CheckOffered(t *testing.T, kind string, have []string) {
 	t.Helper()
 	path := filepath.Join(ModuleRoot(t), offeredFile)
@@ -47,7 +46,7 @@ func CheckOffered(t *testing.T, kind string, have []string) {
 	offered, excepted := parseOffered(string(text), kind)
 	for _, line := range offered {
 		if !slices.Contains(have, line) && !slices.Contains(excepted, line) {
-			t.Errorf("offered since the release and gone or changed: %s %s\n\tbring it back, or add %q with a reason to %s", kind, line, exceptionPrefix+kind+" "+line+" | ", offeredFile)
+			t.Errorf("offered since the release and gone or changed: %s %s\n\tbring it back, or add %q with a reason to %s; if no release has it, delete its line there", kind, line, exceptionPrefix+kind+" "+line+" | ", offeredFile)
 		}
 	}
 	var added []string
@@ -56,14 +55,8 @@ func CheckOffered(t *testing.T, kind string, have []string) {
 			added = append(added, kind+" "+line)
 		}
 	}
-	switch {
-	case len(added) == 0:
-	case os.Getenv(updateVariable) == "":
-		t.Errorf("new, and not in %s yet; \"make promise UPDATE=1\" adds it:\n\t%s", offeredFile, strings.Join(added, "\n\t"))
-	default:
-		if err := os.WriteFile(path, addLines(text, added), 0o644); err != nil { //nolint:gosec // a document
-			t.Fatal(err)
-		}
+	if len(added) > 0 {
+		doctest.CheckFile(t, path, string(addLines(text, added)))
 	}
 }
 

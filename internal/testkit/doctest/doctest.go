@@ -1,4 +1,6 @@
-// Package doctest keeps generated sections of the documentation in sync with the code.
+// Package doctest keeps generated files, and generated sections of the documentation, in sync with
+// the code. make generate finds the tests that call [CheckFile] or [CheckSection] in their own
+// bodies, and runs them with the flag -update.
 package doctest
 
 import (
@@ -8,24 +10,33 @@ import (
 	"testing"
 )
 
-var update = flag.Bool("update", false, "write the generated parts of the documentation")
+var update = flag.Bool("update", false, "rewrite the generated files, as make generate does")
 
-// CheckSection fails the test unless a section of a page equals want. The section lies between the
-// lines "<!-- SECTION: generated -->" and "<!-- end -->". With the flag -update, the section is
+// CheckFile fails the test unless the file has the content want. With the flag -update, the file is
 // rewritten instead.
-func CheckSection(t *testing.T, page, section, want string) {
+func CheckFile(t *testing.T, path, want string) {
 	t.Helper()
-	begin, end := "<!-- "+section+": generated -->\n", "<!-- end -->"
-	old, before, after := splitPage(t, page, begin, end)
+	old, err := os.ReadFile(path)
 	switch {
-	case old == want:
+	case err != nil && !os.IsNotExist(err):
+		t.Fatal(err)
+	case string(old) == want:
 	case !*update:
-		t.Errorf("%s, %s, differs from the code; run this test with -update\ngot\n%s\nwant\n%s", page, section, old, want)
+		t.Errorf("%s is out of date; run: make generate\n%s", path, shortDiff(string(old), want))
 	default:
-		if err := os.WriteFile(page, []byte(before+begin+want+end+after), 0o644); err != nil { //nolint:gosec // a document
+		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
+}
+
+// CheckSection is like [CheckFile] for the section of a page that lies between the lines
+// "<!-- SECTION: generated -->" and "<!-- end -->".
+func CheckSection(t *testing.T, page, section, want string) {
+	t.Helper()
+	begin, end := "<!-- "+section+": generated -->\n", "<!-- end -->"
+	_, before, after := splitPage(t, page, begin, end)
+	CheckFile(t, page, before+begin+want+end+after)
 }
 
 // ReadSection returns the current text of a generated section.

@@ -27,7 +27,7 @@ func clearAgain(t *testing.T, variables map[string]string) {
 func TestClearEnvironment_KeepsOnlyWhatTheTestsNeed(t *testing.T) {
 	removed := strings.Fields(`HTTPS_PROXY http_proxy ALL_PROXY no_proxy AWS_PROFILE AZURE_CLIENT_ID GOOGLE_APPLICATION_CREDENTIALS
 		GCE_METADATA_HOST KUBERNETES_SERVICE_HOST SSL_CERT_FILE COLUMNS NO_COLOR LC_ALL LISTEN_FDS ORTHANC_OAUTH_TOKEN CLIENT_SECRET`)
-	kept := strings.Fields("ORTHANC_OAUTH_REQUIRE_REAL ORTHANC_OAUTH_BINARY ORTHANC_OAUTH_ORTHANC PROMISE_UPDATE GOFLAGS CGO_ENABLED PATH")
+	kept := strings.Fields("ORTHANC_OAUTH_REQUIRE_REAL ORTHANC_OAUTH_BINARY ORTHANC_OAUTH_ORTHANC GOFLAGS CGO_ENABLED PATH")
 	variables := map[string]string{}
 	for _, name := range append(removed, kept...) {
 		variables[name] = "1"
