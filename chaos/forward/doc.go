@@ -5,10 +5,12 @@
 // setting (setting_test.go) and with the script (restarts_test.go). An outage must list
 // each study (outage_test.go), and no image may be left out in silence (gaps_test.go). verify must find exactly
 // the images that an archive lacks (verify_test.go). All three are measured with many studies
-// (setting_scale_test.go and scale_test.go).
+// (setting_scale_test.go and scale_test.go). Studies of real size must cross a slow line with limits
+// (line_test.go) and pauses (line_pauses_test.go), and keep their jobs on a fast one (fast_network_test.go).
 //
 //	make chaos SUITE=forward
+//	make chaos SUITE=line
 //	make figures SUITE=forward-load
 //
-// The suite needs DCMTK's storescu and a PostgreSQL server.
+// The suite needs DCMTK's storescu, a PostgreSQL server, nginx and nftables.
 package forward

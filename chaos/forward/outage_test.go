@@ -22,10 +22,16 @@ var releasedFlag = flag.String("forward.released", "../../build/before/c818448b/
 
 func releasedPlugin(t *testing.T) string {
 	t.Helper()
-	path, err := filepath.Abs(*releasedFlag)
+	return requirePlugin(t, *releasedFlag)
+}
+
+// requirePlugin returns the absolute path of a released plugin.
+func requirePlugin(t *testing.T, path string) string {
+	t.Helper()
+	path, err := filepath.Abs(path)
 	must(t, err)
 	if _, err := os.Stat(path); err != nil {
-		testenv.SkipOrFail(t, "needs the plugin of version 1.3.0, from make before: %v", err)
+		testenv.SkipOrFail(t, "needs a released plugin, from make before: %v", err)
 	}
 	return path
 }

@@ -32,15 +32,15 @@ func studies(count, size int) (images []idptest.Instance) {
 	return images
 }
 
-// compare runs two variants in turn, and logs the ratios of their times.
-func compare(t *testing.T, run func(t *testing.T, withSetting bool) time.Duration) {
+// compare runs with and without its subject in turn, and logs the ratios of their times.
+func compare(t *testing.T, subject string, run func(t *testing.T, withSubject bool) time.Duration) {
 	var ratios []float64
 	for round := range *roundsFlag {
 		times := map[bool]time.Duration{}
-		for _, withSetting := range []bool{round%2 == 0, round%2 != 0} {
-			t.Run(fmt.Sprintf("round %d, Forward %v", round+1, withSetting), func(t *testing.T) { times[withSetting] = run(t, withSetting) })
+		for _, withSubject := range []bool{round%2 == 0, round%2 != 0} {
+			t.Run(fmt.Sprintf("round %d, %s %v", round+1, subject, withSubject), func(t *testing.T) { times[withSubject] = run(t, withSubject) })
 		}
-		t.Logf("%v with Forward, %v without", times[true].Round(10*time.Millisecond), times[false].Round(10*time.Millisecond))
+		t.Logf("%v with %s, %v without", times[true].Round(10*time.Millisecond), subject, times[false].Round(10*time.Millisecond))
 		ratios = append(ratios, times[true].Seconds()/times[false].Seconds())
 	}
 	slices.Sort(ratios)
@@ -57,7 +57,7 @@ func (m *member) removePlugin() {
 func TestScale_ReceivingWhileTheArchiveIsDown(t *testing.T) {
 	images := studies(20, 100)
 	files := newModalities(t).writeFiles(t.TempDir(), images)
-	compare(t, func(t *testing.T, withSetting bool) time.Duration {
+	compare(t, "Forward", func(t *testing.T, withSetting bool) time.Duration {
 		s, senders := newSite(t), newModalities(t)
 		s.addCountingArchive(server, true).Down()
 		m := s.newMember("orthanc", nil)
@@ -75,18 +75,14 @@ func TestScale_ReceivingWhileTheArchiveIsDown(t *testing.T) {
 	})
 }
 
-// outageTimes describes one outage.
-type outageTimes struct{ receiving, catchingUp, newStudy time.Duration }
-
-// runOutage receives images while the archive is down. When it is back, one new study arrives.
-func runOutage(t *testing.T, plugin string, files []string, images []idptest.Instance) (times outageTimes) {
+// Orthanc receives images while the archive is down. When it is back, one new study arrives.
+func TestScale_CatchingUpAfterAnOutage(t *testing.T) {
 	s, senders := newSite(t), newModalities(t)
+	images := studies(*queueFlag/1000, 100)
+	files := senders.writeFiles(t.TempDir(), images)
 	archive := s.addCountingArchive(server, true)
 	archive.Down()
 	m := s.newMember("orthanc", map[string]any{"DicomWeb": map[string]any{"EnableMetadataCache": false}})
-	if plugin != "" {
-		m.usePlugin(plugin)
-	}
 	senders.connect(m)
 	m.start()
 	time.Sleep(3 * time.Second) // The plugin derives its keys at the start.
@@ -94,7 +90,7 @@ func runOutage(t *testing.T, plugin string, files []string, images []idptest.Ins
 	if count := senders.send(files, images); count != len(images) {
 		t.Fatalf("Orthanc has acknowledged %d images", count)
 	}
-	times.receiving = time.Since(startedAt)
+	receiving := time.Since(startedAt)
 	time.Sleep(15 * time.Second) // The last studies become due, and are listed.
 
 	must(t, archive.Up())
@@ -104,26 +100,10 @@ func runOutage(t *testing.T, plugin string, files []string, images []idptest.Ins
 	store(t, m.Orthanc, urgent)
 	dueAt := time.Now().Add(time.Second)
 	await(t, time.Hour, func() error { return archive.CheckHas(uidsOf(urgent)) })
-	times.newStudy = time.Since(dueAt)
+	newStudy := time.Since(dueAt)
 	await(t, time.Hour, func() error { return archive.CheckHas(uidsOf(images)) })
-	times.catchingUp = archive.LastStoredAt().Sub(startedAt)
-	return times
-}
-
-func TestScale_OutageComparedWithVersion130(t *testing.T) {
-	images := studies(*queueFlag/1000, 100)
-	files := newModalities(t).writeFiles(t.TempDir(), images)
-	plugins := map[bool]string{false: releasedPlugin(t)}
-	for round := range *roundsFlag {
-		times := map[bool]outageTimes{}
-		for _, isCurrent := range []bool{round%2 == 0, round%2 != 0} {
-			t.Run(fmt.Sprintf("round %d, current %v", round+1, isCurrent), func(t *testing.T) { times[isCurrent] = runOutage(t, plugins[isCurrent], files, images) })
-		}
-		now, before := times[true], times[false]
-		t.Logf("%d images: receiving %.2f (%.0f s), catching up %.2f (%.0f s); a new study after %.1f s instead of %.1f s", len(images),
-			now.receiving.Seconds()/before.receiving.Seconds(), now.receiving.Seconds(),
-			now.catchingUp.Seconds()/before.catchingUp.Seconds(), now.catchingUp.Seconds(), now.newStudy.Seconds(), before.newStudy.Seconds())
-	}
+	t.Logf("%d images: receiving %.0f s, catching up %.0f s, a new study after %.1f s",
+		len(images), receiving.Seconds(), archive.LastStoredAt().Sub(startedAt).Seconds(), newStudy.Seconds())
 }
 
 // startWithTwoWorkers starts an Orthanc that forwards with two job workers, by the setting or by the script.
@@ -143,7 +123,7 @@ func startWithTwoWorkers(t *testing.T, withSetting bool) (*member, *stow.Archive
 func TestScale_SettingComparedWithTheScript(t *testing.T) {
 	for name, images := range map[string][]idptest.Instance{"300 small studies": studies(300, 2), "3000 images": studies(1, 3000)} {
 		t.Run(name, func(t *testing.T) {
-			compare(t, func(t *testing.T, withSetting bool) time.Duration {
+			compare(t, "Forward", func(t *testing.T, withSetting bool) time.Duration {
 				m, archive := startWithTwoWorkers(t, withSetting)
 				store(t, m.Orthanc, images)
 				storedAt := time.Now()

@@ -1,5 +1,5 @@
 // Package stow is the STOW-RS archive of the long suites. It misbehaves on command, and keeps its own
-// record of what it receives. Its responses follow DICOM PS3.18, 10.5.3.
+// record of what it receives. Its responses follow DICOM PS3.18, 10.5.3. A Line makes the way to it slow.
 package stow
 
 import (
@@ -22,6 +22,7 @@ type Archive struct {
 	mu                sync.Mutex
 	mode              Mode
 	reportsDuplicates bool
+	timePerImage      time.Duration
 	storesNext        bool          // It alternates, for the modes that store every second image.
 	unstalled         chan struct{} // Uploads wait until it is closed.
 
@@ -78,6 +79,13 @@ func (a *Archive) ReportDuplicates() {
 	a.reportsDuplicates = true
 }
 
+// SetTimePerImage makes the archive work on each image before it responds, even if the client has left.
+func (a *Archive) SetTimePerImage(d time.Duration) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.timePerImage = d
+}
+
 // Stall holds back the responses to uploads until release is called.
 func (a *Archive) Stall() (release func()) {
 	unstalled := make(chan struct{})
@@ -101,6 +109,7 @@ func (a *Archive) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	a.uploadSizes = append(a.uploadSizes, len(images))
 	unstalled := a.unstalled
+	workTime := time.Duration(len(images)) * a.timePerImage
 	a.mu.Unlock()
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
@@ -111,6 +120,7 @@ func (a *Archive) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case <-r.Context().Done():
 		return
 	}
+	time.Sleep(workTime)
 	status, body := a.store(images)
 	if status == noResponse {
 		panic(http.ErrAbortHandler)
