@@ -12,6 +12,17 @@ type openOrder struct {
 	study    *study
 	seqs     []int64 // of its changes. The engine's worker reads them, so they never change.
 	withdraw func() bool
+
+	// These are set in a value that stands only for the settled part of another order.
+	whole  *openOrder
+	images []string
+}
+
+func (o *openOrder) has(c *change) bool {
+	if o.whole != nil {
+		return c.order == o.whole && slices.Contains(o.images, c.image)
+	}
+	return c.order == o
 }
 
 // dispatcher hands the due changes of one destination to the engine, and marks them when they are settled.
@@ -42,6 +53,8 @@ func (d *dispatcher) order(s *study, changes []*change, listOnly bool) {
 		order := d.newOrder(s.id, part)
 		order.ListOnly = listOnly
 		order.Done = func() { d.claims.settle(open) }
+		// A part is marked at once. If a script deleted its images first, other Orthancs would report them as lost.
+		order.PartDone = func(images []string) { d.claims.settle(&openOrder{study: s, whole: open, images: images}) }
 		if !listOnly {
 			order.Claim = func() (bool, error) { return d.claims.claim(open) }
 		}
@@ -111,8 +124,7 @@ func (d *dispatcher) finishOrders() (err error) {
 
 func (d *dispatcher) finish(open *openOrder) error {
 	s := open.study
-	isOwn := func(c *change) bool { return c.order == open }
-	done := d.rangesOf(s, isOwn)
+	done := d.rangesOf(s, open.has)
 	err := d.marks.update(s.id, func(m *mark) {
 		m.Changes = m.Changes.union(done)
 		d.marks.setLease(m, d.claims.hasLease(s))
@@ -121,7 +133,7 @@ func (d *dispatcher) finish(open *openOrder) error {
 		return err
 	}
 	d.claims.forget(open)
-	d.queue.remove(s, isOwn)
+	d.queue.remove(s, open.has)
 	return nil
 }
 

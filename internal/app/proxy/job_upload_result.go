@@ -82,6 +82,7 @@ func (t *transfer) finishJobUpload(f *problem.Problem) {
 	} else if sent, known := t.instancesSent(); known && t.storeResult != nil && t.storeResult.Stored >= sent {
 		result.Confirmed = sent
 	}
+	result.BytesSent = t.bytesSent.Load()
 	shared := sharedUIDs(images)
 	result.Images = make(map[dicomweb.Image]upload.Outcome, len(images))
 	result.Duplicates = map[string]int{}

@@ -179,13 +179,12 @@ func (e *Engine) removeSelection(ctx context.Context, selection Selection, appli
 			unlisted := e.countUnlistedLocked(g)
 			count.Unlisted += unlisted
 			count.add(g, unlisted)
-			e.orders.dropStudy(studyKey{g.hash, g.study})
-			e.awaited.failLocked(studyKey{g.hash, g.study})
+			e.orders.dropStudy(g.studyKey())
 		}
 		count.add(g, len(items))
 		g.UnknownJobs = 0
 		for _, it := range items {
-			e.awaited.failItemLocked(it)
+			e.requests.ledger.Fail(g.studyKey(), it.instance)
 			e.backlog.remove(it)
 		}
 		e.backlog.removeIfEmpty(g)
@@ -207,8 +206,8 @@ func (s *state) waitsOnlyForArchiveLocked(g *group) bool {
 // countUnlistedLocked counts the ordered images of a group's study that are not in the group.
 func (e *Engine) countUnlistedLocked(g *group) int {
 	unlisted := map[string]bool{}
-	for o := range e.orders.undelivered(g.hash) {
-		if o.Study != g.study || o.isDropped {
+	for _, o := range e.orders.toSend(g.studyKey()) {
+		if o.isDropped {
 			continue
 		}
 		for _, image := range o.Images {
@@ -297,9 +296,12 @@ func (c *selectionCounter) add(g *group, instances int) {
 func (e *Engine) Progress() Progress {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	progress := e.progress
-	progress.Remaining = e.sender.remainingLocked()
-	e.awaited.describeLocked(&progress)
+	counts := e.requests.ledger.Counts()
+	progress := Progress{
+		StartedAt: e.requests.startedAt, Requested: counts.Requested, Remaining: counts.Remaining,
+		IsReadingQueue: len(e.requests.unreadQueues) > 0, HasReadQueue: e.requests.hasReadQueue,
+		Confirmed: counts.Confirmed, AlreadyPresent: counts.AlreadyPresent, Failed: counts.Failed, Error: e.requests.failure,
+	}
 	for _, request := range e.sender.openRequests {
 		// An open request that waits for nothing has yet to be repeated, and may then add instances.
 		progress.JobsBeingRead = max(progress.JobsBeingRead, e.sender.countBeingReadLocked(request.jobs), 1)

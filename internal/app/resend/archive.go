@@ -14,17 +14,14 @@ type archiveState struct {
 	schedule schedule.Archive
 	trend    trend
 
-	storedAt  time.Time // The archive last stored an image at this time.
-	workingAt time.Time // It first stored an image at this time, after the start or after it seemed down.
-	lastCause string    // It says why an upload last failed.
-	outage    *outage   // It is nil if an upload has succeeded since the last failure. The journal keeps it.
+	lastCause string  // It says why an upload last failed.
+	outage    *outage // It is nil if an upload has succeeded since the last failure. The journal keeps it.
 
 	ownHeadersAt time.Time // A job last sent its own HttpHeaders at about this time. The journal keeps it.
 	untracked    int       // The number of failed jobs since the start whose instances are unknown.
 
-	// openUploads says when each upload that is under way last made progress, by its request id.
-	openUploads map[string]func() time.Time
-	endedAt     time.Time // An upload last ended then.
+	openUploads map[string]openUpload // by request id
+	endedAt     time.Time             // An upload last ended then.
 }
 
 // outage describes failures that would have hit any study. It is stored, so that the status is the same
@@ -32,7 +29,7 @@ type archiveState struct {
 type outage struct {
 	groupDetails        // It has To, Since and Cause; see outageRecordKey.
 	Advice       string `json:"advice,omitempty"`
-	IsDown       bool   `json:"down,omitempty"` // See schedule.Archive.IsDown.
+	IsDown       bool   `json:"down,omitempty"` // It stores the result of schedule.Health.IsDown.
 
 	Origin upload.Origin `json:"origin,omitzero"`
 
@@ -41,90 +38,96 @@ type outage struct {
 
 func (s *state) archiveLocked(hash string) *archiveState {
 	if s.archives[hash] == nil {
-		s.archives[hash] = &archiveState{openUploads: map[string]func() time.Time{}}
+		s.archives[hash] = &archiveState{openUploads: map[string]openUpload{}}
 	}
 	return s.archives[hash]
 }
 
-func (a *archiveState) beginUpload(request upload.Request) {
-	beganAt, activeAt := time.Now(), request.ActiveAt
-	a.openUploads[request.RequestID] = func() time.Time {
-		if activeAt == nil {
-			return beganAt
-		}
-		return later(beganAt, activeAt())
-	}
+// openUpload is an upload that is under way.
+type openUpload struct {
+	beganAt time.Time
+	readAt  func() time.Time // See upload.Request.ActiveAt.
 }
 
-func (a *archiveState) endUpload(requestID string) {
+// activeAt returns when the upload last made progress.
+func (u openUpload) activeAt() time.Time {
+	if u.readAt == nil {
+		return u.beganAt
+	}
+	return later(u.beganAt, u.readAt())
+}
+
+// uploadTiming describes an upload that has ended.
+type uploadTiming struct {
+	duration   time.Duration
+	wasSending bool // See schedule.Failure.WasSending.
+}
+
+func (a *archiveState) beginUpload(request upload.Request) {
+	a.openUploads[request.RequestID] = openUpload{beganAt: time.Now(), readAt: request.ActiveAt}
+}
+
+func (a *archiveState) endUpload(requestID string) uploadTiming {
 	a.endedAt = time.Now()
+	open, isKnown := a.openUploads[requestID]
+	if !isKnown { // A user's jobs can carry the same request id in their headers.
+		return uploadTiming{}
+	}
 	delete(a.openUploads, requestID)
+	return uploadTiming{duration: a.endedAt.Sub(open.beganAt), wasSending: a.endedAt.Sub(open.activeAt()) < stallAfter}
 }
 
 // recordResultLocked notes the result of an upload that has just ended.
-func (s *state) recordResultLocked(to destination, result upload.Result, now time.Time) {
-	archive, hasStored := s.archiveLocked(to.Hash), false
-	for _, outcome := range result.Images {
-		if outcome == upload.OutcomeStored {
-			if archive.storedAt.IsZero() || archive.outage != nil && archive.outage.IsDown {
-				archive.workingAt = now
-			}
-			archive.storedAt = now
-			hasStored = true
-			break
-		}
-	}
+func (s *state) recordResultLocked(to destination, result upload.Result, timing uploadTiming, now time.Time) {
 	if s.stopping && result.Failed { // The stop has probably cut the upload off.
 		return
 	}
-	archive.schedule.RecordUpload(now, result.Failed)
+	archive := s.archiveLocked(to.Hash)
+	archive.schedule.RecordUpload(now, schedule.Upload{
+		Bytes: result.BytesSent, Duration: timing.duration, Failed: result.Failed, HasStored: result.HasStored(), IsUnavailable: result.Unavailable,
+	})
 	if result.Failed {
 		archive.lastCause = cmp.Or(result.Cause, causeUnconfirmed)
 	}
-	hitsAnyStudy := result.Unavailable || archive.schedule.IsDown()
 	switch {
-	case !result.Failed || hasStored:
+	case !archive.schedule.IsFailing():
 		archive.outage = nil
 		s.journal.Remove(outageRecordKey(to.Hash))
-	case hitsAnyStudy || result.ArchiveFails:
+	case result.Unavailable || result.ArchiveFails || archive.schedule.IsDown():
 		details := groupDetails{To: to, Since: now, Cause: archive.lastCause}
-		next := &outage{groupDetails: details, Advice: result.Advice, Origin: result.Origin}
-		if archive.outage != nil { // Two failures in a row make the archive count as down.
-			next.Since = archive.outage.Since
-			next.IsDown = hitsAnyStudy || archive.outage.IsDown
+		if archive.outage != nil {
+			details.Since = archive.outage.Since
 		}
-		s.saveOutageLocked(next)
+		s.saveOutageLocked(outage{groupDetails: details, Advice: result.Advice, Origin: result.Origin})
 	}
 }
 
-func (s *state) saveOutageLocked(o *outage) {
+func (s *state) saveOutageLocked(o outage) {
 	archive := s.archiveLocked(o.To.Hash)
+	o.IsDown = archive.schedule.IsDown()
 	old := archive.outage
-	archive.outage = o
+	archive.outage = &o
 	if old == nil || old.Cause != o.Cause || old.Origin != o.Origin || old.IsDown != o.IsDown { // This spares most writes.
 		s.journal.Put(outageRecordKey(o.To.Hash), o)
 	}
 }
 
 // restoreOutageLocked takes over the outage of an earlier process, unless this one has its own experience.
-func (s *state) restoreOutageLocked(o *outage) {
+func (s *state) restoreOutageLocked(o outage) {
 	archive := s.archiveLocked(o.To.Hash)
-	if s.loaded || archive.outage != nil || !archive.storedAt.IsZero() || !s.servers.has(o.To) {
+	if s.loaded || archive.outage != nil || !archive.schedule.StoredAt().IsZero() || !s.servers.has(o.To) {
 		return
 	}
-	o.isRestored = true
-	s.saveOutageLocked(o)
 	if o.IsDown && s.servers.forwards[o.To.Hash] {
 		archive.lastCause = o.Cause
 		archive.schedule.ResumeOutage(time.Now())
 	}
+	o.isRestored = true
+	s.saveOutageLocked(o)
 }
 
-// isStuck reports whether a resend of a group has failed at a time when the archive stored other studies.
-// A group that failed only during an outage just waits for its next attempt.
-func (a *archiveState) isStuck(g *group) bool {
-	return g.Attempts > 0 && a.storedAt.After(g.Since) && g.AttemptedAt.After(a.workingAt)
-}
+// isStuck reports whether a group keeps failing although the archive stores other studies.
+func (a *archiveState) isStuck(g *group) bool { return g.retry.IsAtFault(g.Since, &a.schedule.Health) }
 
 // stallAfter is the time without progress after which an upload counts as waiting for the archive.
 const stallAfter = 5 * time.Second
@@ -133,8 +136,8 @@ const stallAfter = 5 * time.Second
 // if there is none, or if any upload is making progress.
 func (a *archiveState) silentSince() time.Time {
 	var times []time.Time
-	for _, activeAt := range a.openUploads {
-		times = append(times, activeAt())
+	for _, open := range a.openUploads {
+		times = append(times, open.activeAt())
 	}
 	if len(times) == 0 || time.Since(slices.MaxFunc(times, time.Time.Compare)) < stallAfter {
 		return time.Time{}

@@ -54,14 +54,17 @@ func (k groupKey) label() string {
 	return "held-" + string(k.hold) + "-" + k.hash
 }
 
-// groupDetails is the description of a group that is stored in the journal and in the study's metadata.
+// storedGroup is the description of a group in the journal and in the study's metadata.
+type storedGroup struct {
+	groupDetails
+	schedule.Attempts
+}
+
+// groupDetails is the part of that description that the engine keeps itself.
 type groupDetails struct {
-	To            destination `json:"to"`
-	Since         time.Time   `json:"since"`
-	Cause         string      `json:"cause,omitempty"`
-	Attempts      int         `json:"attempts,omitempty"`
-	AttemptedAt   time.Time   `json:"attempted_at,omitzero"`
-	NextAttemptAt time.Time   `json:"next_attempt_at,omitzero"`
+	To    destination `json:"to"`
+	Since time.Time   `json:"since"`
+	Cause string      `json:"cause,omitempty"`
 	// UnknownJobs counts the jobs of a lost group whose instances are not known.
 	UnknownJobs int `json:"unknown_jobs,omitempty"`
 	// Queued is nil unless the group has its place in the queue of Forward. Since is then when it was due.
@@ -72,6 +75,7 @@ type groupDetails struct {
 type group struct {
 	groupKey
 	groupDetails
+	retry schedule.Retry
 	items map[string]*item // by Orthanc's instance id
 
 	// owned is true if this Orthanc has recorded or sent the group, and so keeps it in its
@@ -83,6 +87,10 @@ type group struct {
 	blockedUntil  time.Time // Another Orthanc has the lease until then.
 	detailsQueued bool      // A write of the study's metadata is in backlog.writes.
 }
+
+func (g *group) stored() storedGroup { return storedGroup{g.groupDetails, g.retry.Attempts()} }
+
+func (g *group) studyKey() studyKey { return studyKey{Destination: g.hash, ID: g.study} }
 
 // itemDetails is the description of an item that is stored in the journal.
 type itemDetails struct {
@@ -101,6 +109,7 @@ type item struct {
 	group    *group
 	serial   int // It keeps the images of a series together in a batch, which makes their lookup cheap.
 
+	content schedule.File // It is zero until the instance has been looked up.
 	sending sendState
 	sentAt  time.Time
 	// wantedAt is when the last job that failed to deliver the instance was submitted. It is zero if
@@ -174,6 +183,11 @@ func (b *backlog) find(ref labelRef) *item {
 	return nil
 }
 
+// findWaiting returns the waiting item of an instance, or nil.
+func (b *backlog) findWaiting(hash, instance string) *item {
+	return b.find(labelRef{groupKey{hash: hash}.label(), instance})
+}
+
 // isUnknown reports whether a label in the database has no counterpart in the backlog.
 func (b *backlog) isUnknown(ref labelRef) bool { return b.find(ref) == nil && !b.staleLabels[ref] }
 
@@ -185,7 +199,7 @@ func (b *backlog) itemsOf(hash, instance string) []*item {
 // saveGroup stores the changed details of a group, and makes this Orthanc its owner.
 func (b *backlog) saveGroup(g *group) {
 	b.takeOwnership(g)
-	b.journal.Put(groupRecordKey(g.groupKey), g.groupDetails)
+	b.journal.Put(groupRecordKey(g.groupKey), g.stored())
 	if !g.detailsQueued {
 		b.queueDetails(g)
 	}
@@ -197,7 +211,7 @@ func (b *backlog) takeOwnership(g *group) {
 		return
 	}
 	g.owned = true
-	b.journal.Put(groupRecordKey(g.groupKey), g.groupDetails)
+	b.journal.Put(groupRecordKey(g.groupKey), g.stored())
 	for _, it := range g.items {
 		b.saveItem(it)
 	}
@@ -284,7 +298,8 @@ func (b *backlog) move(items []*item, to destination, hold Hold, cause string) [
 	if source.Since.Before(target.Since) {
 		target.Since = source.Since
 	}
-	target.Cause, target.Attempts = cause, max(target.Attempts, source.Attempts)
+	target.Cause = cause
+	target.retry.Inherit(&source.retry)
 	b.saveGroup(target)
 	moved := make([]*item, len(items))
 	for i, it := range items {

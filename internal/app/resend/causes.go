@@ -10,7 +10,7 @@ const (
 	causeStopped     = "Orthanc stopped before the job had finished"
 	causePaused      = "the job was paused when Orthanc stopped"
 	causeVanished    = "the job ended without a result, probably because it was cancelled"
-	causeCancelled   = "a job that was resending this study was cancelled"
+	causeCancelled   = "a job that was sending this study was cancelled"
 	causeOwnHeaders  = "the job may have had its own HttpHeaders, which a resend would omit"
 	causeDeleted     = "the images were deleted, modified or recycled in Orthanc before the archive confirmed them"
 	causeSkipped     = "Orthanc reported success, but the archive has not confirmed these images; Orthanc skips images when a job is resubmitted or resumed"

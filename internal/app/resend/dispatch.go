@@ -99,7 +99,9 @@ func (d *dispatcher) studiesLocked(hash string) iter.Seq[schedule.Study] {
 
 // asStudyLocked describes a waiting group to the schedule.
 func (s *state) asStudyLocked(g *group) schedule.Study {
-	study := schedule.Study{Work: g, NotBefore: g.NextAttemptAt, IsUntried: g.isUntried(), DueAt: g.Since, Attempts: g.Attempts}
+	study := g.retry.AsStudy(g)
+	study.IsUntried = g.isUntried()
+	study.DueAt = g.Since
 	if g.Queued != nil {
 		study.Seq = g.Queued.Seq
 	} else {
@@ -116,10 +118,12 @@ func (s *state) asStudyLocked(g *group) schedule.Study {
 // of its images, because that job may have the file from before a correction, which must not arrive last.
 func (d *dispatcher) isAvailableLocked(s schedule.Study) bool {
 	if o, isOrder := s.Work.(*order); isOrder {
-		return !slices.ContainsFunc(o.Images, func(id string) bool { return d.jobs.hasActiveJobLocked(o.to.Hash, id) })
+		isBeingSent := func(id string) bool { return d.jobs.hasActiveJobLocked(o.to.Hash, id) }
+		return !slices.ContainsFunc(o.Images, isBeingSent) && !d.sender.isBeingCancelledLocked(o.studyKey())
 	}
-	for range d.sender.idleItemsLocked(s.Work.(*group)) {
-		return true
+	g := s.Work.(*group)
+	for range d.sender.idleItemsLocked(g) {
+		return !d.sender.isBeingCancelledLocked(g.studyKey())
 	}
 	return false
 }

@@ -16,7 +16,8 @@
 // (labels_verify.go).
 //
 // Package forward hands over each due study as an order. One schedule for each archive decides whether an
-// order or a waiting group is sent next. While the archive is down, the orders enter the backlog too.
+// order or a waiting group is sent next, and with how large a job (package schedule, retry.go). While the
+// archive is down, the orders enter the backlog too.
 //
 // Whether a waiting instance is being sent again is recorded in one place, its sendState (send_state.go).
 //
@@ -37,7 +38,7 @@
 //	orderQueue     holds the due images of package forward, which are not in the backlog (orders.go)
 //	orderRunner    submits the jobs of those orders, or lists their images while the archive is down
 //	dispatcher     starts the orders and resends that package schedule chooses
-//	queueWait      counts the queue of Forward in the progress of a resend
+//	requestWatch   tells package progress where the images of a requested resend are
 //	restorer       reads what earlier processes have stored, with the help of legacyList
 //	lossHandover   passes lost studies on at a stop
 //	studyLabeller  copies the labels of instances to their studies

@@ -47,7 +47,7 @@ type Engine struct {
 	orders     *orderQueue
 	runner     *orderRunner
 	dispatcher *dispatcher
-	awaited    *queueWait
+	watch      *requestWatch
 	settler    *settler
 	labels     *labelSync
 	sender     *sender
@@ -74,8 +74,8 @@ func New(cfg Config) *Engine {
 	e.restorer = newRestorer(s, e.jobs, e.legacy)
 	e.labels = newLabelSync(s, e.jobs, metadata, e.handover)
 	e.orders = newOrderQueue()
-	e.awaited = &queueWait{state: s, orders: e.orders, jobs: e.jobs, labels: e.labels, requests: map[string]*queueRequest{}}
-	e.sender = newSender(s, e.jobs, e.tracker, e.labels, metadata, e.orders, e.awaited)
+	e.sender = newSender(s, e.jobs, e.tracker, e.labels, metadata, e.orders)
+	e.watch = &requestWatch{state: s, orders: e.orders, labels: e.labels, sender: e.sender}
 	e.settler = &settler{state: s, jobs: e.jobs, uploads: e.uploads, labels: e.labels, sender: e.sender, orders: e.orders}
 	e.runner = &orderRunner{state: s, orders: e.orders, jobs: e.jobs, settler: e.settler}
 	e.dispatcher = &dispatcher{state: s, orders: e.orders, jobs: e.jobs, sender: e.sender, runner: e.runner}
@@ -120,7 +120,7 @@ func (e *Engine) workerSteps() []*workerStep {
 		{activity: "renew its leases", run: e.sender.renewLeases, interval: orthanc.LeaseRenewal},
 		{activity: "write the labels of unsent images", run: e.labels.applySharedWrites},
 		{activity: "store the results of forwarding jobs", run: e.runner.finishOrders},
-		{activity: "follow a resend", run: e.awaited.review, interval: roundInterval / 2},
+		{activity: "follow a resend", run: e.watch.review},
 		{activity: "count queued images", run: e.sampleTrends, interval: trendInterval},
 		{activity: "forget old uploads", run: e.jobs.pruneUploads, interval: time.Minute},
 	}

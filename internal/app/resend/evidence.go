@@ -130,12 +130,20 @@ func (v *evidence) showsFailure(j *job) bool {
 	return uploads != nil && uploads.active == 0 && uploads.lastFailed && !j.Paused && !j.CancelRequested && !j.Cancelled
 }
 
-// failure returns the failure of one of the candidates, or nil.
-func (v *evidence) failure() *upload.Result {
+// failedUploads returns one of the candidates that have failed, or nil.
+func (v *evidence) failedUploads() *jobUploads {
 	for _, uploads := range v.candidates {
 		if uploads.failure != nil {
-			return uploads.failure
+			return uploads
 		}
+	}
+	return nil
+}
+
+// failure returns the failure of one of the candidates, or nil.
+func (v *evidence) failure() *upload.Result {
+	if uploads := v.failedUploads(); uploads != nil {
+		return uploads.failure
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"orthanc-oauth/internal/app/dicomweb"
@@ -110,7 +111,7 @@ func (d *fakeDatabase) serveInstance(method, id, label string) (any, error) {
 func (d *fakeDatabase) describeInstance(id string) map[string]any {
 	instance := d.instances[id]
 	return map[string]any{
-		"ID": id, "FileUuid": instance.file, "ParentSeries": studyOf(id), "Labels": slices.Collect(maps.Keys(instance.labels)),
+		"ID": id, "FileUuid": instance.file, "FileSize": sizeOf(id), "ParentSeries": studyOf(id), "Labels": slices.Collect(maps.Keys(instance.labels)),
 		"MainDicomTags": map[string]string{"SOPInstanceUID": uidOf(id)},
 	}
 }
@@ -524,10 +525,12 @@ func (o *fakeOrthanc) run(j *fakeJob) {
 	}
 	failed := true
 	if request.URL != "" && !unreadable { // Without a URL, the server has no OAuth.
+		var activeAt atomic.Int64
+		request.ActiveAt = func() time.Time { return time.Unix(0, activeAt.Load()) }
 		policy, finish := o.engine.BeginUpload(request)
 		result := upload.Result{Failed: true, Cause: "the upload was not sent"}
 		if !policy.WrongArchive && len(existing) > 0 {
-			result = o.archive.receive(request.URL, existing, policy, o.cut)
+			result = o.archive.receive(request.URL, existing, policy, o.cut, &activeAt)
 		}
 		finish(result)
 		failed = result.Failed || len(existing) < len(read) || o.archive.isUnreadable()
@@ -561,6 +564,8 @@ type fakeArchive struct {
 	closed chan struct{}
 
 	mu         sync.Mutex
+	line       fakeLine
+	traffic    traffic
 	down       bool
 	uncertain  bool                                    // The proxy derives wrong ids, and knows that it may have.
 	unreadable bool                                    // Orthanc cannot read the responses.
@@ -588,8 +593,12 @@ func (a *fakeArchive) imageOf(instance string) dicomweb.Image {
 }
 
 // receive returns the result of an upload as the proxy reports it.
-func (a *fakeArchive) receive(url string, instances []string, policy upload.Policy, cut chan struct{}) upload.Result {
-	result := a.store(url, instances, policy, cut)
+func (a *fakeArchive) receive(url string, instances []string, policy upload.Policy, cut chan struct{}, activeAt *atomic.Int64) upload.Result {
+	sent, result := a.transmit(instances, cut, activeAt)
+	if !result.Failed {
+		result = a.store(url, instances, policy, cut)
+	}
+	result.BytesSent = sent
 	named := result.Images
 	result.Images = map[dicomweb.Image]upload.Outcome{}
 	result.Duplicates = map[string]int{}

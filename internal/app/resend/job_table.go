@@ -196,20 +196,6 @@ func (t *jobTable) allOpenLocked() iter.Seq[*job] {
 	}
 }
 
-// pausedStudiesLocked returns the study of each paused job that the engine has submitted for a destination.
-func (t *jobTable) pausedStudiesLocked(hash string) (studies []string) {
-	for j := range t.allOpenLocked() {
-		switch {
-		case !j.Paused || j.To.Hash != hash:
-		case j.order != nil:
-			studies = append(studies, j.order.Study)
-		case j.batch != nil:
-			studies = append(studies, j.batch.group.study)
-		}
-	}
-	return studies
-}
-
 func (t *jobTable) openIDs() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -4,6 +4,8 @@ import (
 	"container/list"
 	"slices"
 	"time"
+
+	"orthanc-oauth/internal/app/resend/schedule"
 )
 
 // jobEnd says how a job has ended.
@@ -71,6 +73,21 @@ func (j *job) submission() *submission {
 	}
 	return nil
 }
+
+func (j *job) kind() schedule.JobKind {
+	switch {
+	case j.order != nil:
+		return schedule.OrderJob
+	case j.batch != nil && j.batch.isBisecting():
+		return schedule.HalfJob
+	case j.Resend:
+		return schedule.ResendJob
+	}
+	return schedule.UserJob
+}
+
+// isBeingCancelled reports whether a user has asked to cancel a job, which may be nil.
+func (j *job) isBeingCancelled() bool { return j != nil && (j.CancelRequested || j.Cancelled) }
 
 // ranToEnd reports whether the job has ended by itself, just after its last upload.
 func (j *job) ranToEnd() bool { return j.end == endSucceeded || j.end == endFailed }

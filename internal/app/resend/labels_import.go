@@ -97,11 +97,13 @@ func (l *labelSync) importLabelLocked(ref labelRef, info *orthanc.Instance, reco
 	if record.To.Hash != hash {
 		to := l.servers.byHash[hash]
 		to.Hash = hash
-		record = studyRecord{groupDetails: groupDetails{To: to, NextAttemptAt: time.Now().Add(retryDelay)}}
+		record = studyRecord{}
+		record.To = to
+		record.NextAt = time.Now().Add(retryDelay)
 	}
 	g := l.backlog.ensureGroup(record.To, hold, info.Study)
 	if !g.owned {
-		g.setDetails(record.groupDetails)
+		g.setDetails(record.storedGroup)
 	}
 	return l.backlog.add(g, ref.instance, itemDetails{File: info.FileUUID, Labelled: true, MayBeStored: record.MayBeStored})
 }

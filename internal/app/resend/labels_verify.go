@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/resend/orthanc"
-	"orthanc-oauth/internal/app/resend/upload"
 )
 
 // deletionDelay is how long a deleted instance may take to return. Orthanc overwrites or modifies an
@@ -98,6 +97,7 @@ func (l *labelSync) applySightingsLocked(sightings []sighting) {
 			delete(l.suspects, seen.id)
 		}
 		for _, it := range slices.Clone(l.backlog.byInstance[seen.id]) {
+			it.content = contentOf(seen.info)
 			switch {
 			case it.group.hold == holdLost:
 			case seen.info == nil:
@@ -148,7 +148,7 @@ func (l *labelSync) handleMissingLabelLocked(it *item, info *orthanc.Instance) {
 		it.headers = slices.DeleteFunc(it.headers, func(headers string) bool { return headers == foreignHeaders })
 	default:
 		if !slices.ContainsFunc(info.Labels, func(label string) bool { return strings.HasSuffix(label, it.group.hash) }) {
-			l.progress.countConfirmed(it, upload.OutcomeStored)
+			l.requests.ledger.Confirm(it.group.studyKey(), it.instance, false)
 		}
 		l.backlog.forget(it)          // Another Orthanc has delivered, held or dropped it.
 		l.journal.RequestCheckpoint() // If a failover brings the label back, this Orthanc must notice that too.

@@ -24,7 +24,7 @@ func newStudyMetadata(s *state) *studyMetadata {
 
 // studyRecord describes one group.
 type studyRecord struct {
-	groupDetails
+	storedGroup
 	MayBeStored bool `json:"may_be_stored,omitempty"` // It is true for all instances.
 	orthanc.Lease
 }
@@ -38,7 +38,7 @@ func (m *studyMetadata) isLeasedByOther(record studyRecord) bool {
 }
 
 func (m *studyMetadata) recordOfLocked(g *group) studyRecord {
-	record := studyRecord{groupDetails: g.groupDetails, MayBeStored: true}
+	record := studyRecord{storedGroup: g.stored(), MayBeStored: true}
 	for _, it := range g.items {
 		record.MayBeStored = record.MayBeStored && it.MayBeStored
 	}
@@ -87,9 +87,9 @@ func (m *studyMetadata) acquireLease(b *batch) bool {
 		if m.isLeasedByOther(*record) {
 			return false
 		}
-		if record.To == g.To && record.AttemptedAt.After(g.AttemptedAt) { // Another Orthanc has tried since.
-			g.setDetails(record.groupDetails)
-			if b.request == notRequested && (time.Now().Before(g.NextAttemptAt) || b.turn != schedule.Retry) {
+		if record.To == g.To && record.LastAt.After(g.retry.Attempts().LastAt) { // Another Orthanc has tried since.
+			g.setDetails(record.storedGroup)
+			if b.request == notRequested && (time.Now().Before(g.retry.Attempts().NextAt) || b.turn != schedule.Again) {
 				return false
 			}
 		}

@@ -126,7 +126,8 @@ func (l *legacyList) addItemLocked(legacy legacyJob, g *group, cause, id string,
 		if !legacy.Failed.IsZero() && legacy.Failed.Before(g.Since) {
 			g.Since = legacy.Failed
 		}
-		g.Cause, g.NextAttemptAt = cause, g.Since.Add(retryDelay)
+		g.Cause = cause
+		g.retry.ScheduleAt(g.Since.Add(retryDelay))
 		l.backlog.saveGroup(g)
 	}
 	added := l.backlog.add(g, id, itemDetails{Job: legacy.Job, File: info.FileUUID, MayBeStored: true})

@@ -35,7 +35,7 @@ func newLossHandover(s *state) *lossHandover {
 
 // offeredGroup describes one lost group.
 type offeredGroup struct {
-	groupDetails
+	storedGroup
 	Study     string   `json:"study,omitempty"`
 	Instances []string `json:"instances,omitempty"`
 }
@@ -63,7 +63,7 @@ func (h *lossHandover) describeLostGroups() (offered []offeredGroup) {
 	defer h.mu.Unlock()
 	for _, g := range h.backlog.groups {
 		if g.hold == holdLost {
-			offered = append(offered, offeredGroup{g.groupDetails, g.study, slices.Collect(maps.Keys(g.items))})
+			offered = append(offered, offeredGroup{g.stored(), g.study, slices.Collect(maps.Keys(g.items))})
 		}
 	}
 	return offered
@@ -118,7 +118,7 @@ func (h *lossHandover) storeOffer(process string, offered []offeredGroup) error 
 				o.UnknownJobs += g.UnknownJobs
 			}
 			o.UnknownJobs = max(o.UnknownJobs, g.UnknownJobs)
-			g.setDetails(o.groupDetails)
+			g.setDetails(o.storedGroup)
 			h.backlog.saveGroup(g)
 			for _, id := range o.Instances {
 				h.backlog.add(g, id, itemDetails{})

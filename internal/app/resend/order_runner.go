@@ -59,6 +59,12 @@ func (r *orderRunner) run(o *order, act func(*order) error) error {
 
 // submit starts the job of an order.
 func (r *orderRunner) submit(o *order) error {
+	if o.isCancelled { // It could not be claimed at the time of the cancel.
+		return r.list(o)
+	}
+	if err := r.trim(o); err != nil {
+		return err
+	}
 	id, err := r.client.SubmitStow(r.cfg.ServersURI+"/"+o.to.Server, o.Images, batchPriority, map[string]string{upload.BatchHeader: o.id})
 	if err != nil {
 		return r.handleRejectedJob(o, err)
@@ -99,7 +105,8 @@ func (r *orderRunner) locate(o *order) (*settlement, error) {
 	instances, err := r.client.LocateInstances(o.Images)
 	details := jobDetails{To: o.to, Instances: o.Images, Studies: []string{o.Study}, SubmittedAt: time.Now()}
 	j := &job{id: "none", jobDetails: details, order: o, end: endFailed}
-	return &settlement{settler: r.settler, job: j, headers: []string{""}, instances: instances}, err
+	failure := schedule.Failure{Kind: schedule.OrderJob, HasNoUpload: true}
+	return &settlement{settler: r.settler, job: j, failure: failure, headers: []string{""}, instances: instances}, err
 }
 
 // list enters the images of an order into the backlog without a job.
@@ -196,7 +203,7 @@ func (r *orderRunner) finishOrders(context.Context) (err error) {
 		done = r.orders.removeEnded(func(o *order) bool { return !o.hasListed || listed[o] && err == nil })
 	})
 	for _, o := range done {
-		o.Done()
+		o.reportDone()
 	}
 	return ignoreClosedJournal(err)
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"orthanc-oauth/internal/app/resend/progress"
 	"orthanc-oauth/internal/app/resend/schedule"
 )
 
@@ -40,18 +41,32 @@ type Order struct {
 	// Done is called once each image has been confirmed by the archive, is in the stored backlog, or has
 	// been dropped. It must not block.
 	Done func()
+	// PartDone is the same for some of the images, if the order is sent in several jobs. The last of them
+	// calls Done instead. PartDone may be nil.
+	PartDone func(images []string)
 }
 
 // Deliver accepts an order without calling Orthanc. Withdraw takes it back, and reports false if the
 // engine has begun to work on it.
 func (e *Engine) Deliver(o Order) (withdraw func() bool) {
 	added := &order{Order: o, to: newDestination(o.To.Name, o.To.URL)}
-	e.withLock(func() { e.orders.add(added) })
+	e.withLock(func() {
+		e.orders.add(added)
+		if dueUntil, isAwaited := e.requests.unreadQueues[added.to.Hash]; isAwaited {
+			e.requests.awaitOrder(added, dueUntil)
+		}
+	})
 	notify(e.wakeWorker)
 	return func() bool {
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		return e.orders.removeWaiting(added)
+		if !e.orders.withdraw(added) {
+			return false
+		}
+		for _, image := range added.Images {
+			e.requests.ledger.Withdraw(time.Now(), added.studyKey(), image)
+		}
+		return true
 	}
 }
 
@@ -66,17 +81,19 @@ type order struct {
 	hasListed    bool      // Some of the images have entered the backlog, which must be stored before Done.
 	isDropped    bool      // An operator has dropped the study while the order was taken.
 
+	isCancelled       bool // A user has cancelled another job of the study, so the images are to be held.
 	isListedForOutage bool
+	parts             *orderParts // It is nil unless the order has been divided.
 }
 
-func (o *order) studyKey() studyKey { return studyKey{o.to.Hash, o.Study} }
+func (o *order) studyKey() studyKey { return studyKey{Destination: o.to.Hash, ID: o.Study} }
 
 func (o *order) asStudy() schedule.Study {
-	return schedule.Study{Work: o, NotBefore: o.blockedUntil, IsUntried: true, DueAt: o.DueAt, Seq: o.Seq}
+	return schedule.Study{Work: o, NotBefore: o.blockedUntil, IsUntried: true, IsUnderWay: o.parts != nil, DueAt: o.DueAt, Seq: o.Seq}
 }
 
 // studyKey names one study on its way to one destination.
-type studyKey struct{ hash, study string }
+type studyKey = progress.Study
 
 // orderQueue holds the open orders. Each is in exactly one of four places, and only the methods of this
 // type move it. Package forward bounds their number, and state.mu guards them.
@@ -86,14 +103,23 @@ type orderQueue struct {
 	taken   map[*order]bool            // They are being listed, or their job has yet to be settled.
 	ended   []*order                   // The caller has yet to be told.
 
-	restUntil map[string]time.Time // by the hash. No order is claimed before then.
+	byStudy   map[studyKey][]*order // It is an index of the orders that have not ended.
+	restUntil map[string]time.Time  // by the hash. No order is claimed before then.
 }
 
 func newOrderQueue() *orderQueue {
-	return &orderQueue{waiting: map[string]map[*order]bool{}, taken: map[*order]bool{}, restUntil: map[string]time.Time{}}
+	return &orderQueue{
+		waiting:   map[string]map[*order]bool{},
+		taken:     map[*order]bool{},
+		byStudy:   map[studyKey][]*order{},
+		restUntil: map[string]time.Time{},
+	}
 }
 
 func (q *orderQueue) add(o *order) {
+	if key := o.studyKey(); !slices.Contains(q.byStudy[key], o) {
+		q.byStudy[key] = append(q.byStudy[key], o)
+	}
 	if o.ListOnly {
 		q.toList = append(q.toList, o)
 		return
@@ -114,11 +140,44 @@ func (q *orderQueue) removeWaiting(o *order) (wasWaiting bool) {
 	return wasWaiting
 }
 
+// withdraw removes a waiting order, unless a part of it has been sent.
+func (q *orderQueue) withdraw(o *order) bool {
+	if o.parts != nil || !q.removeWaiting(o) {
+		return false
+	}
+	q.unindex(o)
+	return true
+}
+
+func (q *orderQueue) unindex(o *order) {
+	key := o.studyKey()
+	q.byStudy[key] = slices.DeleteFunc(q.byStudy[key], func(other *order) bool { return other == o })
+	if len(q.byStudy[key]) == 0 {
+		delete(q.byStudy, key)
+	}
+}
+
+// byImage returns the orders of a study that have not ended, by their images.
+func (q *orderQueue) byImage(key studyKey) map[string]*order {
+	orders := map[string]*order{}
+	for _, o := range q.byStudy[key] {
+		for _, image := range o.Images {
+			orders[image] = o
+		}
+	}
+	return orders
+}
+
+// toSend returns the orders of a study whose images are still to be sent.
+func (q *orderQueue) toSend(key studyKey) []*order {
+	return slices.DeleteFunc(slices.Clone(q.byStudy[key]), func(o *order) bool { return o.ListOnly })
+}
+
 // takeForJob takes a waiting order, and gives it a submission.
 func (q *orderQueue) takeForJob(o *order, turn schedule.Turn) {
 	q.removeWaiting(o)
 	q.taken[o] = true
-	o.submission = submission{id: o.to.Hash + "-" + rand.Text(), createdAt: time.Now(), turn: turn}
+	o.submission = submission{id: o.to.Hash + "-" + rand.Text(), study: o.Study, createdAt: time.Now(), turn: turn}
 }
 
 // takeForListing takes a waiting order, and reports false if it has been withdrawn or dropped.
@@ -146,23 +205,28 @@ func (q *orderQueue) takeNextToList() *order {
 
 // listStudy has the waiting orders of a study listed.
 func (q *orderQueue) listStudy(key studyKey, cause string) {
-	for o := range q.waiting[key.hash] {
-		if o.Study == key.study {
-			q.removeWaiting(o)
+	for _, o := range q.toSend(key) {
+		if q.removeWaiting(o) {
 			o.cause = cause
 			q.toList = append(q.toList, o)
 		}
 	}
 }
 
+// cancelStudy has the orders of a study held. A job that has been submitted may still deliver.
+func (q *orderQueue) cancelStudy(key studyKey) {
+	for _, o := range q.toSend(key) {
+		o.isCancelled = true
+	}
+	q.listStudy(key, causeCancelled)
+}
+
 // dropStudy ends the orders of a study without sending them. A job that has been submitted may still deliver.
 func (q *orderQueue) dropStudy(key studyKey) {
-	for o := range q.undelivered(key.hash) {
-		if o.Study != key.study {
-			continue
-		}
+	for _, o := range q.toSend(key) {
 		o.isDropped = true
 		if q.removeWaiting(o) {
+			q.unindex(o)
 			q.ended = append(q.ended, o)
 		}
 	}
@@ -186,6 +250,7 @@ func (q *orderQueue) putBack(o *order, pause time.Duration) {
 func (q *orderQueue) end(o *order) {
 	if q.taken[o] {
 		delete(q.taken, o)
+		q.unindex(o)
 		q.ended = append(q.ended, o)
 	}
 }

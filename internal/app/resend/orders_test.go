@@ -204,7 +204,7 @@ func TestOrder_ThatIsTooLargeIsSentInPartsAtOnce(t *testing.T) {
 			return nil
 		})
 		m.deliver(numbered("a.%d", 8)...)
-		m.wantArrivals(schedule.ForwardRetryDelay/2, numbered("a.%d", 8)...)
+		m.wantArrivals(schedule.ShortRetryDelay/2, numbered("a.%d", 8)...)
 	})
 }
 

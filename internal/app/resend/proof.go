@@ -92,7 +92,7 @@ func (s *settlement) applyProofs(id string) {
 				h.stored = true
 			}
 			if s.clearsItem(uploads, it) {
-				s.progress.countConfirmed(it, outcome)
+				s.requests.ledger.Confirm(it.group.studyKey(), id, outcome == upload.OutcomeDuplicate && !it.MayBeStored)
 				s.backlog.remove(it)
 			}
 		}

@@ -48,10 +48,10 @@ func (e *Engine) BeginUpload(request upload.Request) (policy upload.Policy, fini
 func (e *Engine) finishUpload(to destination, uploads *jobUploads, requestID string, result upload.Result) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	uploads.record(result, requestID)
-	e.archiveLocked(to.Hash).endUpload(requestID)
+	timing := e.archiveLocked(to.Hash).endUpload(requestID)
+	uploads.record(result, requestID, timing)
 	if !uploads.forbidden { // Otherwise the archive has not been asked.
-		e.recordResultLocked(to, result, uploads.endedAt)
+		e.recordResultLocked(to, result, timing, uploads.endedAt)
 	}
 	if e.jobs.endedCountLocked() > 0 {
 		notify(e.wakeWorker) // One of them may be waiting for this result.

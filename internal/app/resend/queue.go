@@ -21,6 +21,11 @@ func (e *Engine) SetQueue(queue Queue) {
 	e.queue = queue
 }
 
+// isOrderedLocked reports whether the engine knows all images of a destination that were due at a time.
+func (s *state) isOrderedLocked(hash string, dueUntil time.Time) bool {
+	return s.queue == nil || !s.queue.OrderedUntil(hash).Before(dueUntil)
+}
+
 // queuePlace marks a group that has entered the backlog only because its archive was down. Such a group
 // still counts as part of the queue of Forward, until it fails while the archive works.
 type queuePlace struct {
@@ -29,7 +34,7 @@ type queuePlace struct {
 }
 
 // isUntried reports whether no job has failed for the images of a waiting group.
-func (g *group) isUntried() bool { return g.Queued != nil && g.Attempts == 0 }
+func (g *group) isUntried() bool { return g.Queued != nil && !g.retry.WasTried() }
 
 // isQueuedLocked reports whether a group counts as part of the queue of Forward.
 func (s *state) isQueuedLocked(g *group) bool {
@@ -86,10 +91,8 @@ func (e *Engine) isOnlyQueued(selection Selection) bool {
 		if e.queue != nil && e.queue.IsArriving(hash, selection.Study) {
 			return true
 		}
-		for o := range e.orders.undelivered(hash) {
-			if o.Study == selection.Study {
-				return true
-			}
+		if len(e.orders.toSend(studyKey{Destination: hash, ID: selection.Study})) > 0 {
+			return true
 		}
 	}
 	return false

@@ -188,7 +188,7 @@ func (s *state) stateOfLocked(g *group) (State, Hold) {
 func (e *Engine) entryOfLocked(g *group) Entry {
 	entry := Entry{
 		Server: g.To.Server, Study: g.study, Instances: slices.Sorted(maps.Keys(g.items)), UnknownJobs: g.UnknownJobs,
-		Since: g.Since, Cause: e.causeOfLocked(g), Attempts: g.Attempts, IsQueued: e.isQueuedLocked(g),
+		Since: g.Since, Cause: e.causeOfLocked(g), Attempts: g.retry.Attempts().Count, IsQueued: e.isQueuedLocked(g),
 		IsGap: g.isGap(), Sending: g.isBeingSent(),
 	}
 	if e.caps.Labels && g.hold != holdLost {
@@ -285,9 +285,9 @@ func (e *Engine) classifyWaitingLocked(g *group, server *ServerSummary) {
 		if server.Stuck.OldestAt.Equal(g.Since) {
 			server.StuckCause = cmp.Or(g.Cause, causeUnconfirmed)
 		}
-	} else if g.Attempts > 0 && !g.AttemptedAt.Before(server.RetriedAt) {
+	} else if retriedAt := g.retry.Attempts().LastAt; g.retry.WasTried() && !retriedAt.Before(server.RetriedAt) {
 		server.RetryCause = e.causeOfLocked(g)
-		server.RetriedAt = g.AttemptedAt
+		server.RetriedAt = retriedAt
 	}
 }
 
@@ -309,7 +309,7 @@ func (e *Engine) summarizeArchiveLocked(hash string) ServerSummary {
 		}
 	}
 	server.Unlisted.Studies = len(studies)
-	server.PausedJobs = len(e.jobs.pausedStudiesLocked(hash))
+	server.PausedJobs = e.sender.countPausedLocked(hash)
 	server.IsListFull = archive.schedule.IsDown() && e.isListFullLocked(hash) && len(e.orders.waiting[hash]) > 0
 	if since := archive.silentSince(); !since.IsZero() && time.Since(since) >= schedule.SlowJobAge && e.dispatcher.hasWaitingStudyLocked(hash) {
 		server.SilentSince = since

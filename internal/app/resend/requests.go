@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"orthanc-oauth/internal/app/resend/upload"
+	"orthanc-oauth/internal/app/resend/progress"
 )
 
 // These bound the requests that are remembered while the backlog is being read.
@@ -31,7 +31,29 @@ type Progress struct {
 	Confirmed      int
 	AlreadyPresent int // The archive had instances with the same UIDs from another source.
 	Failed         int
-	Error          string // It says why Orthanc has not accepted the last job, if so.
+	Error          string // It says why Orthanc has not accepted the last job, or why the wait has ended early.
+}
+
+// requestState is what the engine keeps of the requests that one Progress describes.
+type requestState struct {
+	ledger    progress.Ledger
+	startedAt time.Time
+	failure   string // See Progress.Error.
+	// unreadQueues has the hash of each destination whose due images Forward has not all ordered yet,
+	// with the time of the request.
+	unreadQueues map[string]time.Time
+	hasReadQueue bool
+}
+
+// awaitOrder waits for the images of an order if they were due at the time of a request, and returns their number.
+func (r *requestState) awaitOrder(o *order, requestedAt time.Time) int {
+	if o.ListOnly || o.DueAt.After(requestedAt) {
+		return 0
+	}
+	for _, image := range o.Images {
+		r.ledger.Await(o.studyKey(), image, requestedAt)
+	}
+	return len(o.Images)
 }
 
 // openRequest is a request that also applies to instances which are still being read from the database.
@@ -49,23 +71,43 @@ func (s *sender) beginRequest(selection Selection, dueUntil time.Time) (Selected
 	if s.stopping {
 		return Selected{}, ErrStopping
 	}
-	if s.remainingLocked() == 0 && len(s.openRequests)+len(s.awaited.requests) == 0 {
-		s.progress = Progress{StartedAt: time.Now()}
+	if !s.isRequestRunningLocked() {
+		s.requests = requestState{startedAt: time.Now(), unreadQueues: map[string]time.Time{}}
 	}
-	s.progress.Error = ""
+	s.requests.failure = ""
 	request := openRequest{selection: selection, at: time.Now()}
 	request.jobs = slices.DeleteFunc(s.jobs.beingReadLocked(), func(j *job) bool { return !s.maySelectLocked(selection, j) })
 	selected := s.requestSelectionLocked(request)
 	if selection.Study == "" {
 		for _, hash := range s.selectForwardsLocked(selection) {
-			selected.Queued += s.awaited.beginLocked(hash, dueUntil)
+			selected.Queued += s.awaitQueueLocked(hash, dueUntil)
 		}
 	}
 	if s.isOpenLocked(request) && len(s.openRequests) < maxOpenRequests {
 		s.openRequests = append(s.openRequests, request)
+		s.requests.hasReadQueue = s.requests.hasReadQueue || len(s.selectForwardsLocked(selection)) > 0
 		selected.JobsBeingRead = s.countBeingReadLocked(request.jobs)
 	}
 	return selected, nil
+}
+
+// isRequestRunningLocked reports whether a request waits for images, or may yet find some.
+func (s *sender) isRequestRunningLocked() bool {
+	return s.requests.ledger.Counts().Remaining+len(s.openRequests)+len(s.requests.unreadQueues) > 0
+}
+
+// awaitQueueLocked ends the pause of a destination, and waits for its orders that were due at a time. They
+// keep their schedule, so that forwarding's limit of jobs holds. The result is the number of their images.
+func (s *sender) awaitQueueLocked(hash string, dueUntil time.Time) (images int) {
+	s.archiveLocked(hash).schedule.EndPause()
+	if !s.isOrderedLocked(hash, dueUntil) {
+		s.requests.unreadQueues[hash] = dueUntil
+		s.requests.hasReadQueue = true
+	}
+	for o := range s.orders.undelivered(hash) {
+		images += s.requests.awaitOrder(o, dueUntil)
+	}
+	return images
 }
 
 // requestSelectionLocked requests the selected items that have not been sent since the request.
@@ -73,7 +115,14 @@ func (s *sender) requestSelectionLocked(request openRequest) Selected {
 	var count selectionCounter
 	for _, g := range s.selectGroupsLocked(request.selection) {
 		state, hold := s.stateOfLocked(g)
-		items := slices.DeleteFunc(request.selection.itemsOf(g), func(it *item) bool { return !s.appliesLocked(request, it) })
+		keepsSchedule := s.isQueuedLocked(g) && g.isUntried() && request.selection.Study+request.selection.Job == ""
+		items := request.selection.itemsOf(g)
+		for _, it := range items {
+			if isOnItsWay := keepsSchedule || !it.sending.isIdle(); isOnItsWay && !g.Since.After(request.at) {
+				s.requests.ledger.Await(g.studyKey(), it.instance, request.at)
+			}
+		}
+		items = slices.DeleteFunc(items, func(it *item) bool { return !s.appliesLocked(request, it) })
 		if state == StateLost || len(items) == 0 {
 			continue
 		}
@@ -83,27 +132,19 @@ func (s *sender) requestSelectionLocked(request openRequest) Selected {
 			continue
 		}
 		count.add(g, len(items))
-		if keepsSchedule := s.isQueuedLocked(g) && g.isUntried() && request.selection.Study+request.selection.Job == ""; keepsSchedule {
-			continue // See queueWait.
+		if keepsSchedule {
+			continue // See awaitQueueLocked.
 		}
 		items = s.backlog.move(items, to, notHeld, g.Cause)
 		for _, it := range items {
-			s.requestForOperatorLocked(it)
+			s.requests.ledger.Await(it.group.studyKey(), it.instance, request.at)
+			s.requestLocked(it, requestManual)
 		}
 		if request.selection.Study != "" {
 			s.prioritizeLocked(items[0].group)
 		}
 	}
 	return count.Selected
-}
-
-// requestForOperatorLocked has an item sent as soon as possible, and counts it once in the progress.
-func (s *sender) requestForOperatorLocked(it *item) {
-	if it.sending.reason == notRequested {
-		s.awaited.releaseLocked(it)
-		s.progress.Requested++
-	}
-	s.requestLocked(it, requestManual)
 }
 
 // appliesLocked reports whether a request has yet to act on an item. Naming a study also speeds up the
@@ -122,11 +163,6 @@ func (s *sender) repeatOpenRequestsLocked() {
 		s.requestSelectionLocked(request)
 	}
 	s.openRequests = slices.DeleteFunc(s.openRequests, func(request openRequest) bool { return !s.isOpenLocked(request) })
-	for _, it := range s.awaited.failedEarlierLocked() {
-		if s.isIdleLocked(it) {
-			s.requestForOperatorLocked(it)
-		}
-	}
 }
 
 // isOpenLocked reports whether instances to which a request applies may still enter the backlog.
@@ -153,31 +189,4 @@ func (s *sender) countBeingReadLocked(jobs []*job) (count int) {
 		return max(count, 1)
 	}
 	return count
-}
-
-func (s *sender) remainingLocked() (remaining int) {
-	for _, g := range s.requested {
-		for _, it := range g.items {
-			if it.sending.isManual() {
-				remaining++
-			}
-		}
-	}
-	return remaining
-}
-
-func (p *Progress) countConfirmed(it *item, outcome upload.Outcome) {
-	switch {
-	case !it.sending.isManual():
-	case outcome == upload.OutcomeDuplicate && !it.MayBeStored:
-		p.AlreadyPresent++
-	default:
-		p.Confirmed++
-	}
-}
-
-func (p *Progress) countFailed(it *item) {
-	if it.sending.isManual() {
-		p.Failed++
-	}
 }

@@ -9,13 +9,12 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/resend/journal"
-	"orthanc-oauth/internal/app/resend/schedule"
 )
 
 // The key of a journal record consists of one of these kinds and further fields, joined by slashes.
 const (
 	archiveRecord    = "archive" // hash: archiveState.ownHeadersAt
-	groupRecord      = "group"   // hash, hold, study: groupDetails
+	groupRecord      = "group"   // hash, hold, study: storedGroup
 	itemRecord       = "item"    // hash, hold, study, instance: itemDetails
 	jobRecord        = "job"     // id: jobDetails
 	staleLabelRecord = "unlabel" // label, instance
@@ -139,9 +138,9 @@ func (r *restorer) restoreRecordLocked(key []string, value json.RawMessage) (val
 		if json.Unmarshal(value, &stored) != nil {
 			return false
 		}
-		r.restoreOutageLocked(&stored)
+		r.restoreOutageLocked(stored)
 	case kind == groupRecord && len(fields) == 3:
-		var details groupDetails
+		var details storedGroup
 		if json.Unmarshal(value, &details) != nil || details.To.Hash != fields[0] {
 			return false
 		}
@@ -149,7 +148,7 @@ func (r *restorer) restoreRecordLocked(key []string, value json.RawMessage) (val
 		details.UnknownJobs += g.UnknownJobs
 		g.setDetails(details)
 		r.backlog.takeOwnership(g)
-		r.journal.Put(groupRecordKey(g.groupKey), g.groupDetails)
+		r.journal.Put(groupRecordKey(g.groupKey), g.stored())
 	case kind == itemRecord && len(fields) == 4:
 		var details itemDetails
 		if json.Unmarshal(value, &details) != nil {
@@ -178,15 +177,12 @@ func (r *restorer) restoreRecordLocked(key []string, value json.RawMessage) (val
 }
 
 // setDetails takes over stored details, whose times may come from a wrong clock.
-func (g *group) setDetails(details groupDetails) {
-	now := time.Now()
+func (g *group) setDetails(details storedGroup) {
 	if details.Since.IsZero() || details.Since.After(g.Since) {
 		details.Since = g.Since
 	}
-	if details.NextAttemptAt.After(now.Add(schedule.MaxRetryDelay)) {
-		details.NextAttemptAt = now.Add(retryDelay)
-	}
-	g.groupDetails = details
+	g.groupDetails = details.groupDetails
+	g.retry.Restore(time.Now(), details.Attempts)
 }
 
 // loadBacklog reads the stored backlog once.

@@ -31,6 +31,7 @@ const (
 // submission is a job that the engine submits itself, for a batch or for an order.
 type submission struct {
 	id        string // The value of upload.BatchHeader, which begins with the hash of the destination.
+	study     string
 	createdAt time.Time
 	turn      schedule.Turn // It is zero for a job that was requested.
 	job       *job          // It is nil until Orthanc has accepted the job.
@@ -38,6 +39,8 @@ type submission struct {
 }
 
 func (s *submission) isFor(hash string) bool { return strings.HasPrefix(s.id, hash) }
+
+func (s *submission) isPaused() bool { return s.job != nil && s.job.Paused }
 
 // batch is one resend job. Its items belong to one group, and their sendState names the batch.
 type batch struct {
@@ -60,15 +63,14 @@ type sender struct {
 	labels   *labelSync
 	metadata *studyMetadata
 	orders   *orderQueue
-	awaited  *queueWait
 
 	batches      map[string]*batch // by the value of upload.BatchHeader
 	requested    []*group          // These groups have items that are to be sent now.
 	openRequests []openRequest
 }
 
-func newSender(s *state, jobs *jobTable, tracker *jobTracker, labels *labelSync, metadata *studyMetadata, orders *orderQueue, awaited *queueWait) *sender {
-	return &sender{state: s, jobs: jobs, tracker: tracker, labels: labels, metadata: metadata, orders: orders, awaited: awaited, batches: map[string]*batch{}}
+func newSender(s *state, jobs *jobTable, tracker *jobTracker, labels *labelSync, metadata *studyMetadata, orders *orderQueue) *sender {
+	return &sender{state: s, jobs: jobs, tracker: tracker, labels: labels, metadata: metadata, orders: orders, batches: map[string]*batch{}}
 }
 
 // requestLocked has a waiting item sent as soon as possible.
@@ -112,7 +114,7 @@ func (s *sender) nextBatchLocked() *batch {
 		if len(s.batches) >= limit && (!g.isUrgent || len(s.batches) >= 2*limit) { // Urgent groups come first.
 			break
 		}
-		if time.Now().Before(g.blockedUntil) {
+		if time.Now().Before(g.blockedUntil) || g.batches > 0 && s.isBeingCancelledLocked(g.studyKey()) {
 			i++
 			continue
 		}
@@ -148,7 +150,7 @@ func (s *sender) loadLocked(hash string) schedule.Load {
 		}
 	}
 	for _, own := range open {
-		if isPaused := own.job != nil && own.job.Paused; own.isFor(hash) && !isPaused {
+		if own.isFor(hash) && !own.isPaused() {
 			load.OpenSince = append(load.OpenSince, own.createdAt)
 		}
 	}
@@ -195,8 +197,8 @@ func (s *sender) reviewRequestsLocked(g *group) (items []*item, pending bool) {
 // newBatchLocked takes the items that were tried longest ago, so that one instance that always
 // fails does not keep back the rest of a large study.
 func (s *sender) newBatchLocked(g *group, items []*item) *batch {
-	slices.SortFunc(items, func(a, b *item) int { return cmp.Or(a.sentAt.Compare(b.sentAt), cmp.Compare(a.serial, b.serial)) })
-	b := &batch{submission: submission{id: g.hash + "-" + rand.Text(), createdAt: time.Now()}, group: g, half: items[0].sending.half}
+	slices.SortFunc(items, compareTurns)
+	b := &batch{submission: submission{id: g.hash + "-" + rand.Text(), study: g.study, createdAt: time.Now()}, group: g, half: items[0].sending.half}
 	for _, it := range items[:min(len(items), maxBatchSize)] {
 		it.sending.joinBatch(b)
 		b.request = max(b.request, it.sending.reason)
@@ -208,6 +210,10 @@ func (s *sender) newBatchLocked(g *group, items []*item) *batch {
 	}
 	s.batches[b.id] = b
 	return b
+}
+
+func compareTurns(a, b *item) int {
+	return cmp.Or(a.sentAt.Compare(b.sentAt), cmp.Compare(a.serial, b.serial))
 }
 
 // submitBatch starts the job of a batch, or abandons the batch if it is no longer needed.
@@ -263,11 +269,7 @@ func (s *sender) verifyBatch(b *batch) (ids []string, err error) {
 	ids = nil
 	b.files = map[string]string{}
 	b.mayBeStored = true
-	for _, it := range b.items() {
-		if s.stopping || s.jobs.hasActiveJobLocked(b.group.hash, it.instance) {
-			it.sending.leaveBatch()
-			continue
-		}
+	for _, it := range s.trimBatchLocked(b) {
 		it.sentAt = time.Now()
 		ids = append(ids, it.instance)
 		b.files[it.instance] = it.File
@@ -282,6 +284,25 @@ func (s *sender) verifyBatch(b *batch) (ids []string, err error) {
 	return ids, nil
 }
 
+// trimBatchLocked takes the items out of a batch that cannot be sent now or do not fit, and returns the others.
+func (s *sender) trimBatchLocked(b *batch) []*item {
+	for _, it := range b.items() {
+		if s.stopping || s.jobs.hasActiveJobLocked(b.group.hash, it.instance) {
+			it.sending.leaveBatch()
+		}
+	}
+	items := slices.SortedFunc(slices.Values(b.items()), compareTurns)
+	if b.isBisecting() {
+		return items
+	}
+	limit := s.archiveLocked(b.group.hash).schedule.NextLimit(time.Now(), &b.group.retry)
+	chosen, rest := fillJob(limit, items, func(it *item) schedule.File { return it.content })
+	for _, it := range rest {
+		it.sending.leaveBatch()
+	}
+	return chosen
+}
+
 // failBatch records that Orthanc has not accepted the job of a batch.
 func (s *sender) failBatch(b *batch, err error) {
 	g := b.group
@@ -293,13 +314,12 @@ func (s *sender) failBatch(b *batch, err error) {
 	for _, it := range b.items() {
 		it.sentAt = time.Now()
 		if it.sending.isManual() {
-			s.progress.Error = cause
+			s.requests.failure = cause
 		}
-		s.progress.countFailed(it)
 	}
 	if s.backlog.groups[g.groupKey] == g {
 		g.Cause = cause
-		s.scheduleRetryLocked(g, &b.submission, true, nil)
+		s.recordFailureLocked(g, schedule.Failure{Turn: b.turn, StartedAt: b.createdAt, HasNoUpload: true})
 	}
 	s.finishBatchLocked(b)
 }
@@ -355,6 +375,27 @@ func (s *sender) cancelUnneededJobs(includingUploads bool) {
 		_ = s.client.CancelJob(id) // The job may have ended already.
 		s.tracker.handleRequest(id, true)
 	}
+}
+
+// isBeingCancelledLocked reports whether a user has asked to cancel a job of a study. Orthanc ends that job
+// only after its upload, and no further job of the study may start meanwhile.
+func (s *sender) isBeingCancelledLocked(key studyKey) bool {
+	for own := range s.allSubmissionsLocked() {
+		if own.study == key.ID && own.isFor(key.Destination) && own.job.isBeingCancelled() {
+			return true
+		}
+	}
+	return false
+}
+
+// countPausedLocked counts the engine's jobs for a destination that a user has paused.
+func (s *sender) countPausedLocked(hash string) (count int) {
+	for own := range s.allSubmissionsLocked() {
+		if own.isFor(hash) && own.isPaused() {
+			count++
+		}
+	}
+	return count
 }
 
 // isSubmitting reports whether the worker is about to submit one more job.

@@ -9,8 +9,8 @@ package resend
 //	transition      from                    to                   caller
 //	request         idle                    requested            sender.requestLocked
 //	joinBatch       idle, requested         inBatch              sender.newBatchLocked
-//	leaveBatch      inBatch                 idle, requested      sender.abandonBatchLocked, sender.verifyBatch
-//	joinHalf        inBatch, awaitingOther  requested            sender.halveLocked
+//	leaveBatch      inBatch                 idle, requested      sender.abandonBatchLocked, sender.trimBatchLocked
+//	joinHalf        any but requested       requested            sender.halveLocked
 //	leaveHalf       requested               requested            batch.closeHalf
 //	awaitOtherHalf  inBatch                 awaitingOther        settlement.continueInHalves
 //	finish          any                     idle                 sender.finishBatchLocked, sender.decideFailedHalvesLocked,
@@ -53,7 +53,7 @@ type requestKind int
 
 const (
 	notRequested     requestKind = iota
-	requestHalf                  // Its automatic resend has failed, and goes on in halves.
+	requestHalf                  // Its automatic job has failed, and goes on in halves.
 	requestManual                // An operator has asked for it.
 	requestImmediate             // A second upload is likely to help; see deservesImmediateRetry and resendNewFile.
 )

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/resend/schedule"
 	"orthanc-oauth/internal/app/resend/upload"
 )
 
@@ -70,7 +71,8 @@ type settlement struct {
 	*settler
 	job      *job
 	evidence evidence
-	headers  []string // See evidence.possibleHeaders.
+	headers  []string         // See evidence.possibleHeaders.
+	failure  schedule.Failure // It is meaningful only if some instances are undelivered.
 
 	// These fields are set only if the ids in the uploads do not prove the whole job.
 	instances          map[string]*orthanc.Instance // It lacks the instances that were deleted.
@@ -167,6 +169,9 @@ func (s *settlement) apply() *upload.JobFailure {
 			resubmitted.uploads = uploads
 		}
 	}
+	if study, isCancelled := s.cancelledStudy(); isCancelled {
+		defer s.holdRestOfStudy(study)
+	}
 	var undelivered []string
 	for _, id := range j.Instances {
 		if s.isOverwritten(id) && s.isDelivered(id) {
@@ -178,6 +183,7 @@ func (s *settlement) apply() *upload.JobFailure {
 			undelivered = append(undelivered, id)
 		}
 	}
+	s.failure = s.describeFailure(undelivered)
 	switch {
 	case j.Resend:
 		s.updateResentItems(undelivered)

@@ -20,15 +20,39 @@ func (s *settlement) applyCancel() {
 		return
 	}
 	s.log.Info("a resend job was cancelled, so its images are removed from the list of unsent studies", "server", j.To.Server, "job", j.id)
-	s.holdRestOfStudy(resent)
+	s.holdRestOfStudy(resent.studyKey())
 }
 
-// holdRestOfStudy holds the items of a group that no job is sending, after one of its jobs was cancelled.
-func (s *settlement) holdRestOfStudy(g *group) {
+// cancelledStudy returns the study of one of the engine's jobs that a user has cancelled. The engine itself
+// cancels only jobs that have no waiting images left.
+func (s *settlement) cancelledStudy() (study studyKey, isCancelled bool) {
+	j := s.job
+	switch {
+	case !j.Cancelled || !j.isOwn():
+		return studyKey{}, false
+	case j.order != nil:
+		return j.order.studyKey(), !j.order.isDropped
+	}
+	for _, id := range j.Instances {
+		if it := s.backlog.findWaiting(j.To.Hash, id); it != nil && it.sending.batch == j.batch {
+			return it.group.studyKey(), true
+		}
+	}
+	return studyKey{}, false
+}
+
+// holdRestOfStudy holds the other due images of a study, after one of its jobs was cancelled. An upload that
+// has begun may still deliver some of them.
+func (s *settlement) holdRestOfStudy(key studyKey) {
+	s.orders.cancelStudy(key)
+	g := s.backlog.groups[groupKey{key.Destination, notHeld, key.ID}]
+	if g == nil {
+		return
+	}
 	var rest []*item
 	for _, it := range g.items {
-		if it.sending.batch == nil {
-			s.progress.countFailed(it)
+		b := it.sending.batch
+		if hasOwnCancel := b != nil && b != s.job.batch && b.job.isBeingCancelled(); !hasOwnCancel {
 			rest = append(rest, it)
 		}
 	}

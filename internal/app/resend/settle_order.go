@@ -3,14 +3,12 @@ package resend
 import (
 	"slices"
 	"time"
-
-	"orthanc-oauth/internal/app/resend/schedule"
-	"orthanc-oauth/internal/app/resend/upload"
 )
 
 // settleOrder enters the images that the job of an order has not delivered into the backlog.
 func (s *settlement) settleOrder(undelivered []string) {
 	j, o := s.job, s.job.order
+	defer s.confirmAwaitedImages(o)
 	if len(undelivered) == 0 {
 		s.orders.end(o)
 		return
@@ -22,13 +20,32 @@ func (s *settlement) settleOrder(undelivered []string) {
 		return
 	}
 	s.listOrder(undelivered)
-	failure := s.evidence.failure()
-	if failure != nil && failure.TimedOut { // Each further part of the study would block a job worker again.
-		s.orders.listStudy(o.studyKey(), failure.Cause)
+	if s.failure.ConcernsWholeStudy() { // The other orders then share the delay and the size of the next attempt.
+		s.orders.listStudy(o.studyKey(), s.cause())
 	}
-	hasWhollyFailed := j.end == endFailed && len(undelivered) == len(j.Instances)
-	if hasWhollyFailed && failure != nil && !slices.ContainsFunc(undelivered, s.isSingledOut) {
-		s.archiveLocked(j.To.Hash).schedule.RecordFailedJob(time.Now(), s.describeFailureLocked(j.To.Hash, &o.submission, failure))
+	var listed []*item
+	for _, id := range undelivered {
+		if it := s.backlog.findWaiting(j.To.Hash, id); it != nil && it.sending.isIdle() {
+			listed = append(listed, it)
+		}
+	}
+	if s.isAutomaticLocked(j.To.Hash) {
+		s.continueInHalves(listed, notHeld)
+	}
+}
+
+// confirmAwaitedImages counts the delivered images of an order that has ended in the progress of a resend.
+// An image that has been overwritten also waits for the order with its new file.
+func (s *settlement) confirmAwaitedImages(o *order) {
+	ledger := &s.requests.ledger
+	if ledger.Counts().Remaining == 0 {
+		return
+	}
+	stillOrdered := s.orders.byImage(o.studyKey())
+	for _, id := range s.job.Instances {
+		if s.isDelivered(id) && stillOrdered[id] == nil {
+			ledger.Confirm(o.studyKey(), id, false)
+		}
 	}
 }
 
@@ -42,60 +59,30 @@ func (s *settlement) listOrder(images []string) {
 	s.orders.end(o)
 }
 
-// scheduleOrderGroup describes the waiting group that the images of an order are about to enter. During an
+// describeOrderGroup describes the waiting group that the images of an order are about to enter. During an
 // outage, a new group keeps the order's place in the queue.
-func (s *settlement) scheduleOrderGroup(g *group, cause string) {
-	o, now := s.job.order, time.Now()
-	archive := &s.archiveLocked(g.hash).schedule
-	isNew, wasTried := len(g.items) == 0, o.id != ""
+func (s *settlement) describeOrderGroup(g *group, cause string) {
+	o := s.job.order
+	isNew := len(g.items) == 0
+	wasTried := o.id != ""
 	if !isNew && !wasTried {
 		return // The images share the schedule of the rest of their study.
 	}
 	g.Cause = cause
 	// An order can be listed just after the archive has come back.
-	isOutage := archive.IsDown() || !wasTried && o.isListedForOutage
-	if !isOutage {
-		g.Queued = nil
-	} else if isNew && s.servers.forwards[g.hash] && !o.ListOnly {
+	isOutage := s.archiveLocked(g.hash).schedule.IsDown() || o.isListedForOutage
+	if isOutage && isNew && s.servers.forwards[g.hash] && !o.ListOnly {
 		g.Queued = &queuePlace{ArrivedAt: o.ArrivedAt, Seq: o.Seq}
 		g.Since = o.DueAt
 	}
 	if g.Queued != nil && !wasTried {
-		g.NextAttemptAt = now
-		return
+		g.retry.ScheduleAt(time.Now())
+	} else {
+		s.recordFailureLocked(g, s.failure)
 	}
-	failure := s.describeFailureLocked(g.hash, &o.submission, s.evidence.failure())
-	failure.IsForwarded = true
-	failure.IsFirst = true
-	g.NextAttemptAt = now.Add(archive.DelayAfter(failure))
-	if g.Queued != nil { // The next probe must take another study.
-		g.Attempts++
-		g.AttemptedAt = now
-	}
-}
-
-// describeFailureLocked describes a failed job to the schedule. Own is nil if the job belonged to an earlier
-// process, and result if it made no upload.
-func (s *state) describeFailureLocked(hash string, own *submission, result *upload.Result) schedule.Failure {
-	failure := schedule.Failure{IsForwarded: s.servers.forwards[hash]}
-	if own != nil {
-		failure.Turn = own.turn
-		failure.StartedAt = own.createdAt
-	}
-	if result != nil {
-		failure.IsAmbiguous = !result.Unavailable
-		failure.TimedOut = result.TimedOut
-	}
-	return failure
 }
 
 // deletedOf returns those of the instances that Orthanc no longer has.
 func (s *settlement) deletedOf(ids []string) []string {
 	return slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return s.instances[id] != nil })
-}
-
-// isSingledOut reports whether the archive has responded that an image, and not the archive, is at fault.
-func (s *settlement) isSingledOut(id string) bool {
-	outcome := s.outcomeOfUndelivered(id)
-	return outcome == upload.OutcomeRefused || outcome == upload.OutcomeOmitted
 }

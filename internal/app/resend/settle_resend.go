@@ -1,19 +1,23 @@
 package resend
 
 import (
+	"slices"
 	"time"
 
-	"orthanc-oauth/internal/app/resend/upload"
+	"orthanc-oauth/internal/app/resend/schedule"
 )
 
 // updateResentItems records that a resend job has not delivered items of the backlog. Items that
 // were dropped in the meantime do not come back.
 func (s *settlement) updateResentItems(undelivered []string) {
 	j := s.job
+	if len(undelivered) == 0 && j.batch != nil && j.kind() == schedule.ResendJob {
+		s.archiveLocked(j.To.Hash).schedule.RecordArrival(time.Now(), &j.batch.group.retry)
+	}
 	byHold := map[Hold][]*item{}
 	var g *group
 	for _, id := range undelivered {
-		if it := s.backlog.find(labelRef{groupKey{hash: j.To.Hash}.label(), id}); it != nil {
+		if it := s.backlog.findWaiting(j.To.Hash, id); it != nil {
 			g = it.group
 			hold := s.updateResentItem(it)
 			byHold[hold] = append(byHold[hold], it)
@@ -28,9 +32,6 @@ func (s *settlement) updateResentItems(undelivered []string) {
 	}
 	s.continueFailedItems(g, byHold)
 	for hold, items := range byHold {
-		for _, it := range items {
-			s.progress.countFailed(it)
-		}
 		switch hold {
 		case holdLost:
 			s.markLostLocked(items, causeDeleted)
@@ -41,9 +42,6 @@ func (s *settlement) updateResentItems(undelivered []string) {
 		default:
 			s.logHeld(s.backlog.move(items, j.To, hold, s.cause())[0].group)
 		}
-	}
-	if j.Cancelled {
-		s.holdRestOfStudy(g)
 	}
 }
 
@@ -59,7 +57,7 @@ func (s *settlement) retryAtOnce(items []*item) {
 
 // resendNewFile keeps the item of an instance that was overwritten during the job, and has it sent again.
 func (s *settlement) resendNewFile(id string) {
-	it := s.backlog.find(labelRef{groupKey{hash: s.job.To.Hash}.label(), id})
+	it := s.backlog.findWaiting(s.job.To.Hash, id)
 	if it == nil || it.sending.batch != s.job.batch {
 		return
 	}
@@ -85,43 +83,21 @@ func (s *settlement) updateResentItem(it *item) Hold {
 	return hold
 }
 
-// continueFailedItems sends the items again in halves and removes them from byHold, or else schedules
-// the group's next attempt.
+// continueFailedItems has the group's next attempt scheduled. Items that are sent again in halves are
+// removed from byHold.
 func (s *settlement) continueFailedItems(g *group, byHold map[Hold][]*item) {
 	hold := notHeld
 	if len(byHold[notHeld]) == 0 {
 		hold = HoldRefused
 	}
-	if s.continueInHalves(byHold[hold], hold) {
+	// An item outside the batch has failed again after the batch's own item had gone.
+	own := slices.DeleteFunc(slices.Clone(byHold[hold]), func(it *item) bool { return it.sending.batch != s.job.batch })
+	isHalved := s.continueInHalves(own, hold)
+	if isHalved {
 		delete(byHold, hold)
-		return
 	}
-	// The failure of the whole batch has already counted as an attempt.
-	isCounted := s.job.batch != nil && s.job.batch.half != nil && s.job.batch.half.other != nil
-	if s.job.ranToEnd() && !isCounted {
-		s.sender.scheduleRetryLocked(g, s.job.submission(), len(byHold[notHeld]) > 0, s.evidence.failure())
-	}
-}
-
-// scheduleRetryLocked sets the next attempt of a group after its resend job has failed, and tells the
-// archive's schedule unless the study itself is at fault. StillWaiting is false if all of the job's
-// instances have become held or lost. For own and result, see describeFailureLocked.
-func (s *sender) scheduleRetryLocked(g *group, own *submission, stillWaiting bool, result *upload.Result) {
-	now, archive := time.Now(), &s.archiveLocked(g.hash).schedule
-	failure := s.describeFailureLocked(g.hash, own, result)
-	failure.IsFirst = g.isUntried()
-	failure.PreviousAt = g.AttemptedAt
-	failure.PreviousDelay = g.NextAttemptAt.Sub(g.AttemptedAt)
-	g.Attempts++
-	if stillWaiting {
-		g.AttemptedAt = now
-		g.NextAttemptAt = now.Add(archive.DelayAfter(failure))
-	}
-	if !archive.IsDown() {
-		g.Queued = nil
-	}
-	s.backlog.saveGroup(g)
-	if stillWaiting && !archive.BlamesStudy(failure) {
-		archive.RecordFailedJob(now, failure)
+	if s.job.ranToEnd() {
+		s.failure.IsFinal = !isHalved && hold != notHeld
+		s.recordFailureLocked(g, s.failure)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/resend/schedule"
 	"orthanc-oauth/internal/app/resend/upload"
 )
 
@@ -14,6 +15,8 @@ func (s *settlement) holdFor(outcome upload.Outcome, notProcessedAt time.Time) (
 	switch {
 	case s.job.end == endVanished:
 		hold = HoldCancelled
+	case s.job.order != nil && s.job.order.isCancelled:
+		return HoldCancelled, causeCancelled
 	case !slices.Equal(s.headers, []string{""}):
 		return HoldOwnHeaders, s.cause() + "; " + causeOwnHeaders
 	case s.job.end == endPaused:
@@ -30,7 +33,8 @@ func (s *settlement) isRefusal(outcome upload.Outcome, notProcessedAt time.Time)
 	case upload.OutcomeRefused:
 		failure := s.evidence.failure()
 		mayFitInParts := failure != nil && failure.TooLarge && len(s.job.Instances) > 1
-		return !mayFitInParts
+		isHalvedNext := s.job.order != nil && s.failure.Split() != schedule.NoSplit
+		return !mayFitInParts && !isHalvedNext
 	case upload.OutcomeOmitted: // An omitted instance gets one more try.
 		return s.job.Resend
 	case upload.OutcomeNotProcessed: // The archive was at fault, unless it has stored other images since.
@@ -90,7 +94,7 @@ func (s *settlement) recordInstance(id string, info *orthanc.Instance, touched m
 	g := s.backlog.ensureGroup(j.To, hold, info.Study)
 	if !touched[g] {
 		touched[g] = true
-		s.scheduleGroup(g, cause)
+		s.describeGroup(g, cause)
 		s.backlog.saveGroup(g)
 	}
 	added := s.replaceItems(existing, g, id, details)
@@ -102,16 +106,17 @@ func (s *settlement) recordInstance(id string, info *orthanc.Instance, touched m
 	}
 }
 
-// scheduleGroup sets the cause and the next attempt of a group that instances of the job are about to enter.
-func (s *settlement) scheduleGroup(g *group, cause string) {
+// describeGroup records the failure in a group that instances of the job are about to enter.
+func (s *settlement) describeGroup(g *group, cause string) {
 	switch {
-	case s.job.order != nil && g.hold == notHeld:
-		s.scheduleOrderGroup(g, cause)
+	case g.hold != notHeld:
+		g.Cause = cause
+	case s.job.order != nil:
+		s.describeOrderGroup(g, cause)
 	case g.Queued != nil && s.archiveLocked(g.hash).schedule.IsDown(): // A user's attempt must not delay the study.
 	default:
 		g.Cause = cause
-		g.Queued = nil
-		g.NextAttemptAt = time.Now().Add(retryDelay)
+		s.recordFailureLocked(g, s.failure)
 	}
 }
 
@@ -148,13 +153,12 @@ func isReplaceable(it *item) bool {
 }
 
 // deservesImmediateRetry reports whether the job failed only because its token was rejected after
-// the proxy could no longer repeat the upload. The same goes for an order that was too large, because only
-// a resend is sent in smaller parts.
+// the proxy could no longer repeat the upload.
 func (s *settlement) deservesImmediateRetry() bool {
 	j := s.job
 	if !s.isAutomaticLocked(j.To.Hash) || j.uploads == nil || j.batch != nil && j.batch.request == requestImmediate {
 		return false
 	}
 	failure := j.uploads.failure
-	return failure != nil && (failure.TokenRejected || failure.TooLarge && j.order != nil)
+	return failure != nil && failure.TokenRejected
 }

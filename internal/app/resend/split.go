@@ -2,17 +2,12 @@ package resend
 
 import (
 	"math/rand/v2"
-	"slices"
+
+	"orthanc-oauth/internal/app/resend/schedule"
 )
 
-// A resend job that fails as a whole may have been too large, or may have contained one image that
-// the archive cannot process. Its items are then sent again in two halves, and so on.
-//
-// If the archive has rejected the size, halving goes on until the parts fit. After any other failure
-// it goes on only if the archive has stored the other half. An outage thus costs two more jobs per
-// batch, and a single bad image in a full batch sixteen.
-//
-// The size that fitted is not remembered, because images differ too much for a count to be a limit.
+// A job that fails as a whole may have been too large, or may have contained one image that the archive
+// cannot process. This file sends its items again in two halves, as schedule.Failure.Split has decided.
 
 // half is one half of a batch that has failed. The sendState of its items names the half, and they
 // are sent together.
@@ -25,8 +20,11 @@ type half struct {
 	cause string
 }
 
-// closeHalf limits the half of a batch to the items that are about to be sent. The others are in a
-// user's job, and are sent on their own afterwards, so that neither half has to wait for them.
+// isBisecting reports whether the batch is one of two halves that look for a bad image.
+func (b *batch) isBisecting() bool { return b.half != nil && b.half.other != nil }
+
+// closeHalf limits the half of a batch to the items that are about to be sent. The others do not fit
+// or are in a user's job. They are sent on their own afterwards, so that neither half has to wait for them.
 func (b *batch) closeHalf() {
 	for _, it := range b.group.items {
 		if b.half != nil && it.sending.half == b.half && it.sending.batch != b {
@@ -35,37 +33,22 @@ func (b *batch) closeHalf() {
 	}
 }
 
-// continueInHalves takes the items that a resend job has not delivered out of its batch, to send them
-// again in smaller jobs. It reports false, and changes nothing, if that cannot help.
+// continueInHalves has the undelivered items of the job sent again in smaller jobs. It reports false, and
+// changes nothing, if that cannot help.
 func (s *settlement) continueInHalves(items []*item, hold Hold) bool {
-	j, failure := s.job, s.evidence.failure()
-	if j.batch == nil || j.end != endFailed || s.stopping || len(j.Instances) < 2 {
+	split := s.failure.Split()
+	if split == schedule.NoSplit || len(items) == 0 {
 		return false
 	}
-	// An item outside the batch has failed again after the batch's own item had gone.
-	items = slices.DeleteFunc(slices.Clone(items), func(it *item) bool { return it.sending.batch != j.batch })
-	if len(items) == 0 {
-		return false
+	if split != schedule.AwaitOtherHalf {
+		s.sender.halveLocked(items, split == schedule.Bisect)
+		return true
 	}
-	tooLarge := failure != nil && failure.TooLarge
-	// A job makes no upload if Orthanc cannot read its first file.
-	divisible := failure != nil && failure.Divisible || len(s.evidence.candidates) == 0
-	if !tooLarge && !divisible {
-		return false
+	for _, it := range items {
+		it.sending.awaitOtherHalf()
 	}
-	switch h := j.batch.half; {
-	case tooLarge:
-		s.sender.halveLocked(items, false)
-	case h != nil && h.other != nil:
-		for _, it := range items {
-			it.sending.awaitOtherHalf()
-		}
-		h.hold = hold
-		h.cause = s.cause()
-	default:
-		s.sender.scheduleRetryLocked(items[0].group, &j.batch.submission, true, failure)
-		s.sender.halveLocked(items, true)
-	}
+	s.job.batch.half.hold = hold
+	s.job.batch.half.cause = s.cause()
 	return true
 }
 
@@ -106,7 +89,6 @@ func (s *sender) decideFailedHalvesLocked(g *group) {
 			s.halveLocked(items, true)
 		default:
 			for _, it := range items {
-				s.progress.countFailed(it)
 				it.sending.finish()
 			}
 			if h.hold != notHeld {

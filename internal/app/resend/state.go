@@ -35,8 +35,8 @@ type state struct {
 	serverSets []serverSet // oldest first
 	archives   map[string]*archiveState
 	backlog    *backlog
-	queue      Queue    // It is nil unless SetQueue has been called.
-	progress   Progress // Remaining and what is being read are not kept here; see Engine.Progress.
+	queue      Queue // It is nil unless SetQueue has been called.
+	requests   requestState
 	startedAt  time.Time
 	loaded     bool // The stored backlog has been read.
 	stopping   bool

@@ -1,7 +1,6 @@
 package resend
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -25,7 +24,7 @@ type jobUploads struct {
 	beganAt, endedAt time.Time
 	count, active    int
 	cancel           context.CancelFunc // It ends upload.Policy.Wanted.
-	// archiveStoredAt is archiveState.storedAt as it was when the last upload began.
+	// archiveStoredAt is when the archive had last stored an image as the last upload began.
 	archiveStoredAt time.Time
 
 	images         map[string]sentImage      // by Orthanc's id
@@ -34,6 +33,7 @@ type jobUploads struct {
 	confirmed      int                       // The number of images in the uploads that have not failed.
 	lastFailed     bool
 	failure        *upload.Result // The first failure, or nil. Later uploads skip the instances of that one.
+	failureTiming  uploadTiming
 	failedRequests []string
 }
 
@@ -44,7 +44,7 @@ type sentImage struct {
 }
 
 // record adds the result of one upload.
-func (u *jobUploads) record(result upload.Result, requestID string) {
+func (u *jobUploads) record(result upload.Result, requestID string, timing uploadTiming) {
 	u.active--
 	u.endedAt = time.Now()
 	u.lastFailed = result.Failed
@@ -61,7 +61,10 @@ func (u *jobUploads) record(result upload.Result, requestID string) {
 	if result.Failed {
 		result.Duplicates = nil
 		result.Images = nil
-		u.failure = cmp.Or(u.failure, &result)
+		if u.failure == nil {
+			u.failure = &result
+			u.failureTiming = timing
+		}
 		u.failedRequests = append(u.failedRequests, requestID)
 	}
 }
@@ -137,7 +140,7 @@ func (l *uploadLog) beginLocked(to destination, request upload.Request) *jobUplo
 	}
 	uploads.count++
 	uploads.active++
-	uploads.archiveStoredAt = l.archiveLocked(to.Hash).storedAt
+	uploads.archiveStoredAt = l.archiveLocked(to.Hash).schedule.StoredAt()
 	return uploads
 }
 

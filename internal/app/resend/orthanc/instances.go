@@ -10,6 +10,7 @@ import (
 // Instance describes an instance that Orthanc stores.
 type Instance struct {
 	FileUUID      string `json:"FileUuid"` // It changes when the instance is overwritten.
+	FileSize      int64
 	ParentSeries  string
 	Labels        []string
 	MainDicomTags struct{ SOPInstanceUID string }

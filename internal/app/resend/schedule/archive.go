@@ -1,5 +1,10 @@
-// Package schedule decides which study is sent next to an archive, and when. It calls nothing and reads
-// no clock: the resend engine tells it the results of jobs, and asks it for the next study.
+// Package schedule decides which study is sent next to an archive, when, and with how large a job. It calls
+// nothing and reads no clock: the resend engine tells it the results of jobs, and asks it for the next study.
+//
+//	Archive      chooses the next study, and passes the results of jobs on to the other types
+//	Health       decides whether the archive is down
+//	Retry        decides the time and the size of one study's next attempt
+//	learnedSize  decides the size with which later studies begin
 //
 // A study is either untried, or has failed and waits for a retry. While the archive works, the two kinds
 // take turns. Among the untried studies, the newest and the oldest take turns, so that an urgent study
@@ -23,11 +28,6 @@ const (
 	MaxPause = 4 * time.Minute
 	// SlowJobAge is the age at which an open job stops blocking the next one after a failure.
 	SlowJobAge = time.Minute
-
-	// The pauses begin after this many jobs in a row have failed. The higher number applies to failures
-	// that the study may have caused.
-	failuresUntilPause          = 2
-	ambiguousFailuresUntilPause = 20
 )
 
 // Turn says why a study was chosen.
@@ -38,7 +38,8 @@ const (
 	NoTurn Turn = iota // Nothing is to be sent now, or a job was started on request.
 	Newest
 	Oldest
-	Retry
+	Again // The study has failed before.
+	Rest  // The study is being sent in parts.
 )
 
 // Load describes the automatic jobs of one archive.
@@ -56,48 +57,77 @@ func JobLimit(workers, archivesWithForward int) int {
 // Archive is the schedule of one destination. The zero value is ready for use. It is not safe for
 // concurrent use.
 type Archive struct {
-	confirmedAt time.Time // The archive last confirmed a whole upload then.
-	failedAt    time.Time // An upload last failed then.
-	failedJobs  int       // This many of the engine's own jobs have failed since confirmedAt.
+	Health
+	learned learnedSize
+	// probeBytes is the lowest limit to which a study was reduced since the archive last worked, or zero. The
+	// other reduced studies share it, or each would need the same number of probes to find a size that fits.
+	probeBytes int64
 
-	pausedSince time.Time // It is zero until enough jobs have failed.
-	newestAt    time.Time // The newest untried study may probe from then on.
-	otherAt     time.Time // Any other study may probe from then on.
+	newestAt time.Time // The newest untried study may probe from then on.
+	otherAt  time.Time // Any other study may probe from then on.
 
 	isRetrysTurn  bool
 	isOldestsTurn bool
+	wasPromising  bool // The last retry went to a promising study.
 }
 
 // RecordUpload notes the end of any upload to the archive, including those of users' jobs.
-func (a *Archive) RecordUpload(now time.Time, failed bool) {
-	if failed {
-		a.failedAt = now
-		return
+func (a *Archive) RecordUpload(now time.Time, upload Upload) {
+	a.recordUpload(now, upload)
+	if !upload.Failed {
+		a.learned.recordUpload(upload.Bytes)
 	}
-	a.confirmedAt = now
-	a.failedJobs = 0
-	a.pausedSince = time.Time{}
-	a.EndPause()
+	if !a.IsFailing() {
+		a.probeBytes = 0
+		a.EndPause()
+	}
 }
 
-// RecordFailedJob notes that one of the engine's own jobs has failed, and that the archive may be at fault.
-// It begins the next pause if enough jobs in a row have failed.
-func (a *Archive) RecordFailedJob(now time.Time, job Failure) {
-	threshold := failuresUntilPause
-	if job.IsAmbiguous {
-		threshold = ambiguousFailuresUntilPause
+// RecordArrival notes that a ResendJob has delivered all of its images.
+func (a *Archive) RecordArrival(now time.Time, study *Retry) {
+	a.learned.recordReduction(now, study.recordArrival())
+}
+
+// RecordFailure schedules the next attempt of a study whose job has failed. Unless the study itself is at
+// fault, the failure also counts against the archive.
+func (a *Archive) RecordFailure(now time.Time, study *Retry, job Failure) {
+	isBlamed := study.isBlamed(job, &a.Health)
+	study.recordFailure(now, job, &a.Health)
+	if job.Size.Images == 1 {
+		a.learned.recordBadImage(study)
 	}
-	a.failedJobs++
-	if a.pausedSince.IsZero() {
-		if a.failedJobs >= threshold {
-			a.pausedSince = now
+	if study.reduction.from > MinLearnedBytes {
+		a.probeBytes = lowerLimit(a.probeBytes, max(study.reduction.to, MinLearnedBytes))
+	}
+	if job.mayShowOutage() && !isBlamed {
+		a.pauseAfter(now, job)
+	}
+}
+
+// FirstLimit returns the limit for the jobs of a study that has not failed.
+func (a *Archive) FirstLimit(now time.Time) Size { return Size{Bytes: a.learned.limitAt(now)} }
+
+// NextLimit returns the limit for the job of a listed study that is about to start.
+func (a *Archive) NextLimit(now time.Time, study *Retry) Size {
+	if a.IsDown() {
+		study.reduceFurther(a.probeBytes)
+	}
+	return study.limit.Min(a.FirstLimit(now))
+}
+
+// pauseAfter begins the next pause if enough jobs in a row have failed.
+func (a *Archive) pauseAfter(now time.Time, job Failure) {
+	pausedSince := a.streak.pausedSince
+	a.recordFailedJob(now, job.IsAmbiguous)
+	if pausedSince.IsZero() {
+		if !a.streak.pausedSince.IsZero() {
 			a.newestAt = now.Add(MinPause)
 			a.otherAt = now.Add(MinPause)
 		}
 		return
 	}
 	// A pause as long as all earlier ones together doubles each time, however many jobs fail.
-	pause := min(now.Sub(a.pausedSince)+MinPause, MaxPause)
+	pause := min(now.Sub(pausedSince)+MinPause, MaxPause)
 	if job.Turn == Newest {
 		// The time of the job counts towards the pause, so that slow failures do not add to a new study's wait.
 		a.newestAt = later(job.StartedAt.Add(pause), now.Add(MinPause))
@@ -107,30 +137,16 @@ func (a *Archive) RecordFailedJob(now time.Time, job Failure) {
 	}
 }
 
-// ResumeOutage treats the archive as down, because it was down before a restart. A probe may follow at once.
-func (a *Archive) ResumeOutage(now time.Time) {
-	a.failedAt = now
-	a.failedJobs = failuresUntilPause
-	a.pausedSince = now
-}
-
 // EndPause lets the next probes go at once. The archive counts as down until one of them succeeds.
 func (a *Archive) EndPause() {
 	a.newestAt = time.Time{}
 	a.otherAt = time.Time{}
 }
 
-// IsDown reports whether the pauses are due to the archive. They also begin if jobs fail without an
-// upload, because Orthanc cannot read their files, and that must delay only retries.
-func (a *Archive) IsDown() bool { return !a.pausedSince.IsZero() && a.failedAt.After(a.confirmedAt) }
-
 // IsPaused reports whether the archive is down, and no probe is allowed or under way.
 func (a *Archive) IsPaused(now time.Time) bool {
 	return a.IsDown() && now.Before(a.newestAt) && now.Before(a.otherAt)
 }
-
-// FailedAt returns when an upload last failed, or the zero time.
-func (a *Archive) FailedAt() time.Time { return a.failedAt }
 
 // NextAttemptAt returns the earliest time at which a study can be sent.
 func (a *Archive) NextAttemptAt(s Study) time.Time {
@@ -150,7 +166,7 @@ func (a *Archive) NextAttemptAt(s Study) time.Time {
 func (a *Archive) HasRoom(now time.Time, load Load) bool {
 	isSlow := func(startedAt time.Time) bool { return now.Sub(startedAt) > SlowJobAge }
 	limit := 1
-	if a.failedAt.IsZero() || a.confirmedAt.After(a.failedAt) {
+	if !a.IsFailing() {
 		limit = load.Limit
 	} else if slices.ContainsFunc(load.OpenSince, isSlow) {
 		limit = min(load.Limit, 2)
@@ -164,11 +180,28 @@ func (a *Archive) Next(now time.Time, load Load, studies iter.Seq[Study], isAvai
 	if !a.HasRoom(now, load) || a.IsPaused(now) {
 		return Study{}, NoTurn
 	}
-	best := findBest(now, studies, isAvailable)
-	_, hasUntried := best[Newest]
-	_, hasRetry := best[Retry]
-	turn := a.takeTurn(now, hasUntried, hasRetry && !now.Before(a.otherAt))
-	return best[turn], turn
+	best := findCandidates(now, studies, isAvailable)
+	if best.underWay.Work != nil && !a.IsDown() {
+		return best.underWay, Rest
+	}
+	switch turn := a.takeTurn(now, best.newest.Work != nil, best.retry.Work != nil && !now.Before(a.otherAt)); turn {
+	case Newest:
+		return best.newest, turn
+	case Oldest:
+		return best.oldest, turn
+	case Again:
+		return a.chooseRetry(best), turn
+	default:
+		return Study{}, NoTurn
+	}
+}
+
+func (a *Archive) chooseRetry(best candidates) Study {
+	a.wasPromising = best.promising.Work != nil && !a.wasPromising
+	if a.wasPromising {
+		return best.promising
+	}
+	return best.retry
 }
 
 func (a *Archive) takeTurn(now time.Time, hasUntried, hasRetry bool) Turn {
@@ -180,7 +213,7 @@ func (a *Archive) takeTurn(now time.Time, hasUntried, hasRetry bool) Turn {
 	}
 	if hasRetry && (a.isRetrysTurn || !hasUntried) {
 		a.isRetrysTurn = false
-		return Retry
+		return Again
 	}
 	if !hasUntried {
 		return NoTurn
@@ -196,6 +229,13 @@ func (a *Archive) takeTurn(now time.Time, hasUntried, hasRetry bool) Turn {
 
 func later(a, b time.Time) time.Time {
 	if b.After(a) {
+		return b
+	}
+	return a
+}
+
+func earlier(a, b time.Time) time.Time {
+	if b.Before(a) {
 		return b
 	}
 	return a

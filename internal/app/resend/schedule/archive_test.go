@@ -9,10 +9,14 @@ import (
 
 var start = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// newStudies returns studies in the order of their age. Names that begin with "f" have failed once.
+// newStudies returns studies in the order of their age. Names that begin with "f" have failed, in that order.
+// Those that end in "!" are promising, and those that end in "+" are under way.
 func newStudies(names string) (studies []Study) {
 	for i, name := range strings.Fields(names) {
-		studies = append(studies, Study{Work: name, IsUntried: name[0] != 'f', DueAt: start, Seq: int64(i)})
+		studies = append(studies, Study{
+			Work: name, IsUntried: name[0] != 'f', DueAt: start, Seq: int64(i), FailedAt: start.Add(time.Duration(i)),
+			IsPromising: strings.HasSuffix(name, "!"), IsUnderWay: strings.HasSuffix(name, "+"),
+		})
 	}
 	return studies
 }
@@ -23,6 +27,8 @@ func TestNext_TakesTurns(t *testing.T) {
 	for _, c := range []struct{ name, studies, unavailable, want string }{
 		{"newest and oldest", "a b c d e", "", "e a d b c"},
 		{"retries in between", "f1 f2 a b c", "", "c f1 a f2 b"},
+		{"every second retry is a promising one", "f1 f2 f3! f4!", "", "f3! f1 f4! f2"},
+		{"the rest of a study goes first", "f1 a b+ c", "", "b+ c f1 a"},
 		{"only retries", "f1 f2", "", "f1 f2"},
 		{"a study that cannot be sent blocks no other", "a b c", "c", "b a"},
 	} {
@@ -50,8 +56,8 @@ func TestNext_ProbesAnArchiveThatIsDown(t *testing.T) {
 	} {
 		var archive Archive
 		fail := func(now time.Time, turn Turn) {
-			archive.RecordUpload(now, true)
-			archive.RecordFailedJob(now, Failure{Turn: turn, StartedAt: now})
+			archive.RecordUpload(now, Upload{Failed: true})
+			archive.RecordFailure(now, new(Retry), Failure{Turn: turn, StartedAt: now})
 		}
 		fail(start, Newest)
 		fail(start, Oldest)
@@ -67,39 +73,6 @@ func TestNext_ProbesAnArchiveThatIsDown(t *testing.T) {
 		}
 		if strings.Join(got, " ") != c.want {
 			t.Errorf("%s: the probes are %v, want %s", c.name, got, c.want)
-		}
-	}
-}
-
-func TestIsDown(t *testing.T) {
-	for _, c := range []struct {
-		name       string
-		jobs       int
-		failure    Failure
-		hasUploads bool
-		want       bool
-	}{
-		{"one failure", 1, Failure{}, true, false},
-		{"two failures", 2, Failure{}, true, true},
-		{"19 that a study may cause", 19, Failure{IsAmbiguous: true}, true, false},
-		{"20 that a study may cause", 20, Failure{IsAmbiguous: true}, true, true},
-		{"jobs without an upload", 20, Failure{}, false, false},
-	} {
-		var archive Archive
-		for range c.jobs {
-			if c.hasUploads {
-				archive.RecordUpload(start, true)
-			}
-			archive.RecordFailedJob(start, c.failure)
-		}
-		if archive.IsDown() != c.want || archive.IsPaused(start) != c.want {
-			t.Errorf("%s: down is %v, and paused is %v", c.name, archive.IsDown(), archive.IsPaused(start))
-		}
-		if archive.EndPause(); archive.IsDown() != c.want || archive.IsPaused(start) {
-			t.Errorf("%s: after EndPause, down is %v, and paused is %v", c.name, archive.IsDown(), archive.IsPaused(start))
-		}
-		if archive.RecordUpload(start.Add(time.Second), false); archive.IsDown() {
-			t.Errorf("%s: the archive is down after a success", c.name)
 		}
 	}
 }
@@ -121,35 +94,8 @@ func TestHasRoom(t *testing.T) {
 		{"a slow job at the limit", true, Load{[]time.Time{slow}, 1}, false},
 	} {
 		var archive Archive
-		if archive.RecordUpload(start, c.failed); archive.HasRoom(now, c.load) != c.want {
+		if archive.RecordUpload(start, Upload{Failed: c.failed}); archive.HasRoom(now, c.load) != c.want {
 			t.Errorf("%s: want %v", c.name, c.want)
-		}
-	}
-}
-
-func TestDelayAfter(t *testing.T) {
-	before := start.Add(-time.Minute)
-	for _, c := range []struct {
-		name    string
-		isDown  bool
-		failure Failure
-		want    time.Duration
-	}{
-		{"without Forward", false, Failure{}, RetryDelay},
-		{"the first failure with Forward", false, Failure{IsForwarded: true, IsFirst: true}, ForwardRetryDelay},
-		{"a timeout", false, Failure{IsForwarded: true, IsFirst: true, TimedOut: true}, RetryDelay},
-		{"a probe", true, Failure{IsForwarded: true}, 0},
-		{"a probe that times out", true, Failure{IsForwarded: true, TimedOut: true}, RetryDelay},
-		{"others have arrived since", false, Failure{PreviousAt: before, PreviousDelay: RetryDelay, TimedOut: true}, 2 * RetryDelay},
-		{"the longest delay", false, Failure{PreviousAt: before, PreviousDelay: MaxRetryDelay}, MaxRetryDelay},
-	} {
-		var archive Archive
-		archive.RecordUpload(start, false)
-		if c.isDown {
-			archive.ResumeOutage(start.Add(time.Second))
-		}
-		if got := archive.DelayAfter(c.failure); got != c.want {
-			t.Errorf("%s: the delay is %v, want %v", c.name, got, c.want)
 		}
 	}
 }

@@ -4,6 +4,7 @@ package upload
 
 import (
 	"context"
+	"net/http"
 	"time"
 
 	"orthanc-oauth/internal/app/dicomweb"
@@ -69,6 +70,8 @@ func (o Outcome) MayBeStored() bool { return o == OutcomeUnknown || o == Outcome
 // Result is what the archive has made of an upload.
 type Result struct {
 	Failed bool
+	// BytesSent is how much of the upload the proxy has passed on to the archive.
+	BytesSent int64
 	// Images holds each image that the proxy has read from the upload.
 	Images map[dicomweb.Image]Outcome
 	// Others is the outcome of the job's images that the proxy has not read.
@@ -89,6 +92,25 @@ type Result struct {
 
 	ArchiveFails bool // The status of the server says that the archive fails.
 	Origin       Origin
+}
+
+// HasStored reports whether the archive has stored any image of the upload.
+func (r *Result) HasStored() bool {
+	for _, outcome := range r.Images {
+		if outcome == OutcomeStored {
+			return true
+		}
+	}
+	return false
+}
+
+// HitsAnySize reports whether a smaller upload would certainly have failed too.
+func (r *Result) HitsAnySize() bool {
+	switch r.Origin.RemoteStatus {
+	case http.StatusUnauthorized, http.StatusTooManyRequests, http.StatusServiceUnavailable:
+		return true
+	}
+	return r.TokenRejected || r.BytesSent == 0 && !r.TooLarge
 }
 
 // Origin holds the fields of a problem.Problem that decide which status it causes.

@@ -1,0 +1,162 @@
+package resend
+
+import (
+	"context"
+	"maps"
+	"strings"
+	"time"
+
+	"orthanc-oauth/internal/app/resend/progress"
+)
+
+const (
+	// queueReadTimeout is how long a request waits for Forward to read its queue while nothing is being sent.
+	queueReadTimeout = time.Minute
+	// maxWatchedImages bounds the images that one round of the worker finds still on their way, so that
+	// waiting costs the same with a list of any length.
+	maxWatchedImages = 1000
+)
+
+// These explain why a request has stopped waiting.
+const (
+	errorQueueUnread  = "further images may be due, because Forward has not read its whole queue"
+	errorArchiveHangs = "stopped waiting, because several uploads in a row have timed out or were cut off; the remaining studies are still being tried"
+)
+
+// requestWatch tells the progress.Ledger where the requested images are. Only the worker uses it.
+type requestWatch struct {
+	*state
+	orders *orderQueue
+	labels *labelSync
+	sender *sender
+
+	busyAt time.Time // A request last had an image to wait for then.
+}
+
+// review visits the next awaited studies, and ends the requests that have nothing left to wait for.
+func (w *requestWatch) review(context.Context) error {
+	var servers map[string]destination
+	var isRunning bool
+	w.withLock(func() {
+		servers = w.servers.byHash
+		if isRunning = w.sender.isRequestRunningLocked(); !isRunning {
+			w.requests.ledger.Compact()
+		}
+	})
+	if !isRunning {
+		return nil
+	}
+	canSend := map[string]bool{}
+	for hash, to := range servers {
+		canSend[hash] = w.cfg.IsRegistered(to.Server)
+	}
+	var withdrawn map[studyKey][]string
+	w.withLock(func() {
+		for hash, isRegistered := range canSend {
+			canSend[hash] = isRegistered && w.isAutomaticLocked(hash) && !w.archiveLocked(hash).schedule.IsPaused(time.Now())
+		}
+		withdrawn = w.visitStudiesLocked(canSend)
+		maps.DeleteFunc(w.requests.unreadQueues, func(hash string, dueUntil time.Time) bool {
+			return w.endsReadingLocked(hash, dueUntil, canSend[hash])
+		})
+	})
+	for key, images := range withdrawn {
+		if err := w.lookUp(key, images); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// visitStudiesLocked returns the images that have to be looked up.
+func (w *requestWatch) visitStudiesLocked(canSend map[string]bool) (withdrawn map[studyKey][]string) {
+	const lookUpCost = 10 // A lookup is a call to Orthanc, so fewer of them fit into a round.
+	ledger := &w.requests.ledger
+	withdrawn = map[studyKey][]string{}
+	budget := maxWatchedImages
+	for turns := ledger.Turns(); turns > 0 && budget > 0; turns-- {
+		w.busyAt = time.Now()
+		key, images, requestedAt := ledger.NextStudy()
+		ordered := w.orders.byImage(key)
+		for _, image := range images {
+			seen := w.observeLocked(key, image, ordered[image])
+			seen.IsArchivePaused = !canSend[key.Destination]
+			if seen.IsArchiveHung = w.archiveLocked(key.Destination).schedule.HangsSince(requestedAt); seen.IsArchiveHung {
+				w.requests.failure = errorArchiveHangs
+			}
+			switch ledger.Observe(w.busyAt, key, image, seen) {
+			case progress.Wait:
+				budget--
+			case progress.Send:
+				w.sender.requestLocked(w.backlog.findWaiting(key.Destination, image), requestManual)
+			case progress.LookUp:
+				withdrawn[key] = append(withdrawn[key], image)
+				budget -= lookUpCost
+			case progress.GiveUp:
+			}
+		}
+	}
+	return withdrawn
+}
+
+// observeLocked says where an image is. The order is nil if none has the image.
+func (w *requestWatch) observeLocked(key studyKey, image string, o *order) (seen progress.Observation) {
+	it := w.backlog.findWaiting(key.Destination, image)
+	switch {
+	case it != nil && it.sending.isManual():
+		seen.Place = progress.Requested
+	case o != nil && (o.isDropped || o.isPaused()), it != nil && it.sending.batch != nil && it.sending.batch.isPaused():
+		seen.Place = progress.Stopped // Nothing says that a paused job will ever be resumed.
+	case o != nil, it != nil && (it.group.isUntried() || !it.sending.isIdle()):
+		seen.Place = progress.Scheduled
+	case it != nil && w.servers.has(it.group.To):
+		seen.Place = progress.Idle
+		seen.TriedAt = later(it.sentAt, it.group.retry.Attempts().LastAt)
+	case len(w.backlog.itemsOf(key.Destination, image)) > 0:
+		seen.Place = progress.Stopped
+	}
+	return seen
+}
+
+// lookUp finds out what another Orthanc has made of images. It marks a study only after it has labelled the
+// unsent images, so an image without a label has arrived. Of a deleted image, nothing is known.
+func (w *requestWatch) lookUp(key studyKey, images []string) error {
+	instances, err := w.client.LocateInstances(images)
+	if err != nil {
+		return err
+	}
+	var listed []labelRef
+	w.withLock(func() {
+		ordered := w.orders.byImage(key)
+		for _, image := range images {
+			if instances[image] == nil || !w.caps.usesLeases() {
+				w.requests.ledger.Fail(key, image)
+				continue
+			}
+			hasArrived := ordered[image] == nil
+			for _, label := range instances[image].Labels {
+				if labelPattern.MatchString(label) && strings.HasSuffix(label, key.Destination) {
+					listed = append(listed, labelRef{label, image})
+					hasArrived = false
+				}
+			}
+			if hasArrived {
+				w.requests.ledger.Confirm(key, image, false)
+			}
+		}
+	})
+	return w.labels.importLabelChunk(listed, false)
+}
+
+// endsReadingLocked reports whether a request has all due images of Forward, or gives up on the others.
+func (w *requestWatch) endsReadingLocked(hash string, dueUntil time.Time, canSend bool) bool {
+	if w.isOrderedLocked(hash, dueUntil) {
+		return true
+	}
+	isStalled := !canSend || time.Since(later(w.busyAt, dueUntil)) > queueReadTimeout
+	givesUp := isStalled && w.requests.ledger.Counts().Remaining == 0
+	if givesUp {
+		w.requests.failure = errorQueueUnread
+	}
+	return givesUp
+}

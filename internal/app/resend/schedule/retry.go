@@ -1,0 +1,179 @@
+package schedule
+
+import "time"
+
+const (
+	// RetryDelay is the time from a failure to the automatic resend. It leaves room for scripts that retry
+	// by themselves, and keeps a study that hangs from blocking a job worker again at once.
+	RetryDelay = 5 * time.Minute
+	// ShortRetryDelay replaces it if the next attempt is likely to work, and no script retries.
+	ShortRetryDelay = 30 * time.Second
+	// MaxRetryDelay bounds the delay of a study that keeps failing while others arrive.
+	MaxRetryDelay = time.Hour
+
+	// MaxReducedBytes bounds the jobs of a study after one was too large. At 10 Mbit/s, two such jobs
+	// end within a minute, which is the time limit of many gateways.
+	MaxReducedBytes = 32_000_000
+	// jobsUntilGrowth is how many jobs must arrive in a row before the limit of a study doubles. Without
+	// that, unrelated failures would leave a long study with one image for each job.
+	jobsUntilGrowth = 12
+	// maxGrownBytes ends the growth long before it overflows.
+	maxGrownBytes = 1 << 40
+)
+
+// Attempts is the part of a Retry that is stored in the journal and in the study's metadata.
+type Attempts struct {
+	// Count is the number of failed resends. The first job counts too if it was a probe during an outage.
+	Count  int       `json:"attempts,omitempty"`
+	LastAt time.Time `json:"attempted_at,omitzero"`
+	NextAt time.Time `json:"next_attempt_at,omitzero"`
+}
+
+// Retry decides when one study is tried again, and with how large a job. The zero value is a study that
+// has not failed. The size is not stored, because one failure finds it again.
+type Retry struct {
+	attempts    Attempts
+	failedAt    time.Time // Any job last failed then, including those that Attempts leaves out.
+	hasAdvanced bool      // Images have arrived since failedAt.
+	isPromising bool      // See Study.IsPromising.
+
+	limit       Size
+	arrivedJobs int       // This many have arrived since the limit last changed.
+	reduction   reduction // It is zero unless the limit has fallen, and no job has arrived since.
+}
+
+// Attempts returns what is to be stored.
+func (r *Retry) Attempts() Attempts { return r.attempts }
+
+// Restore takes over stored attempts, whose times may come from a wrong clock.
+func (r *Retry) Restore(now time.Time, stored Attempts) {
+	if stored.NextAt.After(now.Add(MaxRetryDelay)) {
+		stored.NextAt = now.Add(RetryDelay)
+	}
+	r.attempts = stored
+	r.failedAt = later(r.failedAt, earlier(stored.LastAt, now))
+}
+
+// Inherit keeps the count of attempts for images that change their state.
+func (r *Retry) Inherit(from *Retry) { r.attempts.Count = max(r.attempts.Count, from.attempts.Count) }
+
+// ScheduleAt sets the next attempt of a study that has entered the list without a failed job.
+func (r *Retry) ScheduleAt(at time.Time) { r.attempts.NextAt = at }
+
+// WasTried reports whether any attempt has been counted.
+func (r *Retry) WasTried() bool { return r.attempts.Count > 0 }
+
+// IsAtFault reports whether a resend has failed at a time when the archive stored other images. A study
+// that failed only during an outage, or that is arriving in smaller jobs, just waits for its next attempt.
+func (r *Retry) IsAtFault(listedAt time.Time, archive *Health) bool {
+	hasFailedAlone := archive.storedAt.After(listedAt) && r.attempts.LastAt.After(archive.storingSince)
+	return r.WasTried() && hasFailedAlone && !r.hasAdvanced
+}
+
+// AsStudy describes the study to Archive.Next.
+func (r *Retry) AsStudy(work any) Study {
+	return Study{Work: work, NotBefore: r.attempts.NextAt, FailedAt: r.failedAt, IsPromising: r.isPromising}
+}
+
+// recordArrival notes that a resend job has delivered all of its images. It returns the reduction that has
+// made that possible, or the zero value.
+func (r *Retry) recordArrival() reduction {
+	r.hasAdvanced = true
+	r.isPromising = false
+	if !r.failedAt.IsZero() {
+		r.attempts.NextAt = earlier(r.attempts.NextAt, r.failedAt.Add(ShortRetryDelay))
+	}
+	r.arrivedJobs++
+	if r.arrivedJobs >= jobsUntilGrowth && r.limit.Bytes < maxGrownBytes {
+		r.limit = Size{Images: 2 * r.limit.Images, Bytes: 2 * r.limit.Bytes}
+		r.arrivedJobs = 0
+	}
+	proven := r.reduction
+	r.reduction = reduction{}
+	return proven
+}
+
+// recordFailure sets the time and the size of the next attempt.
+func (r *Retry) recordFailure(now time.Time, job Failure, archive *Health) {
+	isReduced := r.mayBeTooLarge(job, archive)
+	if isReduced {
+		r.reduce(job)
+	}
+	if job.continuesAttempt() {
+		return
+	}
+	if job.IsFinal { // The rest of the study keeps its time.
+		r.attempts.Count++
+		return
+	}
+	nextAt := now.Add(r.delayAfter(job, isReduced, archive))
+	if isSameFault := job.Kind == ResendJob && job.StartedAt.Before(r.failedAt); isSameFault {
+		nextAt = earlier(nextAt, r.attempts.NextAt) // One reset ends all open jobs, which must not add to the delay.
+	}
+	r.attempts.NextAt = nextAt
+	if job.Kind == ResendJob || job.IsQueued { // The next probe must not take a queued study for untried.
+		r.attempts.Count++
+		r.attempts.LastAt = now
+	}
+	hasHung := job.TimedOut && !job.isCutOff()
+	r.isPromising = r.failedAt.IsZero() && !hasHung
+	r.failedAt = now
+	r.hasAdvanced = false
+}
+
+// mayBeTooLarge reports whether a smaller job might have arrived. A quick failure looks like an outage, and
+// counts only if something else speaks against the study.
+func (r *Retry) mayBeTooLarge(job Failure, archive *Health) bool {
+	switch {
+	case !job.couldBeSmaller():
+		return false
+	case job.isSlow(), job.IsTooLarge:
+		return true
+	case job.Kind == HalfJob, job.IsRefused: // Bisect finds a bad image without slowing down the rest.
+		return false
+	}
+	return r.limit != Size{} || archive.hasWorkedSince(r.failedAt)
+}
+
+func (r *Retry) reduce(job Failure) {
+	half := Size{Images: (job.Size.Images + 1) / 2}
+	half.Bytes = lowerLimit(job.Size.Bytes*int64(half.Images)/int64(job.Size.Images), MaxReducedBytes)
+	if job.IsTooLarge { // One huge file says nothing about the number of the others that would fit.
+		half.Images = 0
+	}
+	r.limit = r.limit.Min(half)
+	r.arrivedJobs = 0
+	r.reduction = reduction{study: r, startedAt: job.StartedAt, from: max(r.reduction.from, job.Size.Bytes), to: r.limit.Bytes}
+}
+
+// reduceFurther lowers the limit of a study whose last reduction has not helped yet.
+func (r *Retry) reduceFurther(bytes int64) {
+	if r.reduction.study != nil {
+		r.limit.Bytes = lowerLimit(r.limit.Bytes, bytes)
+		r.reduction.to = r.limit.Bytes
+	}
+}
+
+// isBlamed reports whether a resend has failed twice although the archive has worked in between.
+func (r *Retry) isBlamed(job Failure, archive *Health) bool {
+	return job.Kind == ResendJob && archive.hasWorkedSince(r.attempts.LastAt)
+}
+
+func (r *Retry) delayAfter(job Failure, isReduced bool, archive *Health) time.Duration {
+	switch {
+	case job.Kind == UserJob:
+		return RetryDelay
+	case r.hasAdvanced, job.IsPartial, isReduced && job.isCutOff():
+		return ShortRetryDelay
+	case r.isBlamed(job, archive):
+		previous := r.attempts.NextAt.Sub(r.attempts.LastAt)
+		return min(max(2*previous, RetryDelay), MaxRetryDelay)
+	case job.TimedOut, !job.IsForwarded:
+		return RetryDelay
+	case archive.IsDown():
+		return 0 // The archive's pause is enough, and the study follows as soon as the archive works.
+	case job.WasUntried:
+		return ShortRetryDelay
+	}
+	return RetryDelay
+}
