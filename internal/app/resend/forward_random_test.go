@@ -4,11 +4,14 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
+	"path"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/resend/schedule"
 	"orthanc-oauth/internal/app/resend/upload"
 )
@@ -43,6 +46,36 @@ func (s *site) failByName() {
 	})
 }
 
+// failImagesByName makes the archive reject a whole upload with an image whose name ends in "rejected". It
+// stores other uploads, except for the images whose names end in "refused" or "unprocessed".
+func (s *site) failImagesByName() {
+	s.respond(func(ids []string) *upload.Result {
+		result := &upload.Result{Cause: "the archive stored only a part", Images: map[dicomweb.Image]upload.Outcome{}}
+		for _, id := range ids {
+			outcome := upload.OutcomeStored
+			switch path.Ext(id) {
+			case ".rejected":
+				return new(resultOfStatus(http.StatusBadRequest))
+			case ".refused":
+				outcome = upload.OutcomeRefused
+			case ".unprocessed":
+				outcome = upload.OutcomeNotProcessed
+			}
+			result.Images[dicomweb.Image{ID: id}] = outcome
+			result.Failed = result.Failed || outcome != upload.OutcomeStored
+		}
+		if !result.Failed {
+			return nil
+		}
+		return result
+	})
+}
+
+// isGood reports whether the archive of a forwardHistory stores an image.
+func isGood(image string) bool {
+	return strings.HasPrefix(image, "good") && !slices.Contains([]string{".rejected", ".refused", ".unprocessed"}, path.Ext(image))
+}
+
 // forwardHistory drives Orthancs with the real forwarder and the real engine through random events.
 type forwardHistory struct {
 	*site
@@ -51,10 +84,18 @@ type forwardHistory struct {
 	server  Server
 	studies int
 
+	// Many bad studies excuse long delays, so most histories have none, or only those of an outage.
+	hasBadStudies bool
+	badImage      string // If it is not empty, each good study has a further image of this name.
+	hasLimits     bool   // The line is limited, and some studies are too large for it.
+
 	meantFor map[string]string // It holds the Url of each image that must arrive or be listed.
 	excused  map[string]bool   // A user's job had these images, which goes to the Url of its own time.
 	dropped  map[string]bool
-	arrived  map[string]bool // Each has the form "URL INSTANCE".
+	// furtherDropped has the number of images that drops have counted beyond those in dropped, by study.
+	furtherDropped map[string]int
+	arrivalCount   int
+	arrived        map[string]bool // Each has the form "URL INSTANCE".
 	// slowJobs is how long the studies so far can occupy the only job worker before a new study has its turn.
 	slowJobs   time.Duration
 	endUserJob func() // It is nil unless a user's job hangs.
@@ -68,8 +109,9 @@ func TestRandomForwarding_EveryImageArrivesOrIsListed(t *testing.T) {
 				h := &forwardHistory{
 					site: s, random: rand.New(rand.NewPCG(seed, 1)), server: forwardedPacs,
 					meantFor: map[string]string{}, excused: map[string]bool{}, dropped: map[string]bool{}, arrived: map[string]bool{},
+					furtherDropped: map[string]int{},
 				}
-				s.failByName()
+				h.chooseFaults(seed)
 				options := orthancOptions{manual: true, shared: seed%3 == 0, workers: 2 + 2*h.random.IntN(2), slowWrites: seed%2 == 0}
 				h.add(options)
 				if options.shared {
@@ -82,10 +124,36 @@ func TestRandomForwarding_EveryImageArrivesOrIsListed(t *testing.T) {
 						m.checkSendStates()
 					}
 				}
+				h.checkNothingIsMissing() // This comes first, because a new study would end any pause.
 				h.checkGoodStudyArrives()
-				h.checkNothingIsMissing()
 			})
 		})
+	}
+}
+
+func (h *forwardHistory) chooseFaults(seed uint64) {
+	h.failByName()
+	h.failImagesByName()
+	switch seed % 5 {
+	case 0, 1:
+		h.hasBadStudies = true
+	case 2:
+		h.badImage = []string{"unprocessed", "unprocessed", "refused", "rejected"}[h.random.IntN(4)]
+	case 3:
+		h.hasLimits = true
+		h.slowJobs = 5 * time.Minute
+		line := fakeLine{speed: tenMbit, status: []int{0, 400, 500, 502, 504}[h.random.IntN(5)]}
+		switch h.random.IntN(4) {
+		case 0:
+			line.resetInterval = 45 * time.Second
+		case 1:
+			line.sizeLimit = 20e6
+			line.status = []int{0, 413}[h.random.IntN(2)]
+		default:
+			line.timeLimit = 30 * time.Second
+		}
+		h.Logf("the line is %+v", line)
+		h.setLine(line)
 	}
 }
 
@@ -100,12 +168,15 @@ func (h *forwardHistory) add(options orthancOptions) {
 func (h *forwardHistory) applyRandomEvent() {
 	index := h.random.IntN(len(h.fleet))
 	m := h.fleet[index]
-	event := h.random.IntN(100)
+	event := h.random.IntN(112)
 	h.Logf("%s: event %d on Orthanc %d, after %d studies", time.Now().Format(time.TimeOnly), event, index, h.studies)
 	switch {
 	case event < 22:
 		h.receive(m, "good")
-	case event < 34:
+	case event < 34 && h.hasLimits:
+		h.studies++
+		h.receiveImages(m, numbered(fmt.Sprintf("good-%d.mr%%d", h.studies), 8+h.random.IntN(16)))
+	case event < 34 && h.hasBadStudies:
 		kind := []string{"500", "502", "502", "502", "504", "hang"}[h.random.IntN(6)]
 		for range 1 + h.random.IntN(3) {
 			h.receive(m, kind)
@@ -133,6 +204,14 @@ func (h *forwardHistory) applyRandomEvent() {
 		h.slowJobs *= 4 // A requested resend of each slow study goes ahead of the automatic jobs.
 	case event < 94:
 		h.checkGoodStudyArrives()
+	case event < 99:
+		h.checkResendAndWait(index)
+	case event < 102:
+		h.dropHeldImage(m)
+	case event < 104:
+		h.checkEndOfLongOutage(m)
+	case event < 106:
+		h.checkNothingIsMissing()
 	default:
 		h.wait(2 * schedule.MaxPause)
 	}
@@ -142,15 +221,22 @@ func (h *forwardHistory) applyRandomEvent() {
 func (h *forwardHistory) receive(m *member, kind string) []string {
 	h.studies++
 	images := numbered(fmt.Sprintf("%s-%d.%%d", kind, h.studies), 1+h.random.IntN(4))
+	h.receiveImages(m, images)
+	if kind == "good" && h.badImage != "" {
+		h.receiveImages(m, []string{studyOf(images[0]) + "." + h.badImage})
+	}
+	// The job that is running, the oldest study and two retries can go before a new study.
+	h.slowJobs = max(h.slowJobs, 4*map[string]time.Duration{"504": time.Minute, "hang": uploadTimeout}[kind])
+	return images
+}
+
+func (h *forwardHistory) receiveImages(m *member, images []string) {
 	m.receive(images...)
 	for _, image := range images {
 		if h.server.Forward {
 			h.meantFor[image] = h.server.URL
 		}
 	}
-	// The job that is running, the oldest study and two retries can go before a new study.
-	h.slowJobs = max(h.slowJobs, 4*map[string]time.Duration{"504": time.Minute, "hang": uploadTimeout}[kind])
-	return images
 }
 
 func (h *forwardHistory) restart(index int, end func(*member)) {
@@ -212,15 +298,20 @@ func (h *forwardHistory) changeURLDuringSubmission(m *member) {
 
 // startLongUserJob has a user's job occupy a worker, with an image that is about to be due.
 func (h *forwardHistory) startLongUserJob(m *member) {
-	if h.endUserJob != nil {
-		h.endUserJob()
-		h.wait(time.Second)
-	}
+	h.finishUserJob()
 	image := h.receive(m, "good")[0]
 	h.excused[image] = true
 	gate := make(chan struct{})
 	h.endUserJob = func() { close(gate) }
 	h.locked(func() { m.orthanc.submitLocked("pacs", nil, []string{image}).gate = gate })
+}
+
+func (h *forwardHistory) finishUserJob() {
+	if h.endUserJob != nil {
+		h.endUserJob()
+		h.endUserJob = nil
+		h.wait(time.Second)
+	}
 }
 
 // deleteWhenStable acts as a script in OnStableStudy, which can be a little faster than the plugin.
@@ -233,9 +324,9 @@ func (h *forwardHistory) deleteWhenStable(m *member) {
 }
 
 func (h *forwardHistory) dropListedStudy(m *member) {
-	isGood := func(e Entry) bool { return strings.HasPrefix(e.Study, "good") && !h.excused[e.Instances[0]] }
+	canBeDropped := func(e Entry) bool { return strings.HasPrefix(e.Study, "good") && !h.excused[e.Instances[0]] }
 	entries := m.listed(Selection{State: StateWaiting})
-	i := slices.IndexFunc(entries, isGood)
+	i := slices.IndexFunc(entries, canBeDropped)
 	if i < 0 {
 		return
 	}
@@ -243,7 +334,11 @@ func (h *forwardHistory) dropListedStudy(m *member) {
 	h.changeArchive(func(a *fakeArchive) { wasDown = a.down })
 	h.setDown(true) // A drop does not stop an upload that has begun.
 	if selected, _ := m.engine.Drop(h.Context(), Selection{Study: entries[i].Study}); selected.Studies > 0 {
+		h.furtherDropped[entries[i].Study] += max(0, selected.Instances-len(entries[i].Instances))
 		h.wait(5 * time.Second)
+		if h.hasLimits {
+			h.wait(3 * time.Minute)
+		}
 		h.noteArrivals()
 		for _, image := range entries[i].Instances {
 			h.dropped[image] = true
@@ -252,74 +347,18 @@ func (h *forwardHistory) dropListedStudy(m *member) {
 	h.setDown(wasDown)
 }
 
-func (h *forwardHistory) noteArrivals() {
-	var stored []string
-	h.changeArchive(func(a *fakeArchive) {
-		stored = a.stored
-		a.stored = nil
-	})
-	for _, arrival := range stored {
-		url, image, _ := strings.Cut(arrival, " ")
-		if h.dropped[image] {
-			h.Errorf("%s was sent after it had been dropped", image)
-		}
-		if h.meantFor[image] != url && !h.excused[image] {
-			h.Errorf("%s went to %s, but was meant for %q", image, url, h.meantFor[image])
-		}
-		h.arrived[arrival] = true
-	}
-}
-
-// await reports whether a condition becomes true in time.
-func (h *forwardHistory) await(timeout time.Duration, condition func() bool) bool {
-	for deadline := time.Now().Add(timeout); time.Now().Before(deadline); h.wait(5 * time.Second) {
-		if h.noteArrivals(); condition() {
-			return true
-		}
-	}
-	return false
-}
-
-func (h *forwardHistory) checkGoodStudyArrives() {
-	if !h.server.Forward {
-		h.reload(Server{Name: "pacs", URL: h.server.URL, Forward: true})
-	}
-	h.setDown(false)
-	images := h.receive(h.fleet[0], "good")
-	isMissing := func(image string) bool { return !h.arrived[h.server.URL+" "+image] }
-	limit := stableAge + 5*time.Minute + h.slowJobs
-	if !h.await(limit, func() bool { return !slices.ContainsFunc(images, isMissing) }) {
-		m := h.fleet[0]
-		h.Fatalf("%v has not reached a working archive within %v; its entries are %+v, and the summary is %+v",
-			images, limit, m.listed(Selection{Study: studyOf(images[0])}), m.engine.Summary().Servers["pacs"])
-	}
-}
-
-// checkNothingIsMissing wants the good images for the present Url in the archive, and all others at least listed.
-func (h *forwardHistory) checkNothingIsMissing() {
-	if h.endUserJob != nil {
-		h.endUserJob()
-	}
-	var missing []string
-	isComplete := func() bool {
-		states := map[string]State{}
-		for _, m := range h.fleet {
-			for _, entry := range m.listed(Selection{}) {
-				for _, image := range entry.Instances {
-					states[image] = entry.State
-				}
-			}
-		}
-		missing = nil
-		for image, url := range h.meantFor {
-			isOverdue := states[image] == StateWaiting && strings.HasPrefix(image, "good")
-			if !h.arrived[url+" "+image] && !h.dropped[image] && !h.excused[image] && (states[image] == "" || isOverdue) {
-				missing = append(missing, image+" "+string(states[image]))
-			}
-		}
-		return len(missing) == 0
-	}
-	if !h.await(2*schedule.MaxRetryDelay+4*h.slowJobs, isComplete) {
-		h.Errorf("these images have neither arrived nor need a decision: %.500s", fmt.Sprint(slices.Sorted(slices.Values(missing))))
-	}
+// dropHeldImage drops a refused image, while later images of its study wait behind two other studies.
+func (h *forwardHistory) dropHeldImage(m *member) {
+	study := studyOf(h.receive(m, "good")[0])
+	h.receiveImages(m, []string{study + ".first.refused"})
+	h.wait(dueTime)
+	release := h.hang("")
+	defer release()
+	h.receive(m, "good")
+	h.receive(m, "good")
+	h.wait(2 * time.Second)
+	h.receiveImages(m, numbered(study+".later%d", 3))
+	h.wait(dueTime)
+	selected, _ := m.engine.Drop(h.Context(), Selection{Study: study, State: StateHeld})
+	h.furtherDropped[study] += selected.Instances
 }

@@ -189,6 +189,42 @@ func TestProbe_AStreamOfBadStudiesKeepsNoOlderStudyBack(t *testing.T) {
 	})
 }
 
+func TestProbe_BadStudiesTakeTurnsWithAGoodOneAfterAnOutage(t *testing.T) {
+	testenv.SkipIfShort(t)
+	outages := []time.Duration{time.Minute, 41 * time.Minute}
+	for length := 62 * time.Minute; length <= *quietPeriod; length += 29*time.Minute + 47*time.Second {
+		outages = append(outages, length)
+	}
+	for kind, limit := range map[string]time.Duration{"500": 15 * time.Minute, "502": 15 * time.Minute, "hang": 25 * time.Minute} {
+		var longest time.Duration
+		for _, outage := range outages {
+			for _, ageOfBad := range []time.Duration{0, time.Minute, 9 * time.Minute} {
+				withForwarder(t, orthancOptions{}, func(m *member) {
+					m.failByName()
+					m.receiveInOutage(1)
+					m.wait(outage)
+					m.receive(kind+"-1.1", kind+"-1.2", kind+"-2.1", kind+"-2.2")
+					m.wait(ageOfBad)
+					m.setDown(false)
+					longest = max(longest, m.awaitArrivals(1, limit))
+				})
+			}
+		}
+		t.Logf("behind two studies of the kind %s, the good one waited at most %v", kind, longest)
+	}
+}
+
+func TestProbe_AStoredImageEndsTheOutage(t *testing.T) {
+	withForwarder(t, orthancOptions{}, func(m *member) {
+		m.failImagesByName()
+		m.receive(numbered("s%02d.unprocessed", 60)...)
+		images := m.receiveInOutage(60)
+		m.wait(10 * time.Minute)
+		m.setDown(false)
+		m.wantArrivals(schedule.MaxPause+time.Minute, images...)
+	})
+}
+
 func TestTimeout_DelaysTheWholeStudyAndIsReported(t *testing.T) {
 	withForwarder(t, orthancOptions{}, func(m *member) {
 		m.failByName()
@@ -211,6 +247,8 @@ func TestTimeout_DelaysTheWholeStudyAndIsReported(t *testing.T) {
 	})
 }
 
+func (p Progress) hasEnded() bool { return p.Remaining+p.JobsBeingRead == 0 && !p.IsReadingQueue }
+
 // resendAndWait does what the command resend --wait does.
 func (m *member) resendAndWait() Progress {
 	m.Helper()
@@ -218,7 +256,7 @@ func (m *member) resendAndWait() Progress {
 		m.Fatal(err)
 	}
 	for range 1000 {
-		if p := m.engine.Progress(); p.Remaining+p.JobsBeingRead == 0 && !p.IsReadingQueue {
+		if p := m.engine.Progress(); p.hasEnded() {
 			return p
 		}
 		m.wait(roundInterval)

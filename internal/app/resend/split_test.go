@@ -121,3 +121,33 @@ func TestSplit_EndsWhenTheStudyIsDropped(t *testing.T) {
 		m.wantBacklog()
 	})
 }
+
+func TestSplit_HalvesAForwardedUploadThatIsRejected(t *testing.T) {
+	for name, line := range map[string]fakeLine{"a fast line": {}, "a slow line": {speed: tenMbit}} {
+		t.Run(name, func(t *testing.T) {
+			withForwarder(t, orthancOptions{}, func(m *member) {
+				m.setLine(line)
+				m.failImagesByName()
+				for _, study := range []string{"a", "b"} {
+					m.receive(study + ".rejected")
+					m.wantArrivals(3*time.Minute, m.receiveCT(study, 59)...)
+				}
+				m.wantBacklog("refused a.rejected", "refused b.rejected")
+				m.wantJobs("later", 100, 100)
+			})
+		})
+	}
+}
+
+func TestSplit_HoldsAForwardedStudyThatIsRejectedAsAWhole(t *testing.T) {
+	withForwarder(t, orthancOptions{}, func(m *member) {
+		m.failImagesByName()
+		images := numbered("a.%d.rejected", 8)
+		m.receive(images...)
+		m.wait(longWait)
+		m.wantBacklog("refused " + strings.Join(images, " "))
+		if m.uploadCount() != 3 {
+			m.Errorf("%d uploads, want the whole study and its halves", m.uploadCount())
+		}
+	})
+}
