@@ -104,7 +104,6 @@ func TestLine_AStudyArrivesDespiteLimits(t *testing.T) {
 				s := newSite(t)
 				archive := s.addCountingArchive(server, true)
 				line, _ := s.addLine(archive.URL, limits)
-				time.Sleep(limits.ResetEvery / 2) // Otherwise the study would arrive before the first reset.
 				s.forwardOverLine(line, archive, workers, images)
 			}
 		}

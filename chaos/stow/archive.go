@@ -102,7 +102,7 @@ func (a *Archive) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	beganAt := time.Now()
-	images, err := idptest.ReadUpload(r)
+	images, err := readUpload(r)
 	a.mu.Lock()
 	for _, image := range images {
 		a.lastUploadAt[image.SOP] = beganAt

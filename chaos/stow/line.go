@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -30,11 +31,11 @@ type Limits struct {
 
 // Line is a reverse proxy that stands for a slow uplink and its gateway. All uploads share its speed.
 type Line struct {
-	limits    Limits
-	proxy     *httputil.ReverseProxy
-	speed     *rate.Limiter
-	startedAt time.Time
-	bytes     atomic.Int64
+	limits         Limits
+	proxy          *httputil.ReverseProxy
+	speed          *rate.Limiter
+	firstRequestAt func() time.Time
+	bytes          atomic.Int64
 }
 
 // NewLine returns a line to target.
@@ -42,7 +43,7 @@ func NewLine(target *url.URL, bitsPerSecond float64, limits Limits) *Line {
 	proxy := httputil.NewSingleHostReverseProxy(target)
 	proxy.Transport = &http.Transport{DisableKeepAlives: true}
 	proxy.ErrorHandler = endRequest
-	return &Line{limits: limits, proxy: proxy, speed: rate.NewLimiter(rate.Limit(bitsPerSecond/8), burstBytes), startedAt: time.Now()}
+	return &Line{limits: limits, proxy: proxy, speed: rate.NewLimiter(rate.Limit(bitsPerSecond/8), burstBytes), firstRequestAt: sync.OnceValue(time.Now)}
 }
 
 // Bytes returns how many bytes of uploads have crossed the line.
@@ -56,7 +57,9 @@ func (l *Line) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		defer time.AfterFunc(l.limits.Time, func() { cancel(context.DeadlineExceeded) }).Stop()
 	}
 	if interval := l.limits.ResetEvery; interval > 0 {
-		defer time.AfterFunc(interval-time.Since(l.startedAt)%interval, func() { cancel(errReset) }).Stop()
+		// The first reset comes after half an interval, so that it hits the first study.
+		sinceReset := (time.Since(l.firstRequestAt()) + interval/2) % interval
+		defer time.AfterFunc(interval-sinceReset, func() { cancel(errReset) }).Stop()
 	}
 	r = r.WithContext(ctx)
 	r.Body = io.NopCloser(&slowBody{source: r.Body, line: l, cancel: cancel})
