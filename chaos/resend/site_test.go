@@ -50,6 +50,8 @@ type site struct {
 	servers  map[string]*stow.Archive // by the name of the server
 	settings map[string]any
 	others   []string // the file names of further plugins
+
+	forwardsTo string // This server has Forward.
 }
 
 func newSite(t *testing.T) *site {
@@ -122,9 +124,13 @@ func (s *site) startMember(identifier string, port int) *member {
 	}
 	var servers []any
 	for name, a := range s.servers {
-		servers = append(servers, map[string]any{
+		server := map[string]any{
 			"Name": name, "Url": a.ServiceURL(), "TokenEndpoint": s.providerURL + "/token", "ClientId": "orthanc", "ClientSecret": clientSecret,
-		})
+		}
+		if name == s.forwardsTo { // Older versions do not know the setting.
+			server["Forward"] = true
+		}
+		servers = append(servers, server)
 	}
 	tools := proctest.FindTools()
 	config := proctest.OrthancConfig{

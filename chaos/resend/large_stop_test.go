@@ -1,0 +1,191 @@
+//go:build chaos
+
+package resend
+
+import (
+	"errors"
+	"flag"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"orthanc-oauth/chaos/stow"
+)
+
+var stopsFlag = flag.Int("resend.stops", 25, "stops with each kind of large database; every fifth is a reset")
+
+const waitWarning = "the stop is waiting for"
+
+func TestLarge_StopsAndResetsKeepTheList(t *testing.T) {
+	for name, newLargeSite := range map[string]func(*testing.T, int) *largeSite{"PostgreSQL": newPostgresSite, "SQLite": newSQLiteSite} {
+		t.Run(name, func(t *testing.T) {
+			s := newLargeSite(t, *imagesFlag)
+			m := s.startMember("first", 0)
+			held := s.holdImage(m)
+			var forwarded []string
+			var durations []time.Duration
+			for number := 1; number <= *stopsFlag; number++ {
+				if number%3 == 0 { // Most other stops come during that search.
+					s.awaitFirstSearch(m)
+				}
+				forwarded = append(forwarded, s.storeStudy(m, 2).uids...)
+				time.Sleep(rand.N(4 * time.Second))
+				if number%5 == 0 {
+					m.reset()
+				} else {
+					durations = append(durations, m.timeStop())
+					m = s.startMember(m.identifier, m.port)
+				}
+				m.awaitListed(held, "1 held refused")
+			}
+			await(t, loadTimeout, func() error { return s.servers[mainServer].CheckHas(forwarded) })
+			slices.Sort(durations)
+			t.Logf("%d stops: median %.1f s, longest %.1f s", len(durations), durations[len(durations)/2].Seconds(), slices.Max(durations).Seconds())
+		})
+	}
+}
+
+// With SQLite, Orthanc reads all images once for each image of a new job.
+func TestLarge_AStopWaitsForASubmission(t *testing.T) {
+	s := newEmptySQLiteSite(t)
+	s.forwardsTo = ""
+	m := s.startMember("first", 0)
+	unsent := s.failStudy(m, s.storeStudy(m, instancesPerStudy), stow.Down)
+	m.terminate()
+	s.fillSQLite(300_000)
+	m = s.startMember(m.identifier, m.port)
+	s.holdImage(m) // Its label is written after the first search.
+	m.post("/dicomweb-oauth/unsent/resend", map[string]string{"server": otherServer, "study": unsent.id}, nil)
+	time.Sleep(time.Second)
+	t.Logf("the stop has taken %.1f s", m.timeStop().Seconds())
+	if m.countLogged("the submission of a job") == 0 {
+		t.Errorf("the stop has not met the submission:\n%s", m.Log(2000))
+	}
+	s.startMember(m.identifier, m.port).awaitListed(unsent, "100 waiting")
+}
+
+// A lock stands for a search of any length. The job that the stop interrupts gets no label, so only the
+// journal has it.
+func TestLarge_AStopStoresTheJournalAndWaitsForTheDatabase(t *testing.T) {
+	for name, isKilled := range map[string]bool{"until it responds": false, "until Orthanc is killed": true} {
+		t.Run(name, func(t *testing.T) {
+			s := newPostgresSite(t, 0)
+			m := s.startMember("first", 0)
+			held := s.holdImage(m)
+			interrupted := s.storeStudy(m, 1)
+			s.awaitFirstSearch(m)
+			defer s.servers[otherServer].Stall()()
+			s.startUpload(m, interrupted)
+			unlock := s.lockLabels()
+
+			must(t, m.Signal(syscall.SIGTERM))
+			await(t, idleTimeout, func() error {
+				if m.Running() && m.countLogged(waitWarning) == 0 {
+					return errors.New("the stop does not say that it waits")
+				}
+				return nil
+			})
+			if isKilled {
+				m.Kill()
+				unlock()
+			} else {
+				unlock()
+				m.awaitExit()
+			}
+			m = s.startMember(m.identifier, m.port)
+			m.awaitListed(held, "1 held refused")
+			m.awaitListed(interrupted, "1 waiting")
+		})
+	}
+}
+
+// startUpload returns when the archive of otherServer has read a study.
+func (s *largeSite) startUpload(m *member, sent *study) {
+	_, err := m.submit(s.t.Context(), otherServer, sent.id)
+	must(s.t, err)
+	await(s.t, idleTimeout, func() error {
+		if s.servers[otherServer].LastUploads()[sent.uids[0]].IsZero() {
+			return errors.New("the upload has not begun")
+		}
+		return nil
+	})
+}
+
+func (s *largeSite) lockLabels() (unlock func()) {
+	const holder = " FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+	go func() {
+		_, _ = s.database.QueryNumber(s.t.Context(), "BEGIN; LOCK Labels; SELECT pg_sleep(600)") // It fails at unlock.
+	}()
+	await(s.t, idleTimeout, func() error {
+		if s.query("SELECT count(*)"+holder) == 0 {
+			return errors.New("the labels are not locked")
+		}
+		return nil
+	})
+	return func() { s.query("SELECT count(pg_terminate_backend(pid))" + holder) }
+}
+
+// These scripts call Orthanc while it stops.
+const (
+	luaStopHandler = `function Finalize()
+  RestApiPost('/dicom-web/servers/cloud/stow', '{"Synchronous": false, "Resources": ' .. RestApiGet('/studies') .. '}', false)
+  print('Lua has sent')
+end
+`
+	pythonStopHandler = `import orthanc
+
+def on_change(change, level, resource):
+    if change == orthanc.ChangeType.ORTHANC_STOPPED:
+        orthanc.RestApiGet("/studies")
+        orthanc.LogWarning("Python has read")
+
+orthanc.RegisterOnChangeCallback(on_change)
+`
+)
+
+func TestSmall_AStopDoesNotWait(t *testing.T) {
+	for name, isBusy := range map[string]bool{"idle": false, "with scripts and a hanging archive": true} {
+		t.Run(name, func(t *testing.T) {
+			s := newEmptySite(t)
+			s.forwardsTo = ""
+			defer s.servers[otherServer].Stall()()
+			if isBusy {
+				s.addStopHandlers()
+			}
+			var released, current []time.Duration
+			for range 5 { // The builds take turns, so that other load on the machine hits both alike.
+				released = append(released, s.timeSmallStop(pluginOfVersion(t, "1.4.0"), isBusy))
+				current = append(current, s.timeSmallStop(os.Getenv(pluginVar), isBusy))
+			}
+			slices.Sort(released)
+			slices.Sort(current)
+			t.Logf("median stop: %.2f s, and %.2f s with 1.4.0", current[2].Seconds(), released[2].Seconds())
+		})
+	}
+}
+
+func (s *largeSite) addStopHandlers() {
+	lua, err := s.fleet.WriteFile("stop.lua", []byte(luaStopHandler))
+	must(s.t, err)
+	s.settings["LuaScripts"] = []string{lua}
+	s.settings["PythonScript"], err = s.fleet.WriteFile("stop.py", []byte(pythonStopHandler))
+	must(s.t, err)
+	s.others = append(s.others, "libOrthancPython.so")
+}
+
+func (s *largeSite) timeSmallStop(plugin string, isBusy bool) time.Duration {
+	s.plugin = plugin
+	m := s.startMember("small", 0)
+	if isBusy {
+		s.startUpload(m, s.storeStudy(m, 1))
+	}
+	took := m.timeStop()
+	hasRunScripts := m.countLogged("Lua has sent") > 0 && m.countLogged("Python has read") > 0
+	if hasRunScripts != isBusy || m.countLogged(waitWarning) > 0 {
+		s.t.Errorf("the stop has waited, or has not run the scripts:\n%s", m.Log(3000))
+	}
+	return took
+}
