@@ -24,6 +24,8 @@ const (
 	vanishedAfter = 2 * time.Second
 	// maxQueuedEvents bounds the events that wait for the tracker to about 60 MB.
 	maxQueuedEvents = 1 << 20
+	// maxOtherJobs bounds jobTracker.otherJobs, which keeps a job that is cancelled in the queue.
+	maxOtherJobs = 10_000
 )
 
 const activityTrackJobs = "follow Orthanc's jobs"
@@ -50,7 +52,8 @@ type jobTracker struct {
 	events           []jobEvent
 	lastEventAt      time.Time
 	discovery        discovery
-	undecidedCancels map[*job]bool // Orthanc may or may not have accepted a request to cancel these jobs.
+	undecidedCancels map[*job]bool   // Orthanc may or may not have accepted a request to cancel these jobs.
+	otherJobs        map[string]bool // These jobs are no STOW jobs, so the events of their ends need no read.
 }
 
 func newJobTracker(s *state, jobs *jobTable, uploads *uploadLog) *jobTracker {
@@ -64,6 +67,7 @@ func newJobTracker(s *state, jobs *jobTable, uploads *uploadLog) *jobTracker {
 		discovery:   discovery{nextSearch: make(chan struct{})},
 
 		undecidedCancels: map[*job]bool{},
+		otherJobs:        map[string]bool{},
 	}
 }
 
@@ -78,11 +82,15 @@ func (t *jobTracker) handleRequest(id string, cancel bool) {
 func (t *jobTracker) queueEvent(event jobEvent) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if len(t.events) < maxQueuedEvents { // Polling finds the result of a job whose event is dropped.
-		t.events = append(t.events, event)
-	}
 	if event.state != "" {
 		t.lastEventAt = time.Now()
+	}
+	if t.otherJobs[event.id] {
+		delete(t.otherJobs, event.id)
+		return
+	}
+	if len(t.events) < maxQueuedEvents { // Polling finds the result of a job whose event is dropped.
+		t.events = append(t.events, event)
 	}
 	notify(t.wake)
 }
@@ -218,6 +226,12 @@ func (t *jobTracker) readJob(id string, reported orthanc.JobState) orthanc.JobSt
 	if status == nil {
 		t.handleForgottenJobLocked(id, reported)
 		return ""
+	}
+	if reported == orthanc.JobPending && status.Type != orthanc.StowJobType {
+		if len(t.otherJobs) == maxOtherJobs {
+			clear(t.otherJobs)
+		}
+		t.otherJobs[id] = true
 	}
 	if j := t.findOrFollowJobLocked(id, status); j != nil {
 		t.updateJobLocked(j, status, reported)
