@@ -38,7 +38,7 @@ var plantedFaults = []plantedFault{
 	},
 	{
 		name: "acquires without peeking at peers", run: "Scripts/join", args: []string{"-test.count", "4"},
-		edits: []sourceEdit{{gossipDir + "lead.go", "competitors := g.peekPeers(ctx, key, want, peekToAcquire, req.suspects...)", "var competitors []cluster.Member"}},
+		edits: []sourceEdit{{gossipDir + "lead.go", "competitors, _ := g.peekPeers(ctx, key, want, peekToAcquire, req.suspects...)", "var competitors []cluster.Member"}},
 	},
 	{
 		name: "peeks at only some peers before it acquires", run: "Scripts/far_nodes_renew",
