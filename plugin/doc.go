@@ -6,8 +6,8 @@
 //   - OrthancStarted (change 10) joins the fleet and registers the DICOMweb servers. The plugin
 //     receives this event twice: at its position in the load order, and again after all other
 //     plugins.
-//   - OrthancStopped (change 11) removes the DICOMweb servers. The plugin receives it after all
-//     other plugins.
+//   - OrthancStopped (change 11) removes the DICOMweb servers, and waits for running calls into
+//     Orthanc. The plugin receives it after all other plugins.
 //   - Finalize waits for the shutdown to complete.
 //
 // A reset of Orthanc repeats the whole sequence in the same process and the same Go runtime. The
