@@ -44,6 +44,7 @@ type labelSync struct {
 	// the namesInUse of the refresh that began at labelledStudiesAsOf.
 	labelledStudies     map[studyLabel]bool
 	labelledStudiesAsOf time.Time
+	readStudiesAsOf     time.Time // It is the labelledStudiesAsOf of the studies that a refresh has last read.
 	// announced belongs to the worker, which has written these labels since the last refresh.
 	announced map[studyLabel]bool
 
@@ -227,14 +228,12 @@ func (l *labelSync) scheduleRefreshLocked(cost time.Duration) {
 	}
 }
 
-// hasSearchedSinceLocked reports whether the backlog has all instances that were labelled at a time. Only
-// then does the absence of an instance show that no other Orthanc has listed it.
-func (l *labelSync) hasSearchedSinceLocked(t time.Time) bool {
-	return l.planner.IsCompleteSince(t) && len(l.foreign) == 0
+// mayLackStudiesLocked reports whether other Orthancs may have listed studies by some time that the backlog
+// does not have yet. In a large database, that lasts until the labelled studies have been searched and read.
+func (l *labelSync) mayLackStudiesLocked(at time.Time) bool {
+	hasRead := l.planner.IsCompleteSince(at) || l.readStudiesAsOf.After(at)
+	return l.caps.usesLeases() && l.planner.IsSlow() && !hasRead
 }
-
-// requestSearchLocked asks for a search that makes hasSearchedSinceLocked true.
-func (l *labelSync) requestSearchLocked(t time.Time) { l.planner.Request(t) }
 
 // isCatchingUpLocked reports whether the database holds unsent instances that the backlog lacks.
 func (l *labelSync) isCatchingUpLocked() bool {

@@ -16,6 +16,7 @@ type labelReading struct {
 	hasSearched bool // All instances were searched, which took searchTime.
 	searchTime  time.Duration
 	studies     map[string]bool // Without a search, only the instances of these studies were read.
+	studiesAsOf time.Time       // See labelSync.labelledStudiesAsOf.
 }
 
 // covers reports whether the reading has all labelled instances of a study.
@@ -80,6 +81,7 @@ func (l *labelSync) searchAllInstances(reading *labelReading) error {
 func (l *labelSync) readStudies(reading *labelReading, timeout time.Duration) (inTime bool, err error) {
 	deadline := time.Now().Add(timeout)
 	reading.studies = map[string]bool{}
+	l.withLock(func() { reading.studiesAsOf = l.labelledStudiesAsOf })
 	for study := range l.studiesToRead() {
 		if time.Now().After(deadline) {
 			return false, nil
@@ -125,6 +127,7 @@ func (l *labelSync) recordReadingLocked(reading labelReading, startedAt time.Tim
 	case reading.hasSearched:
 		l.planner.RecordSearch(startedAt, reading.searchTime)
 	case hasReadStudies:
+		l.readStudiesAsOf = reading.studiesAsOf
 		l.planner.RecordStudies(startedAt, l.labelledStudiesAsOf, reading.explainsLabels(l.labelledStudies))
 	}
 	if isRareSearch := l.planner.IsSlow() && !hasReadStudies; isRareSearch {

@@ -58,3 +58,17 @@ func TestResend_StopsWaitingForAnArchiveThatHangs(t *testing.T) {
 		})
 	}
 }
+
+func TestResend_IncludesAStudyThatAnotherOrthancHasJustListedInALargeDatabase(t *testing.T) {
+	inLargeFleet(t, func(s *site, fleet []*member) {
+		s.setDown(true)
+		fleet[0].submit("pacs", nil, "new")
+		s.wait(600 * time.Millisecond)
+		s.setDown(false)
+		if p := fleet[1].resendAndWait(); p.Confirmed != 2 {
+			s.Errorf("the progress is %+v", p)
+		}
+		s.wantArrivals(0, "old.1", "new.1")
+		s.wantSearch(false)
+	})
+}

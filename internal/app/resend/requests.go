@@ -25,7 +25,7 @@ type Progress struct {
 	// IsReadingQueue says that images of Forward that were due may still add to Requested. The resend is not
 	// complete then either.
 	IsReadingQueue bool
-	// HasReadQueue says that IsReadingQueue has been true, so that a caller may be following this progress.
+	// HasReadQueue says that the queue or the stored list had to be read first, so that a caller may be following this progress.
 	HasReadQueue bool
 
 	Confirmed      int
@@ -85,7 +85,9 @@ func (s *sender) beginRequest(selection Selection, dueUntil time.Time) (Selected
 	}
 	if s.isOpenLocked(request) && len(s.openRequests) < maxOpenRequests {
 		s.openRequests = append(s.openRequests, request)
-		s.requests.hasReadQueue = s.requests.hasReadQueue || len(s.selectForwardsLocked(selection)) > 0
+		if s.labels.mayLackStudiesLocked(request.at) || len(s.selectForwardsLocked(selection)) > 0 {
+			s.requests.hasReadQueue = true
+		}
 		selected.JobsBeingRead = s.countBeingReadLocked(request.jobs)
 	}
 	return selected, nil
@@ -167,7 +169,9 @@ func (s *sender) repeatOpenRequestsLocked() {
 
 // isOpenLocked reports whether instances to which a request applies may still enter the backlog.
 func (s *sender) isOpenLocked(request openRequest) bool {
-	return s.labels.isCatchingUpLocked() || s.countBeingReadLocked(request.jobs) > 0
+	// A request for held studies means only those that the operator can have seen.
+	awaitsOthers := !request.selection.includesHeld() && s.labels.mayLackStudiesLocked(request.at)
+	return awaitsOthers || s.labels.isCatchingUpLocked() || s.countBeingReadLocked(request.jobs) > 0
 }
 
 // maySelectLocked reports whether a selection may match instances of a job that is not yet settled.
