@@ -112,37 +112,45 @@ func (s *study) noteStable(at time.Time) {
 // changes of an image, so Orthanc's events are the only trace. An event can come before or after the reading.
 type unreadImages struct {
 	announced map[string]*announcement // by Orthanc's id. The log has not shown these images.
-	readAt    map[string]time.Time     // by Orthanc's id. No event has announced these images.
+	read      map[string]reading       // by Orthanc's id. The log has recently shown these images.
 	stableAt  time.Time                // Orthanc last called any study stable then.
 }
 
 type announcement struct {
 	storedAt, deletedAt time.Time
 	stableAt            time.Time // It is unreadImages.stableAt as of the deletion.
+
+	// mayBeRead is true for a further event of an image that the log has shown. Overwriting an image erases
+	// its earlier change, so several events can belong to one reading.
+	mayBeRead bool
+}
+
+type reading struct {
+	at          time.Time
+	isAnnounced bool
 }
 
 func newUnreadImages() *unreadImages {
-	return &unreadImages{announced: map[string]*announcement{}, readAt: map[string]time.Time{}}
+	return &unreadImages{announced: map[string]*announcement{}, read: map[string]reading{}}
 }
 
 // noteRead records that the log has shown an image, and that Orthanc still had it.
 func (u *unreadImages) noteRead(c *change) {
-	if u.announced[c.image] != nil {
-		delete(u.announced, c.image)
-	} else if time.Since(c.arrivedAt) < eventTimeout && len(u.readAt) < maxQueuedImages {
-		u.readAt[c.image] = time.Now()
+	if time.Since(c.arrivedAt) < eventTimeout && len(u.read) < maxQueuedImages {
+		u.read[c.image] = reading{at: time.Now(), isAnnounced: u.announced[c.image] != nil}
 	}
+	delete(u.announced, c.image)
 }
 
 func (u *unreadImages) apply(e event) {
-	_, wasRead := u.readAt[e.id]
+	last, wasRead := u.read[e.id]
 	switch {
 	case e.kind == studyStable:
 		u.stableAt = e.at
-	case e.kind == imageStored && wasRead:
-		delete(u.readAt, e.id)
+	case e.kind == imageStored && wasRead && !last.isAnnounced:
+		u.read[e.id] = reading{at: last.at, isAnnounced: true}
 	case e.kind == imageStored && len(u.announced) < maxQueuedImages:
-		u.announced[e.id] = &announcement{storedAt: e.at}
+		u.announced[e.id] = &announcement{storedAt: e.at, mayBeRead: wasRead}
 	case e.kind == imageDeleted && u.announced[e.id] != nil:
 		u.announced[e.id].deletedAt = e.at
 		u.announced[e.id].stableAt = u.stableAt
@@ -155,6 +163,7 @@ func (u *unreadImages) takeDeleted(readUntil time.Time, stableAge time.Duration)
 	for image, a := range u.announced {
 		switch {
 		case a.deletedAt.IsZero() && readUntil.Sub(a.storedAt) > eventTimeout: // It is from before Forward.
+		case a.deletedAt.IsZero() && a.mayBeRead && readUntil.After(a.storedAt): // The log has no further change of it.
 		case a.deletedAt.IsZero(), !readUntil.After(a.deletedAt):
 			continue
 		case a.stableAt.Sub(a.storedAt) >= stableAge*9/10: // The events have different delays.
@@ -164,6 +173,6 @@ func (u *unreadImages) takeDeleted(readUntil time.Time, stableAge time.Duration)
 		}
 		delete(u.announced, image)
 	}
-	maps.DeleteFunc(u.readAt, func(_ string, at time.Time) bool { return time.Since(at) > eventTimeout })
+	maps.DeleteFunc(u.read, func(_ string, r reading) bool { return time.Since(r.at) > eventTimeout })
 	return deletedEarly, lost
 }

@@ -94,3 +94,40 @@ func TestEvents_AnImageThatAnotherOrthancDeletesEarlyIsCountedThere(t *testing.T
 		}
 	})
 }
+
+// The log has only the last change of an overwritten image, but each version has its event.
+func TestEvents_AnOverwrittenImageThatWasSentIsNotLost(t *testing.T) {
+	for promptEvents := range 4 {
+		inBothSites(t, func(s *site) {
+			m := s.start("one", pacs)
+			s.store("a.1")
+			for i, report := range []func(string){m.InstanceStored, m.InstanceDeleted, m.InstanceStored} {
+				if i == promptEvents {
+					s.wait(2 * time.Second)
+				}
+				report("a.1")
+			}
+			s.wantEvents(quietTime, "sent pacs a.1")
+			m.StudyStable("a")
+			m.delete("a.1")
+			s.wantEvents(time.Minute)
+			m.wantDeleted(0)
+		})
+	}
+}
+
+func TestEvents_ACorrectionThatTheLogNeverShowedIsLost(t *testing.T) {
+	inSite(t, false, func(s *site) {
+		m := s.start("one", pacs)
+		m.receive("a.1")
+		s.wantEvents(quietTime, "sent pacs a.1")
+		s.locked(func() { s.db.isDown = true })
+		m.InstanceDeleted("a.1")
+		m.receive("a.1")
+		s.wait(stableAge)
+		m.StudyStable("a")
+		m.delete("a.1")
+		s.locked(func() { s.db.isDown = false })
+		s.wantEvents(2*time.Second, "lost pacs a.1")
+	})
+}
