@@ -78,13 +78,15 @@ func TestInit_OnlyWarnsAboutAPrivateFolderForAnotherOrthanc(t *testing.T) {
 
 func TestInit_SaysHowToLetOrthancReadAFile(t *testing.T) {
 	t.Parallel()
-	n, _ := newOrthancFolderEnv(t)
-	file := n.writeFile("roots.secret", initSecret)
-	got := n.runInit("", n.genericArgs("--client-secret-file", file)...)
-	if out, err := runShell(t, n.dir, "", printedCommand(t, got.out, "chown")); err != nil || !strings.Contains(got.out, "warning: the user orthanc cannot read "+file) {
-		t.Errorf("%v\n%s\n%s", err, out, got.out)
+	for _, secret := range []string{initSecret, "a wrong secret, which fails the test"} {
+		n, _ := newOrthancFolderEnv(t)
+		file := n.writeFile("roots.secret", secret)
+		got := n.runInit("", n.genericArgs("--client-secret-file", file)...)
+		if out, err := runShell(t, n.dir, "", printedCommand(t, got.out, "chown")); err != nil || !strings.Contains(got.out, "warning: the user orthanc cannot read "+file) {
+			t.Errorf("%v\n%s\n%s", err, out, got.out)
+		}
+		n.wantReadableByOrthanc()
 	}
-	n.wantReadableByOrthanc()
 }
 
 func TestInit_AddingAServerKeepsTheOwner(t *testing.T) {

@@ -307,13 +307,17 @@ func TestInit_ReportsTheArchivesStatusInOneSentence(t *testing.T) {
 }
 
 // With AWS's access keys, the archive is the first to see a wrong secret.
-func TestInit_SuspectsTheSecretOnlyIfTheArchiveRejectsTheRequest(t *testing.T) {
+func TestInit_SuspectsTheSecretOnlyIfTheArchiveRejectsASignature(t *testing.T) {
 	t.Parallel()
 	for status, want := range map[int]bool{http.StatusUnauthorized: true, http.StatusForbidden: true, http.StatusBadGateway: false} {
 		n := newInitEnv(t)
 		archive := n.startServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))
-		if got := n.runInit(initSecret, n.genericArgs("--url", archive)...); got.code != exitFailed || strings.Contains(got.out, "secret is wrong") != want {
-			t.Errorf("status %d: %+v", status, got)
+		if got := n.runInit(initSecret, n.genericArgs("--url", archive)...); got.code != exitFailed || strings.Contains(got.out, " is wrong") {
+			t.Errorf("status %d for a token: %+v", status, got)
+		}
+		got := n.runInit(initSecret, "aws", "--url", archive, "--region", "eu-west-1", "--access-key-id", "AKIAIOSFODNN7EXAMPLE", "--force")
+		if got.code != exitFailed || strings.Contains(got.out, " is wrong") != want {
+			t.Errorf("status %d for a signature: %+v", status, got)
 		}
 	}
 }

@@ -34,6 +34,9 @@ func (d *configDraft) nextSteps(r *Report) (steps []setup.Step) {
 		steps = append(steps, setup.Step{Instruction: "init replaced a file and saved its previous content in " + backup + ". Delete that copy when you no longer need it"})
 	}
 	if r.Failure != nil {
+		if !d.Sidecar && !machine.IsWindows { // The files are written, so the next start of Orthanc may depend on these steps.
+			steps = append(steps, d.accessSteps(d.output)...)
+		}
 		return steps
 	}
 	if d.Sidecar {
@@ -109,9 +112,10 @@ func (d *configDraft) changesFleetOrListeners() bool {
 
 // retryAfterFailure returns the step that repeats a failed test.
 func (d *configDraft) retryAfterFailure(failure *TestFailure) setup.Step {
-	// An archive that rejects the credentials has an error code. Its other failures, such as a 502,
-	// cannot be due to the secret.
-	mayBeSecret := failure.Stage != "archive" || failure.Code != ""
+	// A token proves the secret. Access keys sign each request instead, so the archive is the first to see
+	// a wrong one, and its rejection has an error code.
+	rejectsSignature := d.answers["access-key-id"] != "" && failure.Code != ""
+	mayBeSecret := failure.Stage != "archive" || rejectsSignature
 	step := d.retryStep("fix the error above, then run the command below.", mayBeSecret && d.prompter != nil)
 	if !mayBeSecret {
 		return step
