@@ -74,6 +74,8 @@ type Config struct {
 	printable      any                  // see Redacted
 	settings       settingsSnapshot     // see Compare
 	secretExpiries map[string]time.Time // by server name; see CredentialExpiries
+
+	sharedSecrets []SecretRef // the client secrets that protect entries of a shared cache
 }
 
 // Redacted returns the effective configuration: canonical keys, defaults filled

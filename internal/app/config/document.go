@@ -46,6 +46,8 @@ func findSection(root map[string]any) (*configDocument, error) {
 			near = append(near, fmt.Sprintf("found %q, did you mean %q?", found.path, found.expectedPath))
 		case doc.section.path.path != "":
 			return nil, duplicateSectionError(doc.section.path.path, found.path)
+		case explainUnparsedJSON(found.value) != "":
+			return nil, fmt.Errorf("%s: %s", found.path, explainUnparsedJSON(found.value))
 		default:
 			doc.section = jsonObject{keyPath{path: found.path}, objectAt(found.value)}
 		}

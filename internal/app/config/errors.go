@@ -42,6 +42,8 @@ type Warning struct {
 	Expired bool `json:"-"` // the warning is about the date in SecretExpiryKey, which the doctor checks itself
 
 	WholeFile bool `json:"-"` // no setting could be read, for example because the JSON is malformed
+
+	isAboutLength bool // see Config.CurrentWarnings
 }
 
 // String returns the warning as one line.
@@ -125,6 +127,8 @@ type checker struct {
 	firstNamedAt map[string]keyPath // the setting that first named each trusted file
 	luaScripts   []string           // see Config.LuaScripts
 	plugins      []string           // see Config.Plugins
+
+	sharedSecrets []SecretRef // the client secrets that protect entries of a shared cache
 }
 
 func newChecker(opts Options) *checker {

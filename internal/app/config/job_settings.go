@@ -15,13 +15,8 @@ type JobSettings struct {
 // DefaultJobSettings returns the values that Orthanc uses if its configuration has none.
 func DefaultJobSettings() JobSettings { return JobSettings{Workers: 2, HistorySize: 10} }
 
-const (
-	// recommendedWorkers gives an archive two jobs, because forwarding uses half of the workers. One
-	// upload that hangs then does not stop the others.
-	recommendedWorkers = 4
-	// recommendedHistorySize keeps a user's finished job while a hundred studies are forwarded.
-	recommendedHistorySize = 100
-)
+// recommendedHistorySize keeps a user's finished job while a hundred studies are forwarded.
+const recommendedHistorySize = 100
 
 func readJobSettings(root map[string]any) JobSettings {
 	settings := DefaultJobSettings()
@@ -41,9 +36,11 @@ func readJobSettings(root map[string]any) JobSettings {
 type Recommendation struct{ Reason, Change string }
 
 // RecommendWorkers returns the advice about ConcurrentJobs for the given number of servers with
-// Forward, if any is needed. One worker must stay free even if all of those servers hang.
+// Forward, if any is needed. Each server should get two jobs, so that one upload that hangs does not stop
+// the others. A server gets at most half of the workers, and one worker stays free for users.
 func (s JobSettings) RecommendWorkers(forwardingServers int) (Recommendation, bool) {
-	wanted := max(recommendedWorkers, forwardingServers+1)
+	const jobsPerServer = 2
+	wanted := max(2*jobsPerServer, jobsPerServer*forwardingServers+1)
 	return Recommendation{
 		Reason: fmt.Sprintf("ConcurrentJobs is %d, so an upload that hangs can delay all other studies for minutes", s.Workers),
 		Change: fmt.Sprintf("set ConcurrentJobs to at least %d in Orthanc's configuration, and restart Orthanc", wanted),

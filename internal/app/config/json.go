@@ -124,3 +124,20 @@ func explainSyntaxError(err *json.SyntaxError, rest []byte) string {
 	}
 	return fmt.Sprintf("invalid character %q %s", found, where)
 }
+
+// explainUnparsedJSON describes a string that looks like an object or an array but has a syntax error, and
+// returns "" for any other value. The Orthanc team's Docker images pass such a variable on as a string. The
+// message quotes none of it, because it may contain a secret.
+func explainUnparsedJSON(value any) string {
+	text := strings.TrimSpace(valueOr(value, ""))
+	if !strings.HasPrefix(text, "{") && !strings.HasPrefix(text, "[") {
+		return ""
+	}
+	syntax, isMalformed := errors.AsType[*json.SyntaxError](json.Unmarshal([]byte(text), new(json.RawMessage)))
+	if !isMalformed {
+		return ""
+	}
+	lines := strings.Split(text[:syntax.Offset], "\n")
+	return fmt.Sprintf("the value has a JSON syntax error in its line %d, column %d; a container's variable must be strict JSON, so look there for a comment, "+
+		"a trailing comma, or a missing quote, comma or bracket", len(lines), utf8.RuneCountInString(lines[len(lines)-1]))
+}

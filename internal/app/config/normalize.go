@@ -165,6 +165,11 @@ func (n normalizer) normalizeValue(value any, p *schemaProperty, at keyPath) (_ 
 		n.addError(at, InvalidValue, "the value is a number, and Orthanc may change its digits; put it in quotes")
 		return value, false
 	}
+	wantsStructure := p.allowsType("object") || p.allowsType("array")
+	if problem := explainUnparsedJSON(value); problem != "" && wantsStructure && !p.allowsType("string") {
+		n.addError(at, InvalidValue, "%s", problem)
+		return value, false
+	}
 	if exceeded := p.describeExceededLimit(value); exceeded != "" {
 		n.addError(at, InvalidValue, "%s", exceeded)
 		return value, false

@@ -607,3 +607,13 @@ PythonScript: loads dicomweb_oauth_plugin.py, the Python plugin that orthanc-oau
 		t.Errorf("warnings\n%s", got)
 	}
 }
+
+func TestParse_FindsTheSyntaxErrorInAContainersVariable(t *testing.T) {
+	const variable = `"{\"pacs\":\n {\"ClientSecret\": \"hidden\",}}"`
+	for _, text := range []string{withSection(`"Servers": ` + variable), withSection(`"Redis": ` + variable), `{"DicomWebOAuth": ` + variable + `}`} {
+		_, err := Parse([]byte(text), Options{})
+		if err == nil || !strings.Contains(err.Error(), "syntax error in its line 2, column 28") || strings.Contains(err.Error(), "hidden") {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
+}
