@@ -24,7 +24,7 @@ func (l resendLab) listUnsent(query string) []admin.UnsentStudy {
 }
 
 // actOnUnsent posts a selection to an action, and checks how many studies it has affected.
-func (l resendLab) actOnUnsent(action string, selection admin.UnsentSelection, studies int) {
+func (l resendLab) actOnUnsent(action string, selection admin.UnsentSelection, studies int) (summary string) {
 	l.t.Helper()
 	body, _ := json.Marshal(selection)
 	req, err := http.NewRequestWithContext(l.t.Context(), http.MethodPost, l.Base+adminRoot+"unsent/"+action, strings.NewReader(string(body)))
@@ -41,6 +41,7 @@ func (l resendLab) actOnUnsent(action string, selection admin.UnsentSelection, s
 	if err := json.NewDecoder(resp.Body).Decode(&result); err != nil || resp.StatusCode != http.StatusOK || result.Data.Studies != studies {
 		l.t.Errorf("%s %s: %d %+v, %v; want %d studies", action, body, resp.StatusCode, result.Data, err, studies)
 	}
+	return result.Data.Summary
 }
 
 // failOneAfterTheOther leaves one waiting study for each server, the older one for plainServer.

@@ -32,7 +32,7 @@ func startForwardingInstance(t *testing.T, problem *admin.ServerProblem, unsent 
 		Backlog: backlog,
 		Servers: func(context.Context) []admin.ServerStatus { return servers() },
 		Status: func(context.Context) admin.Status {
-			status := admin.Status{Status: admin.Degraded, Instance: "orthanc-1", Situation: admin.Assess(backlog, servers).Notices}
+			status := admin.Status{Status: admin.Degraded, Instance: "orthanc-1", Situation: admin.Assess(backlog, admin.Fleet{}, servers).Notices}
 			status.Reasons = status.Situation[0].Reasons
 			status.OtherReasons = status.Reasons
 			return status

@@ -23,7 +23,8 @@ func newUnsentResendCommand() *cobra.Command {
 		Long: `Resend sends the selected studies again. With only --server or --all, it sends the waiting
 studies and those that the archive has rejected. To send other held studies, select them with
 --study or --state held. Studies go to the server's current Url, without any HttpHeaders of
-their original job. A study that is given with --study is sent before all others. To retry
+their original job. A study that is given with --study is sent before all others, but only once:
+if that attempt fails, as in an outage, the study gets no priority later. To retry
 everything after an outage, orthanc-oauth resend is enough.
 
 ` + waitHelp,
@@ -41,7 +42,8 @@ func newUnsentDropCommand() *cobra.Command {
 		Long: `Drop removes the selected waiting and held studies from the list, so they will not be
 resent. The images stay in Orthanc. This cannot be undone: to deliver a dropped study, send it
 from Orthanc again. While a server has Forward, a study that waits only for its archive is
-dropped only with --study.`,
+dropped only with --study, which also drops and counts its further images that are due.
+Dropping held images leaves the rest of their study in the queue.`,
 		Example: `  orthanc-oauth unsent drop --server archive --study ` + exampleStudy + `
   orthanc-oauth unsent drop --server old-archive`,
 	}, selectionExitCodeHelp, runAction)
@@ -77,7 +79,7 @@ func newSelectionCommand(cmd *cobra.Command, exitCodeHelp string, run actionRunn
 	var selection admin.UnsentSelection
 	f := cmd.Flags()
 	f.StringVar(&selection.Server, "server", "", "select the studies for this server")
-	f.StringVar(&selection.Study, "study", "", "select the study with this Orthanc ID or Study Instance UID")
+	f.StringVar(&selection.Study, "study", "", "select the study with this Orthanc ID (column STUDY of unsent) or Study Instance UID")
 	f.StringVar((*string)(&selection.State), "state", "", "select the studies in this state: waiting, held or lost")
 	f.BoolVar(&selection.All, "all", false, "select the studies for all servers")
 	cmd.Args = func(cmd *cobra.Command, urls []string) error {

@@ -49,6 +49,7 @@ type Config struct {
 	ClearCache func(ctx context.Context) error
 	Reload     func(ctx context.Context) (ReloadResult, error) // its error is a *problem.Problem
 	Cluster    func(ctx context.Context) ClusterStatus
+	Fleet      func() Fleet                          // may be nil
 	Failures   func(server string) (Failures, error) // "" selects all servers
 	Doctor     func(ctx context.Context) (doctor.Report, error)
 	Redacted   func() any // the effective configuration, without secrets

@@ -46,7 +46,9 @@ func (a *adminHandler) serveUnsent(w http.ResponseWriter, r *http.Request) {
 	})
 	assessment := a.assess(r.Context())
 	list := UnsentList{Studies: []UnsentStudy{}, Total: len(entries), Backlog: StatusOfBacklog(backlog, assessment.Backlog)}
-	list.Situation = slices.DeleteFunc(assessment.Notices, func(n Notice) bool { return filter.Server != "" && !slices.Contains(n.Servers, server) })
+	list.Situation = slices.DeleteFunc(assessment.Notices, func(n Notice) bool {
+		return filter.Server != "" && !n.IsAboutPeers() && !slices.Contains(n.Servers, server)
+	})
 	entries = entries[min(offset, len(entries)):]
 	for _, e := range entries[:min(limit, len(entries))] {
 		list.Studies = append(list.Studies, unsentStudyOf(e))
@@ -114,7 +116,7 @@ func (a *adminHandler) backlogActionHandler(action backlogAction) http.HandlerFu
 		}
 		r.SetPathValue("server", selection.Server) // for the security log
 		result, err := action(r.Context(), selection)
-		a.respondWithResult(w, result, explainBacklogError(err, "run orthanc-oauth unsent to see the studies and their states; only lost studies can be acknowledged, and only waiting and held ones can be resent or dropped"))
+		a.respondWithResult(w, result, explainBacklogError(err, "run orthanc-oauth unsent to see the studies and their states; select a study by the Orthanc ID in its column STUDY, not by its accession number; only lost studies can be acknowledged, and only waiting and held ones can be resent or dropped"))
 	}
 }
 
@@ -210,6 +212,9 @@ func (a *adminHandler) resendStudies(ctx context.Context, selection resend.Selec
 		addNote(Count(selected.LeftHeld, "held study was", "held studies were")+" not sent", "see orthanc-oauth unsent")
 	}
 	assessment := a.assess(ctx)
+	if selection.Study != "" && assessment.isAnyFailing(selected.Names) {
+		addNote("uploads are failing, and this makes only one attempt; if it fails, the study gets no priority later", "repeat the command when uploads work again")
+	}
 	total := assessment.Backlog.Total
 	if total.Lost.Studies > 0 {
 		addNote(DescribeLost(total.Lost)+" and cannot be resent", "see orthanc-oauth unsent")
@@ -222,6 +227,13 @@ func (a *adminHandler) resendStudies(ctx context.Context, selection resend.Selec
 	}
 	result.Summary = strings.Join(parts, "; ")
 	return result, err
+}
+
+// isAnyFailing reports whether uploads fail to the server of any of the studies.
+func (a Assessment) isAnyFailing(studies []resend.StudyName) bool {
+	return slices.ContainsFunc(a.Notices, func(n Notice) bool {
+		return n.Kind == NoticeCannotSend && slices.ContainsFunc(studies, func(s resend.StudyName) bool { return slices.Contains(n.Servers, s.Server) })
+	})
 }
 
 func (a *adminHandler) dropStudies(ctx context.Context, selection resend.Selection) (UnsentResult, error) {

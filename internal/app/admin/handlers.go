@@ -7,6 +7,7 @@ import (
 	"math"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -47,7 +48,11 @@ func (a *adminHandler) assess(ctx context.Context) Assessment {
 	if a.cfg.Backlog != nil {
 		a.cfg.Backlog.AwaitLoaded(ctx)
 	}
-	return Assess(a.cfg.Backlog, func() []ServerStatus { return a.cfg.Servers(ctx) })
+	var fleet Fleet
+	if a.cfg.Fleet != nil {
+		fleet = a.cfg.Fleet()
+	}
+	return Assess(a.cfg.Backlog, fleet, func() []ServerStatus { return a.cfg.Servers(ctx) })
 }
 
 func (a *adminHandler) serveServers(w http.ResponseWriter, r *http.Request) {
@@ -55,7 +60,12 @@ func (a *adminHandler) serveServers(w http.ResponseWriter, r *http.Request) {
 }
 
 func (a *adminHandler) serveCluster(w http.ResponseWriter, r *http.Request) {
-	a.respondOK(w, a.cfg.Cluster(r.Context()))
+	cluster := a.cfg.Cluster(r.Context())
+	cluster.Members = slices.Clone(cluster.Members)
+	for i, m := range cluster.Members {
+		cluster.Members[i].Attention = m.describeTrouble()
+	}
+	a.respondOK(w, cluster)
 }
 
 func (a *adminHandler) serveFailures(w http.ResponseWriter, r *http.Request) {

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -36,6 +37,10 @@ const (
 	NoticeLost           NoticeKind = "lost"
 	NoticeUntracked      NoticeKind = "untracked"
 	NoticeDeleted        NoticeKind = "deleted"
+	NoticeForwardOff     NoticeKind = "forward_off"
+	NoticePeerTrouble    NoticeKind = "peer_trouble"
+	NoticePeerOffline    NoticeKind = "peer_offline"
+	NoticePeerUnknown    NoticeKind = "peer_unknown" // only the other instance can tell its current state
 )
 
 // Level says how urgent a Notice is.
@@ -68,7 +73,14 @@ type Notice struct {
 	Degrades bool `json:"-"`
 
 	// textFor is set if the text has no counts, and so can describe several servers at once.
-	textFor func(names string) string
+	textFor func(names string, at time.Time) string
+	// at is the time that the text names, if any. For several servers, it is the latest of their times.
+	at time.Time
+}
+
+// IsAboutPeers reports whether a notice describes other instances.
+func (n Notice) IsAboutPeers() bool {
+	return n.Kind == NoticePeerTrouble || n.Kind == NoticePeerOffline || n.Kind == NoticePeerUnknown
 }
 
 // HasWaitingStudies reports whether a notice about a failing server also counts the studies that wait for it.
@@ -106,24 +118,27 @@ type Assessment struct {
 	Servers []ServerStatus
 	Backlog resend.Summary // It is empty in a sidecar.
 	Notices []Notice       // The most urgent comes first.
+
+	fleet   Fleet
+	hasList bool
 }
 
 // Assess completes the servers with what the backlog knows, and describes their situation. The backlog
 // is nil in a sidecar. It is read before the servers, so that an upload that fails in between shows in
 // at least one of them.
-func Assess(backlog Backlog, readServers func() []ServerStatus) Assessment {
-	var result Assessment
-	hasList := false
+func Assess(backlog Backlog, fleet Fleet, readServers func() []ServerStatus) Assessment {
+	result := Assessment{fleet: fleet}
 	if backlog != nil {
 		result.Backlog = backlog.Summary()
 		capabilities := backlog.Capabilities()
-		hasList = capabilities.TracksFailedJobs || !capabilities.Known
+		result.hasList = capabilities.TracksFailedJobs || !capabilities.Known
 	}
 	result.Servers = append([]ServerStatus{}, readServers()...)
 	describe := func(server *ServerStatus) {
 		facts := serverFacts{
 			server: server, unsent: result.Backlog.Servers[server.Name], now: time.Now(),
-			hasList: hasList, isResendBroken: result.Backlog.Fault != nil,
+			hasList: result.hasList, isResendBroken: result.Backlog.Fault != nil,
+			isReadingJobs: result.Backlog.JobsBeingRead > 0, scope: fleet.scope(),
 		}
 		facts.restoreOutage()
 		facts.completeProblem()
@@ -143,6 +158,13 @@ func Assess(backlog Backlog, readServers func() []ServerStatus) Assessment {
 			describe(&ServerStatus{Name: name})
 		}
 	}
+	if names := result.serversWithoutForward(); backlog != nil && len(names) > 0 {
+		result.Notices = append(result.Notices, describeForwardOff(names))
+	}
+	result.Notices = append(result.Notices, fleet.describePeers()...)
+	if result.hasList || fleet.HasUnseenPeers {
+		result.Notices = append(result.Notices, fleet.describeUnknownPeers()...)
+	}
 	slices.SortStableFunc(result.Notices, func(a, b Notice) int { return a.rank() - b.rank() })
 	return result
 }
@@ -150,7 +172,7 @@ func Assess(backlog Backlog, readServers func() []ServerStatus) Assessment {
 // addNotice appends a notice, or adds its server to an earlier notice that says the same.
 func addNotice(notices []Notice, n Notice) []Notice {
 	i := slices.IndexFunc(notices, func(other Notice) bool {
-		return n.textFor != nil && other.textFor != nil && n.Advice == other.Advice && n.textFor("") == other.textFor("")
+		return n.textFor != nil && other.textFor != nil && n.Advice == other.Advice && n.textFor("", n.at) == other.textFor("", n.at)
 	})
 	if i < 0 {
 		return append(notices, n)
@@ -158,7 +180,13 @@ func addNotice(notices []Notice, n Notice) []Notice {
 	same := &notices[i]
 	same.Servers = append(same.Servers, n.Servers...)
 	same.Reasons = append(same.Reasons, n.Reasons...)
-	same.Text = same.textFor(AbbreviateNames(same.Servers))
+	if n.at.After(same.at) {
+		same.at = n.at
+	}
+	if len(same.Commands) < maxNamesShown {
+		same.Commands = append(same.Commands, n.Commands...)
+	}
+	same.Text = same.textFor(AbbreviateNames(same.Servers), same.at)
 	return notices
 }
 
@@ -193,8 +221,9 @@ func (f serverFacts) completeProblem() {
 	}
 	completed := *s.Problem
 	completed.ResentAutomatically = f.isAutomatic()
+	completed.MayBeOver = f.mayBeOver()
 	s.Problem = &completed
-	if completed.Side != problem.SideArchive || !s.Archive.NeedsUpload || f.hasWaitingStudies() {
+	if !f.needsUpload() || f.hasWaitingStudies() {
 		return
 	}
 	if !f.isAutomatic() {
@@ -202,6 +231,29 @@ func (f serverFacts) completeProblem() {
 	}
 	completed.Advice += "; this message clears after the next successful upload"
 	s.Archive.Advice = completed.Advice
+}
+
+// mayBeOver reports whether the server's problem is known only from a request that nothing will repeat.
+// Refused credentials do not count, because they stay refused until somebody acts.
+func (f serverFacts) mayBeOver() bool {
+	s := f.server
+	isListEmpty := f.hasList && !f.isReadingJobs && !f.isResendBroken && !f.hasWaitingStudies()
+	if !isListEmpty || s.LastFailureAt.IsZero() || s.Problem.StillWorks {
+		return false
+	}
+	if s.Problem.Side == problem.SideToken {
+		return s.NoToken != nil && transfers.IsOutage(cmp.Or(s.TokenProblem, s.NoToken))
+	}
+	return f.unsent.Held.Studies == 0 || transfers.IsOutage(s.Archive.Problem)
+}
+
+// needsUpload reports whether a test cannot end the server's problem.
+func (f serverFacts) needsUpload() bool {
+	s := f.server
+	if s.Problem.Side != problem.SideArchive || !s.Archive.NeedsUpload {
+		return false
+	}
+	return !s.Problem.MayBeOver || !transfers.IsOutage(s.Archive.Problem)
 }
 
 // adviseOnOverdueQueue gives an overdue queue the advice of the notice that explains the delay.

@@ -30,6 +30,8 @@ type serverFacts struct {
 
 	hasList        bool // It is false in a sidecar, and with an old DICOMweb plugin.
 	isResendBroken bool
+	isReadingJobs  bool
+	scope          string // See Fleet.scope.
 }
 
 // amount counts studies and their images.
@@ -71,7 +73,7 @@ func describeServer(f serverFacts) (notices []Notice) {
 		}
 		n.Servers = []string{f.server.Name}
 		if n.textFor != nil {
-			n.Text = n.textFor(f.name())
+			n.Text = n.textFor(f.name(), n.at)
 		}
 		if n.Degrades && len(n.Reasons) == 0 {
 			n.Reasons = []string{"server " + cmp.Or(f.server.Name, resend.Unknown) + ": " + n.String()}
@@ -157,7 +159,9 @@ func (f serverFacts) describeForwardProblem() *Notice {
 		n.Level = LevelError
 		headline = "Forward does not work for "
 	}
-	n.textFor = func(names string) string { return headline + names + ". " + asSentence(queue.limitation.Text) }
+	n.textFor = func(names string, _ time.Time) string {
+		return headline + names + ". " + asSentence(queue.limitation.Text)
+	}
 	n.Reasons = []string{"server " + f.name() + ": " + queue.limitation.Text + "; " + n.Advice}
 	return n
 }
@@ -179,22 +183,57 @@ func (f serverFacts) describeProblem() *Notice {
 		n.Kind = NoticeQueriesFail
 		headline = "Queries to %s fail. "
 	}
-	describe := func(names string) string { return fmt.Sprintf(headline, names) + asSentence(p.Cause) }
+	n.at = f.failingSince()
+	describe := func(names string, since time.Time) string {
+		text := fmt.Sprintf(headline, names) + asSentence(p.Cause)
+		if since.IsZero() {
+			return text
+		}
+		return text + " Requests have failed since " + formatMinute(since) + "."
+	}
 	switch {
+	case p.MayBeOver:
+		f.describeLastRequest(n)
 	case f.uploadsFail() && f.hasWaitingStudies():
-		n.Text = describe(f.name()) + " " + Capitalize(f.waiting().are()) + " waiting"
+		n.Text = describe(f.name(), n.at) + " " + Capitalize(f.waiting().are()) + " waiting"
 		f.addWhoResends(n, " when uploads work again")
 		n.Text += f.describeSilence()
 		n.ListCommand = f.listCommand(f.unsent.Waiting)
 		n.Degrades = f.isQueueOverdue() || f.isOlderThanLimit(f.unsent.Waiting)
 	case f.uploadsFail() && !f.hasList:
-		n.textFor = func(names string) string {
-			return describe(names) + " This instance neither lists nor resends the studies that fail."
+		n.textFor = func(names string, since time.Time) string {
+			return describe(names, since) + " This instance neither lists nor resends the studies that fail."
 		}
 	default:
 		n.textFor = describe
 	}
 	return n
+}
+
+// failingSince returns when the server's problem began, or the zero time if that is unknown. The engine
+// also knows the time before a restart, and that of uploads without a token.
+func (f serverFacts) failingSince() time.Time {
+	if outage := f.unsent.Outage; outage != nil && f.uploadsFail() && f.hasWaitingStudies() {
+		return outage.Since
+	}
+	since, _ := time.Parse(time.RFC3339, f.server.Problem.Since)
+	return since
+}
+
+// describeLastRequest words the notice of a problem that may be over.
+func (f serverFacts) describeLastRequest(n *Notice) {
+	p := f.server.Problem
+	n.Level = LevelWarning
+	n.at = f.server.LastFailureAt
+	n.textFor = func(names string, at time.Time) string {
+		return fmt.Sprintf("The last request to %s failed %s ago. %s No study is waiting%s.", names, f.since(at), asSentence(p.Cause), f.scope)
+	}
+	check := "to check whether the problem is over, run a test"
+	if f.needsUpload() {
+		check = "to check the token and the connection now, run a test"
+	}
+	n.Advice = strings.TrimPrefix(p.Advice+"; "+check, "; ")
+	n.Commands = []string{"orthanc-oauth test " + f.argument()}
 }
 
 // addWhoResends ends a sentence about waiting studies. The condition says when they are sent automatically.
@@ -229,13 +268,38 @@ func (f serverFacts) describeStuck() *Notice {
 		Kind: NoticeKeepsFailing, Level: LevelWarning, ListCommand: f.listCommand(f.unsent.Stuck), Degrades: f.isOlderThanLimit(f.unsent.Stuck),
 		Text: fmt.Sprintf("%s for %s %s failing, although other studies have arrived. %s %s still waiting",
 			stuck, f.name(), stuck.verb("keeps", "keep"), asSentence(f.unsent.StuckCause), stuck.verb("It is", "They are")),
-		Advice: "find out from the archive's log or its operator why the uploads fail, or drop each study that the archive does not need",
+		Advice: adviseOnFailedJobs(f.unsent.StuckCause) + ", or drop each study that the archive does not need",
 	}
 	f.addWhoResends(n, " once the cause is fixed")
 	if f.onlyStuckStudiesFail() {
 		n.Reasons = []string{f.server.Problem.Reason(f.server.Name)}
 	}
 	return n
+}
+
+// adviseOnFailedJobs says where to find out more about a cause.
+func adviseOnFailedJobs(cause string) string {
+	if resend.FailedInOrthanc(cause) {
+		return "read the job's error in Orthanc's log, and check that Orthanc can read the files in its storage"
+	}
+	return "find out from the archive's log or its operator why the uploads fail"
+}
+
+// addFailedRetry names the cause once a retry has failed. The cause needs no fix if the archive was at
+// fault, and has stored an upload since.
+func (f serverFacts) addFailedRetry(n *Notice) {
+	u := f.unsent
+	if u.RetryCause == "" {
+		return
+	}
+	n.Text += " The last retry failed: " + strings.TrimSuffix(u.RetryCause, ".") + "."
+	lastSentAt, _ := time.Parse(time.RFC3339Nano, f.server.LastSent) // It is zero if nothing was sent.
+	isOver := lastSentAt.After(u.RetriedAt) && !resend.FailedInOrthanc(u.RetryCause)
+	if !isOver && strings.HasPrefix(n.Advice, AdviceNone) {
+		n.Kind = NoticeRetrying
+		n.Level = LevelWarning
+		n.Advice = adviseOnFailedJobs(u.RetryCause)
+	}
 }
 
 // describeQueue describes the studies that wait although nothing is known to stop them.
@@ -258,7 +322,7 @@ func (f serverFacts) describeQueue() *Notice {
 	case !u.SilentSince.IsZero():
 		n.Kind = NoticeNoResponse
 		n.Text = fmt.Sprintf("An upload to %s has had no response for %s. %s waiting", f.name(), f.since(u.SilentSince), Capitalize(left.are()))
-		n.Advice = "if this happens again, ask the archive's operator, and raise Orthanc's ConcurrentJobs so that other studies can pass"
+		n.Advice = "if this happens again, ask the archive's operator; orthanc-oauth doctor says whether Orthanc needs more job workers, so that other studies can pass"
 		f.addWhoResends(n, " when that upload ends or times out")
 	case u.PausedJobs > 0:
 		n.Kind = NoticeWaiting
@@ -276,7 +340,7 @@ func (f serverFacts) describeQueue() *Notice {
 		n.Kind = NoticeNotShrinking
 		n.Text = fmt.Sprintf("Uploads to %s work, but are too slow: the backlog has not shrunk for %s. %s waiting",
 			f.name(), FormatSeconds(int64(trendPeriod/time.Second)), Capitalize(left.are()))
-		n.Advice = "check the speed of the network and of the archive, or raise Orthanc's ConcurrentJobs"
+		n.Advice = "check the speed of the network and of the archive"
 		f.addWhoResends(n, "")
 	case isOnlyNew:
 		n.Kind = NoticeUpToDate
@@ -292,6 +356,7 @@ func (f serverFacts) describeQueue() *Notice {
 			n.Advice += "; the status is degraded only until the overdue studies have arrived"
 		}
 	}
+	f.addFailedRetry(n)
 	if left.studies > u.Unlisted.Studies && u.Unlisted.Studies > 0 {
 		n.Text += fmt.Sprintf(" Only %d of them can be seen in the list of unsent studies; orthanc-oauth verify %s also names the other %d.",
 			left.studies-u.Unlisted.Studies, f.argument(), u.Unlisted.Studies)
@@ -313,7 +378,7 @@ func (f serverFacts) describeEmptyQueue() *Notice {
 	isForwarding := queue != nil && queue.Working
 	lastSentAt, err := time.Parse(time.RFC3339Nano, f.server.LastSent)
 	hasSent := err == nil
-	n := &Notice{Kind: NoticeUpToDate, Level: LevelOK, Text: "No study is waiting for " + f.name()}
+	n := &Notice{Kind: NoticeUpToDate, Level: LevelOK, Text: "No study is waiting for " + f.name() + f.scope}
 	switch hasOthers := f.unsent.Stuck.Studies+f.unsent.Held.Studies+f.unsent.Lost.Studies > 0; {
 	case f.isQueueOverdue(): // The images have not even become a job.
 		return &Notice{
@@ -355,11 +420,16 @@ func (f serverFacts) describeHeld() *Notice {
 	if held.studies == 0 {
 		return nil
 	}
-	return &Notice{
+	n := &Notice{
 		Kind: NoticeHeld, Level: LevelWarning, Degrades: true, ListCommand: f.listCommand(f.unsent.Held),
 		Text:   fmt.Sprintf("%s for %s %s held, and will not be sent automatically.", held, f.name(), held.verb("is", "are")),
 		Advice: "read the cause in the list of unsent studies, then resend or drop each study",
 	}
+	if cause := f.unsent.HeldCause; cause != "" {
+		n.Text += " " + asSentence(held.verb("", "the cause for the oldest: ")+cause)
+		n.Advice = "resend or drop each study in the list of unsent studies"
+	}
+	return n
 }
 
 func (f serverFacts) describeLost() *Notice {
@@ -439,5 +509,15 @@ func (f serverFacts) describeDeleted() *Notice {
 	}
 	return n
 }
+
+func describeForwardOff(servers []string) Notice {
+	return Notice{
+		Servers: servers, Kind: NoticeForwardOff, Level: LevelOK,
+		Text: "Forward is off for " + AbbreviateNames(servers) + ", so only the studies that a user or a script sends are uploaded.",
+	}
+}
+
+// formatMinute names the time zone, because the reader may be in another one than the instance.
+func formatMinute(t time.Time) string { return t.Local().Format("2006-01-02 15:04 MST") }
 
 func asSentence(text string) string { return Capitalize(strings.TrimSuffix(text, ".")) + "." }

@@ -22,6 +22,7 @@ type site struct {
 	unsent  resend.ServerSummary
 	queue   *forward.Status
 	backlog *fakeBacklog // nil in a sidecar
+	fleet   Fleet
 }
 
 func newSite(changes ...func(*site)) *site {
@@ -48,7 +49,7 @@ func (s *site) assess() Assessment {
 		s.backlog.summary.Servers = map[string]resend.ServerSummary{"pacs": s.unsent}
 		backlog = s.backlog
 	}
-	return Assess(backlog, func() []ServerStatus { return []ServerStatus{s.server} })
+	return Assess(backlog, s.fleet, func() []ServerStatus { return []ServerStatus{s.server} })
 }
 
 func studiesSince(studies int, minutes time.Duration) resend.Counts {
@@ -75,6 +76,21 @@ func withArchiveDown(s *site) {
 	p := &problem.Problem{Side: problem.SideArchive, RemoteStatus: 503, Cause: "it is down", Hints: []string{"ask its operator"}}
 	s.server.Archive = transfers.StatusOfFailingArchive(p, time.Now())
 	s.server.Archive.NeedsUpload = true
+	s.server.LastFailureAt = time.Now().Add(-2 * time.Minute)
+}
+
+func withRefusedStudy(s *site) {
+	s.unsent.Held = studiesSince(1, 0)
+	s.unsent.HeldCause = "the archive refused it"
+}
+
+func withFailedRetry(cause string, minutes time.Duration) func(*site) {
+	return func(s *site) {
+		s.unsent.Waiting = studiesSince(1, 10)
+		s.unsent.Failed = s.unsent.Waiting
+		s.unsent.RetryCause = cause
+		s.unsent.RetriedAt = time.Now().Add(-minutes * time.Minute)
+	}
 }
 
 func withoutToken(s *site) {
@@ -123,12 +139,16 @@ func render(notices []Notice) string {
 
 func TestAssess_DescribesEachSituation(t *testing.T) {
 	const (
+		since      = "Requests have failed since 2000-01-01 00:00 UTC. "
+		forwardOff = "\nok forward_off: Forward is off for pacs, so only the studies that a user or a script sends are uploaded"
+		lastFailed = "warning cannot_send: The last request to pacs failed 2 min ago. It is down. No study is waiting; ask its operator; "
+		retried    = "warning retrying: 1 study (3 images) for pacs failed earlier, and will be sent again automatically. The last retry failed: "
 		thirtyWait = "30 studies (90 images) are waiting, and will be sent automatically when uploads work again; "
-		down       = "Cannot send to pacs. It is down. " + thirtyWait + "ask its operator [list]"
+		down       = "Cannot send to pacs. It is down. " + since + thirtyWait + "ask its operator [list]"
 		noToken    = "error cannot_send: Cannot send to pacs. The secret has expired. " + thirtyWait + "add one [list]"
 		upToDate   = "ok up_to_date: No study is waiting for pacs; the last upload was 3 min ago"
 		catchingUp = "Catching up: 12 studies (36 images) are left for pacs. They are being sent now; no action is needed"
-		noList     = "error cannot_send: Cannot send to pacs. It is down. This instance neither lists nor resends the studies that fail; " +
+		noList     = "error cannot_send: Cannot send to pacs. It is down. " + since + "This instance neither lists nor resends the studies that fail; " +
 			"ask its operator; then send a study again; this message clears after the next successful upload"
 		stuck = "warning keeps_failing!: 1 study (3 images) for pacs keeps failing, although other studies have arrived. A gateway fails. " +
 			"It is still waiting, and will be sent automatically once the cause is fixed; " +
@@ -149,7 +169,7 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 		"a restart meanwhile":       {changes{restartedWithArchiveDown, listed(30, 5)}, "error cannot_send: " + down},
 		"a restart with no study":   {changes{restartedWithArchiveDown}, "ok up_to_date: No study is waiting for pacs"},
 		"there is no token":         {changes{withoutToken, listed(30, 5)}, noToken},
-		"a restart without a token": {changes{restartedWithoutToken, listed(30, 5)}, noToken},
+		"a restart without a token": {changes{restartedWithoutToken, listed(30, 5)}, strings.Replace(noToken, thirtyWait, since+thirtyWait, 1)},
 		"a restart has fixed the token": {
 			changes{restartedWithoutToken, listed(12, 5), func(s *site) { s.server.TokenValid = true }}, "info catching_up: " + catchingUp + " [list]",
 		},
@@ -166,7 +186,7 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 		"the backlog does not shrink": {
 			changes{listed(12, 17), notShrinking},
 			"warning not_shrinking!: Uploads to pacs work, but are too slow: the backlog has not shrunk for 5 min. 12 studies (36 images) are waiting, " +
-				"and will be sent automatically; check the speed of the network and of the archive, or raise Orthanc's ConcurrentJobs [list]",
+				"and will be sent automatically; check the speed of the network and of the archive [list]",
 		},
 		"a busy site without a backlog": {changes{unlisted(2, 0), notShrinking}, "ok up_to_date: Forwarding 2 studies (6 images) to pacs"},
 		"all has arrived":               {nil, upToDate},
@@ -184,7 +204,7 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 		"an upload hangs": {
 			changes{unlisted(6, 2), func(s *site) { s.unsent.SilentSince = time.Now().Add(-70 * time.Second) }},
 			"warning no_response: An upload to pacs has had no response for 70 s. 6 studies (18 images) are waiting, and will be sent automatically when that upload ends " +
-				"or times out; if this happens again, ask the archive's operator, and raise Orthanc's ConcurrentJobs so that other studies can pass",
+				"or times out; if this happens again, ask the archive's operator; orthanc-oauth doctor says whether Orthanc needs more job workers, so that other studies can pass",
 		},
 		"the list is full": {
 			changes{withArchiveDown, listed(20, 5), unlisted(10, 1), func(s *site) { s.unsent.IsListFull = true }},
@@ -199,30 +219,48 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 		},
 		"manual, in an outage": {
 			changes{withManualResending, withArchiveDown, listed(2, 5)},
-			"error cannot_send: Cannot send to pacs. It is down. 2 studies (6 images) are waiting. Automatic resending is off; " +
-				"ask its operator; once the cause is fixed, resend the waiting studies: orthanc-oauth resend pacs [list]",
+			"error cannot_send: Cannot send to pacs. It is down. " + since + "2 studies (6 images) are waiting. Automatic resending is off; " +
+				"ask its operator; once the cause is fixed, resend the waiting studies: orthanc-oauth resend pacs [list]" + forwardOff,
 		},
 		"manual, afterwards": {
 			changes{withManualResending, listed(2, 16)},
-			"warning waiting!: 2 studies (6 images) are waiting for pacs. Automatic resending is off; once the cause is fixed, resend the waiting studies: orthanc-oauth resend pacs [list]",
+			"warning waiting!: 2 studies (6 images) are waiting for pacs. Automatic resending is off; once the cause is fixed, resend the waiting studies: orthanc-oauth resend pacs [list]" + forwardOff,
 		},
 		"manual, during the resend": {
-			changes{withManualResending, listed(12, 5), func(s *site) { s.unsent.Sending = s.unsent.Waiting }}, "info catching_up: " + catchingUp + " [list]",
+			changes{withManualResending, listed(12, 5), func(s *site) { s.unsent.Sending = s.unsent.Waiting }}, "info catching_up: " + catchingUp + " [list]" + forwardOff,
 		},
 		"resending is broken": {
 			changes{listed(2, 5), func(s *site) { s.backlog.summary.Fault = new(resend.Fault) }},
 			"warning waiting: 2 studies (6 images) are waiting for pacs [list]",
 		},
 		"automatic, and nothing waits": {
-			changes{withArchiveDown}, "error cannot_send: Cannot send to pacs. It is down; ask its operator; this message clears after the next successful upload",
+			changes{withArchiveDown}, lastFailed + "to check whether the problem is over, run a test: orthanc-oauth test pacs",
+		},
+		"the archive was full, and nothing waits": {
+			changes{withArchiveDown, func(s *site) { s.server.Archive.Problem.RemoteStatus = 507 }},
+			lastFailed + "this message clears after the next successful upload; to check the token and the connection now, run a test: orthanc-oauth test pacs",
+		},
+		"a retry has failed": {
+			changes{withFailedRetry("a gateway fails", 1)}, retried + "a gateway fails; find out from the archive's log or its operator why the uploads fail [list]",
+		},
+		"the archive has worked since that retry": {
+			changes{withFailedRetry("it is down", 4)}, retried + "it is down; no action is needed unless the next attempt fails too [list]",
+		},
+		"Orthanc cannot read a file": {
+			changes{withFailedRetry("the job failed before it reached the archive", 4)},
+			retried + "the job failed before it reached the archive; read the job's error in Orthanc's log, and check that Orthanc can read the files in its storage [list]",
+		},
+		"a refused study": {
+			changes{withRefusedStudy},
+			"warning held!: 1 study (3 images) for pacs is held, and will not be sent automatically. The archive refused it; resend or drop each study in the list of unsent studies [list]",
 		},
 		"a sidecar in an outage": {changes{withoutList, withArchiveDown, func(s *site) { s.backlog = nil }}, noList},
 		"a sidecar that works":   {changes{withoutList, func(s *site) { s.backlog = nil }}, ""},
-		"Debian 12 in an outage": {changes{withoutList, withArchiveDown}, noList},
+		"Debian 12 in an outage": {changes{withoutList, withArchiveDown}, noList + forwardOff},
 		"Debian 12 afterwards": {
 			changes{withoutList, func(s *site) { s.unsent.Untracked = 2 }},
 			"warning untracked: 2 upload jobs for pacs failed since Orthanc started, and cannot be resent from here; find the failed jobs in Orthanc, or their times with " +
-				"orthanc-oauth failures, and send their studies again; resending needs version 1.18 or newer of Orthanc's DICOMweb plugin",
+				"orthanc-oauth failures, and send their studies again; resending needs version 1.18 or newer of Orthanc's DICOMweb plugin" + forwardOff,
 		},
 		"held and lost studies": {
 			changes{func(s *site) {
@@ -276,14 +314,14 @@ func TestAssess_RestoresTheStateOfAnOutage(t *testing.T) {
 	wantEqual(t, "token", describe(restartedWithoutToken), describe(withoutToken))
 }
 
-func TestAssess_AdvisesMoreJobsOnlyIfTheQueueDoesNotShrink(t *testing.T) {
+func TestAssess_AdvisesOnTheCauseOfAnOverdueQueue(t *testing.T) {
 	for want, change := range map[string]func(*site){
 		"ask its operator": withArchiveDown,
 		AdviceNone:         func(*site) {},
-		"ConcurrentJobs":   func(s *site) { s.unsent.IsNotShrinking = true },
+		"check the speed":  func(s *site) { s.unsent.IsNotShrinking = true },
 	} {
 		queue := newSite(listed(12, 17), change).assess().Servers[0].Forward
-		if queue.Problem != "forwarding is overdue by 17 min" || !strings.Contains(queue.Advice, want) || strings.Contains(queue.Advice, "ConcurrentJobs") != (want == "ConcurrentJobs") {
+		if queue.Problem != "forwarding is overdue by 17 min" || !strings.Contains(queue.Advice, want) || strings.Contains(queue.Advice, "ConcurrentJobs") {
 			t.Errorf("want %q, got %+v", want, queue)
 		}
 	}
@@ -293,7 +331,7 @@ func TestAssess_CountsForEachServerAndJoinsOnlyEqualProblems(t *testing.T) {
 	waiting := resend.ServerSummary{IsAutomatic: true, Waiting: studiesSince(1, 0)}
 	backlog := &fakeBacklog{summary: resend.Summary{Servers: map[string]resend.ServerSummary{"a": waiting, "b": waiting, "removed": {Held: studiesSince(1, 0)}}}}
 	var got []string
-	for _, n := range Assess(backlog, func() (servers []ServerStatus) {
+	for _, n := range Assess(backlog, Fleet{}, func() (servers []ServerStatus) {
 		for _, name := range []string{"a", "b", "c", "d"} {
 			servers = append(servers, ServerStatus{Name: name, Problem: &ServerProblem{Cause: "100% down"}})
 		}
@@ -303,7 +341,8 @@ func TestAssess_CountsForEachServerAndJoinsOnlyEqualProblems(t *testing.T) {
 		got = append(got, fmt.Sprint(len(n.Reasons), " ", text))
 	}
 	wantEqual(t, "notices", strings.Join(got, "|"), "1 Cannot send to a. 100% down. 1 study (3 images) is waiting|1 Cannot send to b. 100% down. 1 study (3 images) is waiting|"+
-		"2 Cannot send to c, d. 100% down.|1 1 study (3 images) for removed is held")
+		"2 Cannot send to c, d. 100% down.|1 1 study (3 images) for removed is held|"+
+		"0 Forward is off for a, b, c, d, so only the studies that a user or a script sends are uploaded.")
 }
 
 func TestBacklog_DoesNotBlameTheDICOMwebPluginForAGap(t *testing.T) {

@@ -120,6 +120,8 @@ type ServerStatus struct {
 	// ProblemsOf reads these two and Archive.Problem. They are nil in a status decoded from JSON.
 	TokenProblem *problem.Problem `json:"-"` // set if the last token request failed
 	NoToken      *problem.Problem `json:"-"` // set if the last transfer had no usable token
+
+	LastFailureAt time.Time `json:"-"` // see transfers.Record
 }
 
 // TokenUsage counts the token requests of all instances that share a token, as far as this instance
@@ -258,6 +260,9 @@ type MemberStatus struct {
 	Page            string       `json:"page,omitempty"`    // the URL of its web page, if other machines can reach it
 	RTTMillis       float64      `json:"rtt_ms,omitempty"`
 	KeyFingerprints []string     `json:"key_fingerprints,omitempty"`
+
+	Flags     *MemberFlags `json:"flags,omitempty"`     // nil if it does not report them
+	Attention string       `json:"attention,omitempty"` // why it needs attention; set by the route
 }
 
 // OfflineMember is an instance that has stopped or become unreachable in the past day.

@@ -46,6 +46,8 @@ type ServerProblem struct {
 	QueriesOnly bool `json:"queries_only,omitempty"`
 	// ResentAutomatically says that failed uploads to the server are sent again without a request.
 	ResentAutomatically bool `json:"resent_automatically,omitempty"`
+	// MayBeOver says that no study is waiting, so that no retry will show whether the problem has ended.
+	MayBeOver bool `json:"may_be_over,omitempty"`
 }
 
 // Effect describes what fails because of the problem.
@@ -154,6 +156,9 @@ func summarizeStopped(state SendingState, servers []ServerStatus) *SendingSummar
 	withFailedUploads := slices.DeleteFunc(slices.Clone(servers), func(s ServerStatus) bool { return s.Problem.QueriesOnly })
 	if len(withFailedUploads) == 0 {
 		return summarizeFailing(state, "Queries to %s fail.", servers)
+	}
+	if !slices.ContainsFunc(withFailedUploads, func(s ServerStatus) bool { return !s.Problem.MayBeOver }) {
+		return summarizeFailing(state, "The last request to %s failed.", withFailedUploads)
 	}
 	return summarizeFailing(state, "Cannot send to %s.", withFailedUploads)
 }

@@ -70,6 +70,12 @@ type SharedToken struct {
 // GroupSharing is the heading of the findings about token sharing.
 const GroupSharing = "sharing"
 
+// GroupFleet is the heading of the findings about the studies of other instances.
+const GroupFleet = "other instances"
+
+// FindingAttention is the name of a note in GroupFleet that says that an instance has a problem.
+const FindingAttention = "attention"
+
 const (
 	// checkTimeout is the time limit of one check. The token request and the archive's response can
 	// take up to 10 s each, but an operator should wait at most 15 s for the whole report.

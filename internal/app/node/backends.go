@@ -156,7 +156,7 @@ func (b *gossipBackend) clusterStatus(sources []*tokens.Source) admin.ClusterSta
 		sending, uiURL := parseMemberSummary(m)
 		out.Members = append(out.Members, admin.MemberStatus{
 			Name: m.Name, ID: m.ID, Address: m.Addr, State: m.State, Version: m.Version, Self: m.ID == st.Self.ID,
-			Sending: sending, Page: uiURL, RTTMillis: m.RTTMillis, KeyFingerprints: m.Fingerprints,
+			Sending: sending, Flags: parseMemberFlags(m.Note), Page: uiURL, RTTMillis: m.RTTMillis, KeyFingerprints: m.Fingerprints,
 		})
 	}
 	for _, refused := range st.Refused {

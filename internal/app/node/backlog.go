@@ -82,7 +82,7 @@ func isAboutStudies(notice admin.Notice) bool {
 	case admin.NoticeCannotSend:
 		return notice.HasWaitingStudies()
 	}
-	return true
+	return !notice.IsAboutPeers()
 }
 
 // findingOf converts a notice. The finding fails if the notice degrades the status.

@@ -64,7 +64,7 @@ func (fixedBacklog) Capabilities() resend.Capabilities { return resend.Capabilit
 // assessWith returns the situation of a server "pacs" whose uploads work, and of an idle one.
 func assessWith(unsent resend.ServerSummary, queue *admin.ForwardStatus) admin.Assessment {
 	backlog := fixedBacklog{summary: resend.Summary{Servers: map[string]resend.ServerSummary{"pacs": unsent, "idle": {}}}}
-	return admin.Assess(backlog, func() []admin.ServerStatus {
+	return admin.Assess(backlog, admin.Fleet{}, func() []admin.ServerStatus {
 		return []admin.ServerStatus{{Name: "idle"}, {Name: "pacs", Forward: queue}}
 	})
 }

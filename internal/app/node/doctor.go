@@ -44,7 +44,7 @@ func (n *Node) doctorChecks() []doctor.Check {
 			return check(assessment)
 		}
 	}
-	if len(n.forwardStatus()) > 0 {
+	if n.cfg.Resend != nil || len(n.forwardStatus()) > 0 {
 		all = append(all, doctor.Check{Group: findingForward, Name: findingForward, Run: withAssessment(checkForwarding)})
 	}
 	all = append(all, n.jobSettingChecks()...)
@@ -52,6 +52,7 @@ func (n *Node) doctorChecks() []doctor.Check {
 		all = append(all, doctor.Check{Group: groupResend, Name: findingResend, Run: withAssessment(n.checkBacklog)})
 	}
 	all = append(all, n.backend.doctorChecks(n)...)
+	all = append(all, doctor.Check{Group: doctor.GroupFleet, Name: doctor.GroupFleet, Run: withAssessment(checkFleet)})
 	all = append(all, doctor.DiskChecks(n.currentState().conf.Orthanc.StorageDirectory)...)
 	if n.cfg.Standalone {
 		return all // the open-file limit of a shell says nothing about Orthanc's
@@ -74,7 +75,7 @@ func (n *Node) checkConfiguration(context.Context) []doctor.Finding {
 	if cause, fix := n.cfg.HostProblem(); cause != "" {
 		findings = append(findings, doctor.Finding{Name: "orthanc", State: doctor.StateFailed, Observed: cause, Fix: fix})
 	}
-	for _, w := range n.currentState().conf.Warnings {
+	for _, w := range n.currentState().conf.CurrentWarnings() {
 		if !w.Exposed && !w.Expired {
 			findings = append(findings, doctor.Finding{Name: "configuration", State: doctor.StateNote, Observed: w.String()})
 		}
@@ -160,7 +161,7 @@ func (s *serverState) checkConnection(ctx context.Context, transport *http.Trans
 // checkToken gets a token, from the cache if possible, and tries it on the archive. The findings
 // show the token's permissions but never the token.
 func (n *Node) checkToken(ctx context.Context, s *serverState) []doctor.Finding {
-	t, err := s.source.Proven(ctx) // A token of an earlier secret says nothing about the current one.
+	t, err := s.tokenForDoctor(ctx)
 	if err != nil {
 		f := problem.FromTokenError(s.conf.Name, err)
 		return []doctor.Finding{
@@ -216,7 +217,8 @@ func claimsFinding(claims doctor.Claims) doctor.Finding {
 // probeArchive sends one harmless query to the archive. If the archive rejects the token, the
 // finding includes the token's permissions, which help to explain the rejection.
 func (n *Node) probeArchive(ctx context.Context, s *serverState, permissions string) doctor.Finding {
-	probe := n.proxy.Probe(ctx, s.conf.Name)
+	probe := n.proxy.ProbeQuietly(ctx, s.conf.Name)
+	n.endOutageIfIdle(ctx, s.conf.Name, probe)
 	f := doctor.Finding{Name: "archive", State: doctor.StateFailed, Observed: probe.Message, Fix: strings.Join(probe.Troubleshooting, "; ")}
 	if probe.Failure != nil { // the report may be passed to outsiders, so omit the archive's own text
 		f.Observed, f.Fix = probe.Failure.Error(), probe.Failure.AdviceLine()

@@ -36,18 +36,23 @@ func (n *Node) forwardStatus() map[string]*admin.ForwardStatus {
 // studies that have failed.
 func isAboutForwarding(notice admin.Notice, servers []admin.ServerStatus) bool {
 	switch notice.Kind {
+	case admin.NoticeForwardOff:
+		return true
 	case admin.NoticeHeld, admin.NoticeLost, admin.NoticeUntracked, admin.NoticeKeepsFailing, admin.NoticeRetrying, admin.NoticeListFull:
 		return false
 	}
 	return slices.ContainsFunc(servers, func(s admin.ServerStatus) bool { return s.Forward != nil && slices.Contains(notice.Servers, s.Name) })
 }
 
-// checkForwarding reports the queue of each server with Forward.
+// checkForwarding reports the queue of each server with Forward, and where Forward is off.
 func checkForwarding(assessment admin.Assessment) (findings []doctor.Finding) {
 	for _, notice := range assessment.Notices {
 		if isAboutStudies(notice) && isAboutForwarding(notice, assessment.Servers) {
 			findings = append(findings, findingOf(findingForward, notice))
 		}
+	}
+	for _, notice := range assessment.CompareForwarding() {
+		findings = append(findings, findingOf(findingForward, notice))
 	}
 	return findings
 }

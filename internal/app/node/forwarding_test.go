@@ -30,7 +30,8 @@ func TestForwarding_DegradesOnlyIfAnImageIsOverdue(t *testing.T) {
 		if queue.Text != wantText+"; 3 images are queued (oldest: 60 min)" {
 			t.Errorf("overdue by %v: the queue says %q", overdue, queue.Text)
 		}
-		if len(findings) != 1 || findings[0].State != want || !strings.Contains(findings[0].Observed, "1 study (3 images)") {
+		if len(findings) != 2 || findings[0].State != want || !strings.Contains(findings[0].Observed, "1 study (3 images)") ||
+			!strings.HasPrefix(findings[1].Observed, "Forward is off for idle") {
 			t.Errorf("overdue by %v: the doctor says %+v", overdue, findings)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -33,14 +34,56 @@ const startingMark = " starting"
 // memberSummary is what a member tells the fleet about itself.
 type memberSummary struct {
 	sending  admin.SendingState
-	starting bool // some keys are still being derived
+	starting bool               // some keys are still being derived
+	flags    *admin.MemberFlags // nil until the list of unsent studies has been read
 }
 
 func (n *Node) memberSummary(ctx context.Context) memberSummary {
-	return memberSummary{
-		sending:  n.transferStatus(n.assessAtOnce(ctx).Servers).State,
-		starting: n.hasPendingKeys(),
+	assessment := n.assessAtOnce(ctx, admin.Fleet{})
+	summary := memberSummary{sending: n.transferStatus(assessment.Servers).State, starting: n.hasPendingKeys()}
+	isLoading := n.cfg.Resend != nil && !assessment.Backlog.IsLoaded && assessment.Backlog.Fault == nil
+	if !isLoading {
+		summary.flags = new(assessment.Flags())
+		hostProblem, _ := n.cfg.HostProblem()
+		summary.flags.MayBeOver = summary.flags.MayBeOver && hostProblem == ""
 	}
+	return summary
+}
+
+// flagsMark begins the word of a note that has a letter for each flag that is set. Older releases ignore it.
+const flagsMark = " +"
+
+// lettersOf maps each letter to its flag. The letters are part of the protocol.
+func lettersOf(flags *admin.MemberFlags) map[rune]*bool {
+	return map[rune]*bool{
+		'u': &flags.HasList, 'f': &flags.Forwards, 'a': &flags.ForwardsToAll, 'w': &flags.Waiting,
+		'h': &flags.Held, 'l': &flags.Lost, 'p': &flags.Fault, 'o': &flags.MayBeOver,
+	}
+}
+
+func formatMemberFlags(flags *admin.MemberFlags) string {
+	var letters []rune
+	for letter, isSet := range lettersOf(flags) {
+		if *isSet {
+			letters = append(letters, letter)
+		}
+	}
+	slices.Sort(letters)
+	return flagsMark + string(letters)
+}
+
+// parseMemberFlags returns nil if a note has no flags. It ignores the letters of later releases.
+func parseMemberFlags(note string) *admin.MemberFlags {
+	_, rest, hasFlags := strings.Cut(note, flagsMark)
+	if !hasFlags {
+		return nil
+	}
+	letters, _, _ := strings.Cut(rest, " ")
+	flags := new(admin.MemberFlags)
+	for letter, isSet := range lettersOf(flags) {
+		*isSet = strings.ContainsRune(letters, letter)
+	}
+	return flags
 }
 
 // isStarting reports whether a member of this version is still deriving its keys, or has not
@@ -49,9 +92,9 @@ func isStarting(m cluster.Member) bool {
 	return m.Meta.Note == "" || strings.HasSuffix(m.Meta.Note, startingMark)
 }
 
-// publishSummary keeps this member's cluster note up to date until ctx is done, so that the web UI
-// of other members can show it. The note holds the transfer state and the scheme and port of this
-// member's web UI, as in "yes https:8042".
+// publishSummary keeps this member's cluster note up to date until ctx is done, so that other members
+// can show it. The note holds the transfer state, the scheme and port of this member's web UI, and its
+// flags, as in "yes https:8042 +afu". Its 32 bytes have no room for both the flags and startingMark.
 func (b *gossipBackend) publishSummary(ctx context.Context, summarize func() memberSummary) {
 	for wait := time.Duration(0); taskgroup.Sleep(ctx, wait); {
 		summary := summarize()
@@ -59,7 +102,10 @@ func (b *gossipBackend) publishSummary(ctx context.Context, summarize func() mem
 		case summary.starting:
 			b.Cluster.SetNote(note + startingMark)
 			wait = startingPollInterval
-		case b.Cluster.SetNote(note):
+		case summary.flags == nil: // The flags should follow without a cooldown.
+			b.Cluster.SetNote(note)
+			wait = summaryPollInterval
+		case b.Cluster.SetNote(note + formatMemberFlags(summary.flags)):
 			wait = summaryCooldown
 		default:
 			wait = summaryPollInterval

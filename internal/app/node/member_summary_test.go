@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"fmt"
+	"reflect"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -37,7 +38,9 @@ func TestMemberSummary_FollowsTheTransferStateWithACooldown(t *testing.T) {
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			s.publishSummary(ctx, func() memberSummary { return memberSummary{sending: state.Load().(admin.SendingState)} })
+			s.publishSummary(ctx, func() memberSummary {
+				return memberSummary{sending: state.Load().(admin.SendingState), flags: new(admin.MemberFlags)}
+			})
 		}()
 		wantSummary := func(want admin.SendingState) {
 			synctest.Wait()
@@ -92,6 +95,8 @@ func TestMemberSummary_AcceptsOnlyKnownStatesAndTheMembersAddress(t *testing.T) 
 		"yes":                              {"yes", ""},
 		"at_risk http:8042":                {"at_risk", "http" + here},
 		"partly https:8042 more":           {"partly", "https" + here},
+		"no +fuw":                          {"no", ""},
+		"no http:8042 +fuw":                {"no", "http" + here},
 		"later http:8042":                  {"", "http" + here},
 		"no javascript:8042":               {"no", ""},
 		"no http:0":                        {"no", ""},
@@ -122,6 +127,24 @@ func TestWebUIEndpoint_OfASidecarFollowsAdminListen(t *testing.T) {
 			if got := webUIEndpoint(&config.Config{Sidecar: config.Sidecar{AdminListen: addr, ListenTLS: files}}); got != full {
 				t.Errorf("%s, %s: %q, want %q", addr, scheme, got, full)
 			}
+		}
+	}
+}
+
+func TestMemberFlags_FitTheNoteAndAreUnknownIfMissing(t *testing.T) {
+	t.Parallel()
+	all := admin.MemberFlags{HasList: true, Forwards: true, ForwardsToAll: true, Waiting: true, Held: true, Lost: true, Fault: true, MayBeOver: true}
+	longest := "at_risk https:65535" + formatMemberFlags(&all)
+	if len(longest) > 32 {
+		t.Errorf("%q would be truncated", longest)
+	}
+	for note, want := range map[string]*admin.MemberFlags{
+		"": nil, "yes http:8042": nil, "yes http:8042 starting": nil, "yes +": {}, longest: &all,
+		"yes http:8042 +huz later": {HasList: true, Held: true},
+		"no +flw":                  {Forwards: true, Lost: true, Waiting: true},
+	} {
+		if got := parseMemberFlags(note); !reflect.DeepEqual(got, want) {
+			t.Errorf("%q: got %+v, want %+v", note, got, want)
 		}
 	}
 }

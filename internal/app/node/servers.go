@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/proxy"
@@ -30,6 +31,9 @@ type serverState struct {
 
 	discovery     *provider.Discovery // nil if the token endpoint is configured
 	stopDiscovery context.CancelFunc  // nil until startDiscovery
+
+	// doctorsFailure is the status of the source after a token request that only the doctor needed, or nil.
+	doctorsFailure atomic.Pointer[tokens.SourceStatus]
 
 	mu        sync.Mutex
 	sharing   sharingPolicy     // replaced when the secret changes

@@ -35,15 +35,15 @@ func (n *Node) assess(ctx context.Context) admin.Assessment {
 	if n.cfg.Resend != nil {
 		n.cfg.Resend.AwaitLoaded(ctx)
 	}
-	return n.assessAtOnce(ctx)
+	return n.assessAtOnce(ctx, n.fleet())
 }
 
-func (n *Node) assessAtOnce(ctx context.Context) admin.Assessment {
+func (n *Node) assessAtOnce(ctx context.Context, fleet admin.Fleet) admin.Assessment {
 	var backlog admin.Backlog
 	if n.cfg.Resend != nil {
 		backlog = n.cfg.Resend
 	}
-	return admin.Assess(backlog, func() []admin.ServerStatus { return n.serverStatus(ctx) })
+	return admin.Assess(backlog, fleet, func() []admin.ServerStatus { return n.serverStatus(ctx) })
 }
 
 // statusOf returns the status of the node, given the situation of its servers.
@@ -159,7 +159,8 @@ func (n *Node) serverStatus(context.Context) []admin.ServerStatus {
 	forwarding := n.forwardStatus()
 	out := make([]admin.ServerStatus, len(servers))
 	for i, s := range servers {
-		st, record := s.source.Status(), n.proxy.Record(s.conf.Name)
+		record := n.proxy.Record(s.conf.Name)
+		st := s.tokenStatus(record)
 		shared, sharing := s.sharingStatus()
 		out[i] = admin.ServerStatus{
 			Name:             s.conf.Name,
@@ -185,6 +186,7 @@ func (n *Node) serverStatus(context.Context) []admin.ServerStatus {
 			LastSuccess:      formatTimestamp(record.LastSuccessAt),
 			LastSent:         formatTimestamp(record.LastUploadAt),
 			LastFailure:      record.LastFailure,
+			LastFailureAt:    record.LastFailureAt,
 			LastFailedUpload: record.LastFailedUpload,
 			LastDay:          record.Uploads,
 			TokenProblem:     problem.FromTokenStatus(st),
@@ -259,7 +261,7 @@ func (n *Node) findServer(name string) (*serverState, error) {
 func (n *Node) Test(ctx context.Context, name string) (admin.TestResult, error) {
 	result, err := n.testToken(ctx, name)
 	if err == nil {
-		result.AddProbe(n.proxy.Probe(ctx, name))
+		result.AddProbe(n.probe(ctx, name))
 	}
 	return result, err
 }
@@ -269,6 +271,7 @@ func (n *Node) testToken(ctx context.Context, name string) (admin.TestResult, er
 	if err != nil {
 		return admin.TestResult{}, err
 	}
+	s.doctorsFailure.Store(nil)
 	began := time.Now()
 	requestsBefore := s.source.Status().Fills
 	t, err := s.source.Proven(ctx)

@@ -108,8 +108,16 @@ func (r DoctorResult) conclusion() string {
 		return "No check failed, but the configuration has " + terminal.Pluralize(r.Warnings, "warning") + "; see above before you restart."
 	case r.isFleetSplit:
 		return `No check failed, but some of the instances do not share their tokens; see "` + doctor.GroupSharing + `".`
+	case r.namesTroubledPeer():
+		return `No problems found on this instance, but another one needs attention; see "` + doctor.GroupFleet + `".`
 	}
 	return "No problems found."
+}
+
+func (r DoctorResult) namesTroubledPeer() bool {
+	return slices.ContainsFunc(r.Groups, func(g doctor.Group) bool {
+		return g.Name == doctor.GroupFleet && slices.ContainsFunc(g.Findings, func(f doctor.Finding) bool { return f.Name == doctor.FindingAttention })
+	})
 }
 
 // PrintDoctor prints the findings of each instance, with the given marks for their states.

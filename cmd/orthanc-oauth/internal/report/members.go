@@ -51,7 +51,11 @@ func showMembers(w io.Writer, instances []MembersResult) error {
 			grid.Optional = append(grid.Optional, "SECRETS")
 		}
 		for _, m := range view.Members {
-			grid.AddRow(sendingStateInWords(m.Sending), m.Name, m.Address, m.Version, strings.Join(m.KeyFingerprints, " "), formatRoundTrip(m), serversLedBy(view.Leaders, m))
+			state := sendingStateInWords(m.Sending)
+			if m.Flags != nil && m.Flags.MayBeOver {
+				state = "last one failed"
+			}
+			grid.AddRow(state, m.Name, m.Address, m.Version, strings.Join(m.KeyFingerprints, " "), formatRoundTrip(m), serversLedBy(view.Leaders, m))
 		}
 		if len(instances) == 1 {
 			screen.AddGrid(grid)

@@ -45,6 +45,9 @@ func showServers(w io.Writer, instances []ServersResult) error {
 			if state == notSendingInPipe {
 				state = cannotSend
 			}
+			if mayBeOver(s) {
+				state = "last one failed"
+			}
 			if failure := unclearedUploadFailure(s); failure != nil {
 				state = "last one failed"
 				screen.addNotice(i.URL, "The last upload failed ("+s.Name+"): "+failure.Cause, failure.Advice)

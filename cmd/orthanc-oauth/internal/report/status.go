@@ -238,11 +238,13 @@ func archiveStateAtTerminal(s admin.ServerStatus, situation []admin.Notice) stri
 	state := cannotSend
 	if s.Problem != nil && s.Problem.QueriesOnly {
 		state = transferState(s)
-	} else if hasNotice(situation, s.Name, admin.NoticeKeepsFailing) {
+	} else if mayBeOver(s) || hasNotice(situation, s.Name, admin.NoticeKeepsFailing) {
 		state = "last one failed"
 	}
 	return state + strings.TrimPrefix(archiveState(s.Archive), s.Archive.State)
 }
+
+func mayBeOver(s admin.ServerStatus) bool { return s.Problem != nil && s.Problem.MayBeOver }
 
 // reminders returns what the status command shows in addition to the reasons: things that do not
 // degrade an instance yet, but that an operator should know.

@@ -134,7 +134,7 @@ func (r UnsentResult) describeEmptyList() string {
 	case r.isFiltered:
 		return "no unsent studies are listed for this selection, but a study that never got a job is not covered; " + verify
 	}
-	return "no unsent studies are listed: no failed job is known, but a study that never got a job is not covered; " + verify
+	return "no unsent studies are listed: no failed job is known to this instance, but a study that never got a job is not covered; " + verify
 }
 
 // relevantLimitations returns the limitations that affect the list. An older instance does not say

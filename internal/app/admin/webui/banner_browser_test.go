@@ -30,7 +30,8 @@ func TestBanner_IsGreenOnlyIfNothingNeedsAttention(t *testing.T) {
 		"job being read": {func(s *nodeScene) { s.backlog.jobsBeingRead = 1 }, "warning", "1 failed job is still being read."},
 		"offline peer":   {func(s *nodeScene) { s.takeLastMemberOffline(time.Hour) }, "warning", "orthanc-3 has been offline since "},
 		"note":           {func(s *nodeScene) { s.status.Notes = []string{"server pacs: new images are not forwarded; enable it"} }, "warning", "Server pacs: new images are not forwarded."},
-		"failing peer":   {func(s *nodeScene) { s.cluster.Members[1].Sending = admin.SendingStopped }, "warning", "orthanc-2 has a problem with sending."},
+		"failing peer":   {func(s *nodeScene) { s.cluster.Members[1].Sending = admin.SendingStopped }, "warning", "orthanc-2 needs attention: cannot send."},
+		"held on a peer": {func(s *nodeScene) { s.cluster.Members[1].Flags.Held = true }, "warning", "orthanc-2 needs attention: studies are held."},
 		"expiring":       {(*nodeScene).expireSecretSoon, "warning", "The client secret of server azure expires in 12 days"},
 		"other reason":   {func(s *nodeScene) { s.status.OtherReasons = []string{"audit.log is full; free space"} }, "warning", "audit.log is full."},
 		"reason and expiry": {func(s *nodeScene) {
@@ -94,7 +95,7 @@ func TestBanner_ShowsTheSituationOfAServerWithForward(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			b, s := openTab(t), forwardingOutageScene()
 			c.change(s)
-			for _, notice := range admin.Assess(&s.backlog, s.serversWithProblems).Notices {
+			for _, notice := range admin.Assess(&s.backlog, admin.Fleet{Cluster: s.cluster}, s.serversWithProblems).Notices {
 				s.status.OtherReasons = append(s.status.OtherReasons, notice.Reasons...)
 			}
 			origin, at := serveScene(t, s)
@@ -106,7 +107,7 @@ func TestBanner_ShowsTheSituationOfAServerWithForward(t *testing.T) {
 				t.Errorf("the server's row says %q", card)
 			}
 			page := b.visible("main")
-			if strings.Contains(page, "ConcurrentJobs") != (name == "too slow") || strings.Contains(page, "confirmed") || b.visible("#unsent .primary") != "" {
+			if strings.Contains(page, "ConcurrentJobs") || strings.Contains(page, "confirmed") || b.visible("#unsent .primary") != "" {
 				t.Errorf("the page gives needless advice, or a partial count:\n%s", page)
 			}
 			if name == "catching up" && strings.Contains(page, "operator") {

@@ -174,12 +174,12 @@ func TestPage_ShowsAndLinksOtherInstances(t *testing.T) {
 	b := openTab(t)
 	origin, at := serveScene(t, troubledFleetScene())
 	b.loadPage(at, phone)
-	if got := b.text("#sentence"); got != "orthanc-3, orthanc-5 have a problem with sending." {
+	if got := b.visible("#sentence, #warnings [data-is=text]"); got != "orthanc-3 needs attention: cannot send.|orthanc-5 needs attention: cannot send to some servers, studies are held." {
 		t.Errorf("warns %q", got)
 	}
 	got := eval[string](b, "Array.from(document.querySelectorAll('#members tbody tr'), (row) => ['name', 'self', 'state'].map((is) => row.querySelector('[data-is=' + is + ']').textContent).concat(row.querySelector('a').href).join('|')).join('\\n')")
 	if want := `orthanc-3||Cannot send|http://10.20.0.13:8042/dicomweb-oauth/ui/
-orthanc-5||Cannot send to some servers|https://127.0.0.1:8044/dicomweb-oauth/ui/
+orthanc-5||Cannot send to some servers, studies are held|https://127.0.0.1:8044/dicomweb-oauth/ui/
 orthanc-1|this instance|Sending|
 orthanc-2||Nothing sent since the start|http://10.20.0.12:8042/dicomweb-oauth/ui/
 orthanc-4||Online|`; got != want {

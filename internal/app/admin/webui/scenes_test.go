@@ -51,7 +51,7 @@ func (s *nodeScene) config() admin.Config {
 		Status: func(context.Context) admin.Status {
 			s.statusRequests.Add(1)
 			status := s.status
-			assessment := admin.Assess(&s.backlog, s.serversWithProblems)
+			assessment := admin.Assess(&s.backlog, admin.Fleet{Cluster: s.cluster}, s.serversWithProblems)
 			status.Situation = assessment.Notices
 			status.Sending = admin.SummarizeSending(assessment.Servers)
 			status.Backlog = admin.StatusOfBacklog(&s.backlog, assessment.Backlog)
@@ -149,6 +149,7 @@ func fleetOf(n int) admin.ClusterStatus {
 		c.Members = append(c.Members, admin.MemberStatus{
 			Name: fmt.Sprintf("orthanc-%d", i+1), ID: fmt.Sprintf("%016x", i), Address: fmt.Sprintf("10.20.0.%d:7946", 11+i),
 			State: "alive", Self: i == 0, RTTMillis: float64(i) * 0.4, Version: "1.4.0",
+			Flags:   &admin.MemberFlags{HasList: true},
 			Sending: admin.SendingOK, Page: fmt.Sprintf("http://10.20.0.%d:8042/dicomweb-oauth/ui/", 11+i),
 		})
 	}
@@ -162,6 +163,8 @@ func troubledFleetScene() *nodeScene {
 	m := s.cluster.Members
 	m[1].Sending, m[2].Sending, m[4].Sending = admin.SendingUnknown, admin.SendingStopped, admin.SendingPartial
 	m[3].Sending, m[3].Page, m[3].Version = "", "", "1.3.0" // This older version reports no state.
+	m[3].Flags = nil
+	m[4].Flags.Held = true
 	m[4].Address, m[4].Page = "10.20.0.11:7947", "https://10.20.0.11:8044/dicomweb-oauth/ui/"
 	return s
 }
@@ -221,7 +224,7 @@ func outageScene() *nodeScene {
 	s.cluster = admin.ClusterStatus{}
 	s.status.Backend.Name = "memory"
 	azure := &s.servers[0]
-	azure.Archive = transfers.ArchiveStatus{State: transfers.ArchiveRefuses, Problem: &problem.Problem{Cause: cause, Hints: []string{advice}}}
+	azure.Archive = transfers.ArchiveStatus{State: transfers.ArchiveRefuses, Since: ago(45 * time.Minute), Problem: &problem.Problem{Cause: cause, Hints: []string{advice}}}
 	azure.LastSent = ago(50 * time.Minute)
 	azure.LastDay.Failed[23] = 41
 	for i := range 41 {

@@ -77,7 +77,7 @@ func TestUnsent_ActsOnSingleStudies(t *testing.T) {
 	b.click(panel(2, "li [data-act=drop]"))
 	b.answerDialog("Drop study 8a8cf898-ca27c490 for research?", "#confirmed")
 	b.awaitStudyRows(1)
-	b.wantText("#unsent-result", "Dropped 1 study (1 image).")
+	b.wantText("#unsent-result", "Dropped 1 study (1 image): "+heldStudy+".")
 	b.click("#unsent li [data-act=acknowledge]")
 	b.answerDialog("Acknowledge study b9c08539-26f93bde for azure?", "#confirmed")
 	wantActions(t, s, "drop server=research study="+heldStudy+" state=held", "acknowledge server=azure study="+lostStudy+" state=lost")
@@ -176,6 +176,8 @@ func TestUnsent_AsksOrthancForAccessionNumbersOnRequest(t *testing.T) {
 	if got := b.links("#unsent")[0]; got != origin+"/pacs-1/app/explorer.html#study?uuid="+waitingStudy {
 		t.Errorf("the link is %s", got)
 	}
+	b.click(panel(3, "li [data-act=drop]"))
+	b.answerDialog("Drop study "+waitingStudy[:17]+" (accession A27f7) for azure?", "#confirm button:not(#confirmed)")
 	b.click("#study-details")
 	if strings.Contains(b.text("body"), "A27f7") {
 		t.Error("the accession number is still on the page")

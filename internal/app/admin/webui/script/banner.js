@@ -7,7 +7,7 @@ const levelRank = {bad: 0, warning: 1, good: 2, idle: 2};
 // levelOfSending maps the sending state of an instance or a server to a level.
 const levelOfSending = (state) => new Map([
   ['no', 'bad'], ['partly', 'bad'], ['queries_fail', 'bad'], ['yes', 'good'], ['catching_up', 'good'],
-  ['at_risk', 'warning'], ['last_failed', 'warning'], ['keeps_failing', 'warning'], ['no_response', 'warning'], ['not_shrinking', 'warning'],
+  ['at_risk', 'warning'], ['last_failed', 'warning'], ['may_be_over', 'warning'], ['keeps_failing', 'warning'], ['no_response', 'warning'], ['not_shrinking', 'warning'],
 ]).get(state) || 'idle';
 
 // Some notices stay true although nothing is left to do, for example after an instance was removed
@@ -71,36 +71,36 @@ function describeLastUpload(servers) {
 // describeGoodNews joins the notices about forwarding that need no attention.
 function describeGoodNews(status, servers) {
   const forwarding = servers.filter((server) => server.forward);
-  if (forwarding.length === 0) {
-    return (describeLastUpload(servers) + (status.backlog ? ' Forward is off, so only the studies that a user or a script sends are uploaded.' : '')).trim();
-  }
   const news = forwarding.flatMap((server) => situationOf(status, server.name)).filter((notice) => notice.level === 'ok');
-  return ['New images are forwarded to ' + listNames(forwarding.map((server) => server.name)) + '.', ...news.slice(0, maxGoodNewsShown).map((notice) => notice.text)].join(' ');
+  const first = forwarding.length === 0 ? describeLastUpload(servers) : 'New images are forwarded to ' + listNames(forwarding.map((server) => server.name)) + '.';
+  return [first, ...news.slice(0, maxGoodNewsShown).map((notice) => notice.text), ...remarksOf(status, 'forward_off')].join(' ').trim();
 }
+
+// remarksOf returns the texts of one kind of notices that need no attention.
+const remarksOf = ({situation = []}, kind) => situation.filter((notice) => notice.kind === kind && notice.level === 'ok').map((notice) => notice.text);
 
 // sendingNotice says whether this instance is sending, unless its situation says more. Good news must not
 // seem to cover studies that never got a job, or the unsent studies of other instances.
 function sendingNotice(status, servers, situation) {
-  const {sending, backend, backlog} = status;
+  const {sending, backlog} = status;
   const notice = {...sending, level: levelOfSending(sending.state)};
   if (servers.length === 0) return notice;
   if (sending.state === 'last_failed') return situation.some(({kind}) => kind === 'keeps_failing') ? undefined : notice;
   if (situation.length > 0) return undefined;
-  if (notice.level === 'idle') return {...notice, words: describeGoodNews(status, servers)};
+  if (notice.level === 'idle') return {...notice, words: [describeGoodNews(status, servers), ...remarksOf(status, 'peer_unknown')].join(' ')};
   notice.do = [asSentence(notice.do), describeGoodNews(status, servers)].filter(Boolean).join(' ');
-  notice.words = describeEmptyList(backlog) + (backend.name === 'memory' ? '' : ' Other instances have their own pages.');
+  notice.words = [describeEmptyList(backlog), ...remarksOf(status, 'peer_unknown')].join(' ');
   return notice;
 }
 
 // collectNotices returns everything that the banner has to say, the most urgent first.
 function collectNotices(status, servers, fleet) {
-  const situation = situationNotices(status);
+  const situation = situationNotices(status).map((notice) => withOfflineDismissal(notice, fleet)).filter(Boolean);
   const otherReasons = (status.other_reasons || []).filter((reason) => !situation.some((notice) => notice.reasons?.includes(reason)));
   const notices = [
     sendingNotice(status, servers, situation),
     ...situation,
     jobsBeingReadNotice(status.backlog),
-    ...fleetNotices(fleet),
     ...otherReasons.map((reason) => reasonNotice(reason, status.backend)),
     ...(status.notes || []).map((note) => reasonNotice(note, status.backend)),
     ...doctorNotices(),

@@ -6,34 +6,28 @@ const offlineKey = (member) => 'offline ' + member.address;
 // fleetOf returns the offline instances and then the others, starting with those that have problems.
 function fleetOf(cluster, status) {
   const online = (cluster.members || []).map((member) => {
-    const sending = member.self ? status.sending.state : member.sending; // The member list may lag behind.
-    return {...member, level: levelOfSending(sending), label: sendingLabels.get(sending) || 'Online'};
+    return {...member, ...describeMember(member, status)};
   });
   online.sort((a, b) => levelRank[a.level] - levelRank[b.level] || a.name.localeCompare(b.name, 'en', {numeric: true}));
   const offline = (cluster.offline || []).filter((member) => !isDismissed(offlineKey(member), Date.parse(member.since)));
   return offline.map((member) => ({...member, offline: true, level: 'bad', label: 'Offline since ' + formatTime(member.since)})).concat(online);
 }
 
-function fleetNotices(fleet) {
-  const notices = [], namesOf = (members) => listNames(members.map((member) => member.name || member.address));
+// describeMember returns the level and the label of an instance that is online.
+function describeMember({self, sending, flags, attention}, status) {
+  const state = self ? status.sending.state : sending; // The member list may lag behind.
+  const cannotSend = levelOfSending(state) === 'bad';
+  if (attention) return {level: cannotSend || flags?.lost ? 'bad' : 'warning', label: capitalize(attention)};
+  if (cannotSend && flags?.may_be_over) return {level: 'idle', label: sendingLabels.get('may_be_over')};
+  return {level: levelOfSending(state), label: sendingLabels.get(state) || 'Online'};
+}
+
+// withOfflineDismissal lets the user dismiss the notice about offline instances. It returns undefined once
+// that has happened for all of them.
+function withOfflineDismissal(notice, fleet) {
+  if (notice.kind !== 'peer_offline') return notice;
   const offline = fleet.filter((member) => member.offline);
-  if (offline.length > 0) {
-    notices.push({
-      level: 'warning',
-      text: namesOf(offline) + (offline.length === 1 ? ' has been offline since ' + formatTime(offline[0].since) + '.' : ' are offline.'),
-      do: 'unless you stopped ' + (offline.length === 1 ? 'it' : 'them') + ' on purpose, check the service and the gossip port (TCP and UDP)',
-      dismiss: () => dismiss(offline.map(offlineKey)),
-    });
-  }
-  const failing = fleet.filter((member) => !member.offline && !member.self && levelRank[member.level] < levelRank.good);
-  if (failing.length > 0) {
-    notices.push({
-      level: 'warning',
-      text: namesOf(failing) + (failing.length === 1 ? ' has' : ' have') + ' a problem with sending.',
-      do: 'open the page of each affected instance for the cause',
-    });
-  }
-  return notices;
+  return offline.length > 0 ? {...notice, dismiss: () => dismiss(offline.map(offlineKey))} : undefined;
 }
 
 // memberPageURL returns the URL of another instance's page. For an instance on the same machine, it

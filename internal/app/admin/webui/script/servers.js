@@ -8,7 +8,7 @@ const minBarHeightPx = 4; // A single failure among thousands of uploads must st
 
 const sendingLabels = new Map([
   ['yes', 'Sending'], ['at_risk', 'Will fail soon'], ['partly', 'Cannot send to some servers'], ['no', 'Cannot send'], ['unknown', 'Nothing sent since the start'],
-  ['last_failed', 'Last upload failed'], ['queries_fail', 'Queries fail'], // Only the page uses these states.
+  ['last_failed', 'Last upload failed'], ['may_be_over', 'Last request failed'], ['queries_fail', 'Queries fail'], // Only the page uses these states.
   ['keeps_failing', 'Some studies fail'], ['no_response', 'No response'], ['not_shrinking', 'Too slow'], ['catching_up', 'Catching up'], // These are kinds of notices.
 ]);
 const tokenSources = new Map([['idp', 'from the identity provider'], ['peer', 'from a peer'], ['redis', 'from Redis']]);
@@ -16,6 +16,7 @@ const tokenSources = new Map([['idp', 'from the identity provider'], ['peer', 'f
 function sendingStateOf(server, status) {
   const kinds = situationOf(status, server.name).map((notice) => notice.kind);
   if (kinds.includes('keeps_failing')) return 'keeps_failing';
+  if (server.trouble?.may_be_over) return 'may_be_over';
   if (server.trouble?.queries_only) return 'queries_fail';
   if (server.trouble) return server.trouble.still_works ? 'at_risk' : 'no';
   if (server.failedUpload) return 'last_failed';
@@ -75,10 +76,10 @@ function showServer(row, server, status, sharingIsCommon) {
     name: server.name,
     url: server.url.replace(/^https:\/\/|\/$/g, ''),
     state: sendingLabels.get(state),
-    last: server.last_sent && !situation.some(({kind}) => kind === 'up_to_date') ? (['no', 'last_failed'].includes(state) ? 'last success ' : 'last upload ') + formatAge(server.last_sent) : '',
+    last: server.last_sent && !situation.some(({kind}) => kind === 'up_to_date') ? (['no', 'last_failed', 'may_be_over'].includes(state) ? 'last success ' : 'last upload ') + formatAge(server.last_sent) : '',
     cause: asSentence(failure.cause),
     do: adviceIfNew(failure.do),
-    situation: situation.map((notice) => notice.text).join(' '),
+    situation: situation.map((notice) => notice.kind === 'forward_off' ? 'Forward is off.' : notice.text).join(' '),
     token: describeToken(server),
     requests: (usage.budget_per_month ? formatCount(usage.month) + ' of ' + plural(usage.budget_per_month, 'request') : plural(usage.month, 'request')) + ' this month',
     sharing: sharingIsCommon ? '' : capitalize(server.sharing),

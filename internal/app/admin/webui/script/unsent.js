@@ -22,7 +22,7 @@ function describeEmptyList(backlog) {
   const verify = ' To compare Orthanc with the archive, run orthanc-oauth verify SERVER.';
   if (!backlog || backlog.tracks_failed_jobs === false) return 'This instance has no list of unsent studies.' + verify;
   if (backlog.jobs_being_read > 0) return jobsBeingRead(backlog.jobs_being_read) + ' The studies will appear here.';
-  return 'No study is listed as unsent.' + verify;
+  return 'No study is listed as unsent on this instance.' + verify;
 }
 
 function jobsBeingReadNotice(backlog) {
@@ -126,7 +126,7 @@ function showPanelHead(element, {server: name, state, studies, total}, situation
   const isComplete = total === studies.length;
   const images = sum(studies.map((entry) => entry.instances));
   const about = (kind) => state === 'waiting' ? situation.find((notice) => notice.kind === kind) : undefined;
-  const hasQueued = studies.some((entry) => entry.queued); // Such a study can only be dropped on its own.
+  const hasQueued = state === 'waiting' && !about('forward_off'); // The studies of Forward are dropped one by one.
   element.dataset.level = about('catching_up') ? 'idle' : level;
   fillRow(element, {
     state: label,
@@ -213,6 +213,7 @@ function showUnsentEntry(row, entry) {
 
 byId('study-details').addEventListener('click', () => {
   showsStudyDetails = !showsStudyDetails;
+  setText(byId('question'), ''); // The last dialog may have named an accession number.
   knownStudies.clear(); // This also repeats the lookups that have failed.
   for (const group of byId('unsent').querySelectorAll('.group')) group.open ||= showsStudyDetails;
   redraw();

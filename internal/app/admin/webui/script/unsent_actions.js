@@ -5,7 +5,10 @@
 async function describeSelection(selection) {
   const destination = selection.server === 'unknown' ? '' : ' for ' + selection.server;
   if (selection.study === 'unknown') return 'lost images from unknown studies' + destination;
-  if (selection.study) return 'study ' + shortID(selection.study) + destination;
+  if (selection.study) {
+    const accession = showsStudyDetails && knownStudies.get(selection.study)?.accession;
+    return 'study ' + shortID(selection.study) + (accession ? ' (accession ' + accession + ')' : '') + destination;
+  }
   const {studies, total} = await queryUnsent(selection);
   return countEntries(studies, total, selection.state + ' ') + destination;
 }
@@ -13,9 +16,11 @@ async function describeSelection(selection) {
 // confirmUnsentAction asks before studies leave the list, and before held studies are sent.
 async function confirmUnsentAction(action, selection, entry) {
   if (action === 'resend' && selection.state !== 'held') return true;
+  const takesQueued = selection.state === 'waiting' && shownData?.servers.some((server) => server.name === selection.server && server.forward);
   const explanation = {
     resend: (entry ? asSentence(entry.cause) + ' ' : '') + 'The images go to the address that is configured now, without any HTTP headers of the original job.',
-    drop: 'The missing images will not be sent to the archive, and this list will no longer show them. Nothing is deleted from Orthanc.',
+    drop: 'The missing images will not be sent to the archive, and this list will no longer show them. ' +
+        (takesQueued ? 'That includes any further images of the study that are due. ' : '') + 'Nothing is deleted from Orthanc.',
     acknowledge: 'The archive has not confirmed these images, and this list will no longer show them.',
   }[action];
   return askToConfirm(capitalize(action) + ' ' + await describeSelection(selection) + '?', explanation, capitalize(action));

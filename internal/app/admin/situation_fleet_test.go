@@ -1,0 +1,83 @@
+package admin
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"orthanc-oauth/internal/app/resend"
+)
+
+// asPeer returns what the other instances learn about a site.
+func (s *site) asPeer(name string) MemberStatus {
+	assessment := s.assess()
+	return MemberStatus{Name: name, Address: "10.0.0.2:7946", Sending: SummarizeSending(assessment.Servers).State, Flags: new(assessment.Flags())}
+}
+
+func withPeers(peers ...MemberStatus) func(*site) {
+	return func(s *site) {
+		self := MemberStatus{Name: "south", Self: true, Sending: SendingStopped}
+		s.fleet.Cluster = ClusterStatus{Enabled: true, Members: append([]MemberStatus{self}, peers...)}
+	}
+}
+
+func textsOf(notices []Notice) string {
+	var texts []string
+	for _, n := range notices {
+		texts = append(texts, n.Text)
+	}
+	return strings.Join(texts, " ")
+}
+
+func TestAssess_NamesThePeersThatNeedAttention(t *testing.T) {
+	north := func(changes ...func(*site)) func(*site) { return withPeers(newSite(changes...).asPeer("north")) }
+	down := newSite(withArchiveDown, listed(11, 5))
+	const unknown = "north does not report unsent studies to this instance, so ask there too."
+	for name, c := range map[string]struct {
+		fleet func(*site)
+		want  string
+	}{
+		"healthy":     {north(), ""},
+		"catching up": {north(listed(12, 5)), ""},
+		"overdue":     {north(listed(12, 20)), "north needs attention: studies are waiting."},
+		"stuck":       {north(withStuckStudy), "north needs attention: studies are waiting."},
+		"held":        {north(withRefusedStudy), "north needs attention: studies are held."},
+		"lost":        {north(func(s *site) { s.unsent.Lost = studiesSince(1, 0) }), "north needs attention: studies are lost."},
+		"no token":    {north(withoutToken), "north needs attention: cannot send."},
+		"fault":       {north(func(s *site) { s.backlog.summary.Fault = new(resend.Fault) }), "north needs attention: forwarding or resending has a problem."},
+		"outage":      {withPeers(down.asPeer("north"), down.asPeer("east")), "east, north need attention: cannot send, studies are waiting."},
+		"same name":   {withPeers(down.asPeer("south")), "south (10.0.0.2:7946) needs attention: cannot send, studies are waiting."},
+		"past outage": {north(withArchiveDown), "No study is waiting on north, but the last request there failed."},
+		"no list":     {north(withoutList), unknown},
+		"older":       {withPeers(MemberStatus{Name: "north", Sending: SendingStopped}), "north needs attention: cannot send. " + unknown},
+		"Redis":       {func(s *site) { s.fleet.HasUnseenPeers = true }, "With Redis, this instance does not know the state of the others, so ask each of them too."},
+		"offline": {func(s *site) {
+			s.fleet.Cluster = ClusterStatus{Enabled: true, Offline: []OfflineMember{{Name: "north", Since: time.Unix(0, 0).Format(time.RFC3339)}}}
+		}, "north has been offline since 1970-01-01 00:00 UTC."},
+	} {
+		assessment := newSite(c.fleet).assess()
+		all := render(assessment.Notices)
+		if strings.Contains(all, "!") || !strings.Contains(all, "No study is waiting for pacs on this instance") {
+			t.Errorf("%s: %s", name, all)
+		}
+		wantEqual(t, name+": the own flags", assessment.Flags(), newSite().assess().Flags())
+		wantEqual(t, name, textsOf(slices.DeleteFunc(assessment.Notices, func(n Notice) bool { return !n.IsAboutPeers() })), c.want)
+	}
+}
+
+func TestCompareForwarding_NotesOnlyKnownDifferences(t *testing.T) {
+	compare := func(peer MemberStatus, changes ...func(*site)) string {
+		return textsOf(newSite(append(changes, withPeers(peer))...).assess().CompareForwarding())
+	}
+	on := newSite().asPeer("north")
+	off := newSite(withManualResending).asPeer("north")
+	partly := MemberStatus{Name: "north", Flags: &MemberFlags{HasList: true, Forwards: true}}
+	wantEqual(t, "off here", compare(on, withManualResending), "north has Forward, but this instance does not forward to pacs.")
+	wantEqual(t, "off there", compare(off), "This instance forwards, but north has a server without Forward.")
+	wantEqual(t, "partly off there", compare(partly), compare(off))
+	wantEqual(t, "both on", compare(on), "")
+	wantEqual(t, "both off", compare(off, withManualResending), "")
+	wantEqual(t, "an older peer", compare(MemberStatus{Name: "north"}), "")
+	wantEqual(t, "unable to forward", compare(on, withoutList), "")
+}
