@@ -120,7 +120,7 @@ func (l *forwardLab) testWhatIsSent() {
 	l.awaitQueued("other", 0)
 
 	report := l.mustCall(l.t, http.MethodGet, "/dicomweb-oauth/doctor", "")
-	for _, advice := range []string{"set ConcurrentJobs to at least 4", "set JobsHistorySize to at least 100"} {
+	for _, advice := range []string{"set ConcurrentJobs to at least 5", "set JobsHistorySize to at least 100"} {
 		if !strings.Contains(report, advice) {
 			l.t.Errorf("the doctor does not say %q: %s", advice, report)
 		}
