@@ -47,7 +47,7 @@ func (s *nodeScene) config() admin.Config {
 		}
 	}
 	return admin.Config{
-		Version: cmp.Or(s.version, "1.4.0"),
+		Version: cmp.Or(s.version, "1.5.0"),
 		Status: func(context.Context) admin.Status {
 			s.statusRequests.Add(1)
 			status := s.status
@@ -148,7 +148,7 @@ func fleetOf(n int) admin.ClusterStatus {
 	for i := range n {
 		c.Members = append(c.Members, admin.MemberStatus{
 			Name: fmt.Sprintf("orthanc-%d", i+1), ID: fmt.Sprintf("%016x", i), Address: fmt.Sprintf("10.20.0.%d:7946", 11+i),
-			State: "alive", Self: i == 0, RTTMillis: float64(i) * 0.4, Version: "1.4.0",
+			State: "alive", Self: i == 0, RTTMillis: float64(i) * 0.4, Version: "1.5.0",
 			Flags:   &admin.MemberFlags{HasList: true},
 			Sending: admin.SendingOK, Page: fmt.Sprintf("http://10.20.0.%d:8042/dicomweb-oauth/ui/", 11+i),
 		})
