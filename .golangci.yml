@@ -3,6 +3,7 @@ run:
   build-tags: [chaos]
 linters:
   default: none
+  # scripts/lint also runs gosec, but only on new product code.
   enable:
     - bodyclose
     - depguard
