@@ -128,11 +128,12 @@ func (s *largeSite) lockLabels() (unlock func()) {
 	return func() { s.query("SELECT count(pg_terminate_backend(pid))" + holder) }
 }
 
-// These scripts call Orthanc while it stops.
+// These scripts call Orthanc while it stops. They send nothing, because the Python plugin of Debian sid
+// then aborts, also without ours.
 const (
 	luaStopHandler = `function Finalize()
-  RestApiPost('/dicom-web/servers/cloud/stow', '{"Synchronous": false, "Resources": ' .. RestApiGet('/studies') .. '}', false)
-  print('Lua has sent')
+  RestApiGet('/studies')
+  print('Lua has read')
 end
 `
 	pythonStopHandler = `import orthanc
@@ -183,7 +184,7 @@ func (s *largeSite) timeSmallStop(plugin string, isBusy bool) time.Duration {
 		s.startUpload(m, s.storeStudy(m, 1))
 	}
 	took := m.timeStop()
-	hasRunScripts := m.countLogged("Lua has sent") > 0 && m.countLogged("Python has read") > 0
+	hasRunScripts := m.countLogged("Lua has read") > 0 && m.countLogged("Python has read") > 0
 	if hasRunScripts != isBusy || m.countLogged(waitWarning) > 0 {
 		s.t.Errorf("the stop has waited, or has not run the scripts:\n%s", m.Log(3000))
 	}
