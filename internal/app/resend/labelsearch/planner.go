@@ -10,11 +10,11 @@ import (
 const (
 	// SlowAfter is the duration above which a search is too costly for each refresh.
 	SlowAfter = 100 * time.Millisecond
-	// routinePauseFactor and maxRoutinePause space the slow searches that nothing has requested.
+	// routinePauseFactor and maxRoutinePause space the slow searches that have no particular reason.
 	routinePauseFactor = 1000
 	maxRoutinePause    = 6 * time.Hour
-	// requestedPauseFactor keeps requested searches to a small share of the database's time.
-	requestedPauseFactor = 20
+	// neededPauseFactor keeps the searches for unexplained labels to a small share of the database's time.
+	neededPauseFactor = 20
 	// stopBudget is how long a stop may read labels.
 	stopBudget = 2 * time.Second
 )
@@ -42,8 +42,8 @@ type Planner struct {
 
 	completeAt    time.Time // The last refresh that saw all labelled instances began then.
 	searchEndedAt time.Time
-	requestedAt   time.Time // A search has to begin after this time.
 	unexplainedAt time.Time // Since this refresh, a label has been in use that no known study accounts for.
+	studiesAsOf   time.Time // See RecordStudies.
 }
 
 // Plan returns what a refresh reads if some label of the backlog is in use.
@@ -69,13 +69,6 @@ func (p *Planner) IsSlow() bool { return p.cost > SlowAfter }
 // IsCompleteSince reports whether a refresh that began after a time has seen all labelled instances.
 func (p *Planner) IsCompleteSince(t time.Time) bool { return p.completeAt.After(t) }
 
-// Request asks for a search that makes IsCompleteSince true for a time.
-func (p *Planner) Request(t time.Time) {
-	if t.After(p.requestedAt) {
-		p.requestedAt = t
-	}
-}
-
 // RecordSearch notes that the refresh that began at startedAt has searched all instances.
 func (p *Planner) RecordSearch(startedAt time.Time, duration time.Duration) {
 	duration = max(duration, time.Nanosecond) // A coarse clock can measure zero.
@@ -96,18 +89,18 @@ func (p *Planner) RecordNoLabels(startedAt time.Time) {
 // labelled studies were found with the labels of the refresh that began at studiesAsOf. If a label is on
 // none of them either, an older version has not labelled the study, and only a search finds the instance.
 func (p *Planner) RecordStudies(startedAt, studiesAsOf time.Time, explainsLabels bool) {
+	p.studiesAsOf = studiesAsOf
 	switch {
 	case explainsLabels:
 		p.unexplainedAt = time.Time{}
 	case p.unexplainedAt.IsZero():
 		p.unexplainedAt = startedAt
-	case !studiesAsOf.Before(p.unexplainedAt):
-		p.Request(startedAt)
 	}
 }
 
 func (p *Planner) isDue(now time.Time) bool {
 	isRoutineDue := now.Sub(p.completeAt) >= min(routinePauseFactor*p.cost, maxRoutinePause)
-	isRequestDue := !p.IsCompleteSince(p.requestedAt) && now.Sub(p.searchEndedAt) >= requestedPauseFactor*p.cost
-	return !p.IsSlow() || isRoutineDue || isRequestDue
+	isNeeded := !p.unexplainedAt.IsZero() && !p.studiesAsOf.Before(p.unexplainedAt)
+	isNeededNow := isNeeded && now.Sub(p.searchEndedAt) >= neededPauseFactor*p.cost
+	return !p.IsSlow() || isRoutineDue || isNeededNow
 }

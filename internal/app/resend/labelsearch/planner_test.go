@@ -13,8 +13,6 @@ func searched(second int, duration time.Duration) event {
 	return func(p *Planner) { p.RecordSearch(at(second), duration) }
 }
 
-func requested(second int) event { return func(p *Planner) { p.Request(at(second)) } }
-
 func sawNoLabels(second int) event { return func(p *Planner) { p.RecordNoLabels(at(second)) } }
 
 func explained(second int) event {
@@ -56,21 +54,17 @@ func TestPlanner_Plan(t *testing.T) {
 		"six hours after a long search": {[]event{searched(0, time.Minute)}, 6 * 3600, shared, search},
 		"a list that was just empty":    {[]event{slow, sawNoLabels(9000)}, 10000, shared, studies},
 
-		"a request soon after a search":   {[]event{slow, requested(20)}, 209, shared, studies},
-		"a request after the pause":       {[]event{slow, requested(20)}, 210, shared, search},
-		"a request during a search":       {[]event{requested(5), requested(-1), slow}, 210, shared, search},
-		"a request that has been met":     {[]event{requested(-1), slow}, 500, shared, studies},
-		"a request just after empty list": {[]event{slow, sawNoLabels(490), requested(495)}, 500, shared, search},
-
 		"a label whose study may be found": {[]event{slow, unexplained(400, 390), unexplained(402, 390)}, 500, shared, studies},
 		"a label on no study":              {[]event{slow, unexplained(400, 390), unexplained(402, 400)}, 500, shared, search},
+		"such a label soon after a search": {[]event{slow, unexplained(20, 10), unexplained(22, 20)}, 209, shared, studies},
+		"such a label that was searched":   {[]event{unexplained(-4, -6), unexplained(-2, -4), slow}, 500, shared, studies},
 		"a label that was explained":       {[]event{slow, unexplained(400, 390), explained(402), unexplained(404, 402)}, 500, shared, studies},
 
 		"a failover":                     {[]event{slow}, 11, Situation{IsShared: true, IsRewound: true}, search},
 		"a failover during a stop":       {[]event{slow}, 11, Situation{IsShared: true, IsRewound: true, IsStopping: true}, search},
 		"a stop with a small database":   {[]event{fast}, 1, stopping, search},
 		"a stop before the first search": {nil, 1, stopping, onlyStudies},
-		"a stop when a search is due":    {[]event{slow, requested(20)}, 10000, stopping, onlyStudies},
+		"a stop when a search is due":    {[]event{slow}, 10000, stopping, onlyStudies},
 		"a stop with its own database":   {nil, 1, Situation{IsStopping: true}, Plan{}},
 	} {
 		t.Run(name, func(t *testing.T) {
