@@ -193,3 +193,18 @@ func TestBanner_WarnsWhileTheDoctorShowsAProblem(t *testing.T) {
 	b.click("#close-doctor")
 	b.waitUntil("byId('banner').dataset.level === 'good'")
 }
+
+func TestBanner_NamesTheCauseOfAHeldStudyOnce(t *testing.T) {
+	const cause = "the image is corrupt"
+	b, s := openTab(t), healthyScene()
+	s.failures = []transfers.Failure{{Time: time.Now(), Server: "azure", Operation: "STOW", RequestID: "1", Cause: cause}}
+	s.backlog.entries = []resend.Entry{{Server: "azure", Study: heldStudy, State: resend.StateHeld, Cause: cause}}
+	s.backlog.changeAzure = func(azure *resend.ServerSummary) { azure.HeldCause = cause }
+	_, at := serveScene(t, s)
+	b.loadPage(at, desktop)
+	for _, section := range []string{"#banner", "#servers"} {
+		if text := b.text(section); strings.Count(text, "is corrupt") != 1 {
+			t.Errorf("%s says %q", section, text)
+		}
+	}
+}

@@ -85,7 +85,7 @@ function sendingNotice(status, servers, situation) {
   const {sending, backlog} = status;
   const notice = {...sending, level: levelOfSending(sending.state)};
   if (servers.length === 0) return notice;
-  if (sending.state === 'last_failed') return situation.some(({kind}) => kind === 'keeps_failing') ? undefined : notice;
+  if (sending.state === 'last_failed') return namesCause(situation, sending.cause) || situation.some(({kind}) => kind === 'keeps_failing') ? undefined : notice;
   if (situation.length > 0) return undefined;
   if (notice.level === 'idle') return {...notice, words: [describeGoodNews(status, servers), ...remarksOf(status, 'peer_unknown')].join(' ')};
   notice.do = [asSentence(notice.do), describeGoodNews(status, servers)].filter(Boolean).join(' ');

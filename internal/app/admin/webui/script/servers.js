@@ -42,8 +42,11 @@ function markFailedUploads(status, servers, failures) {
   if (failed.length === 0 || !['yes', 'unknown'].includes(status.sending.state)) return;
   const {cause, do: advice = 'see the recent failures below, or run orthanc-oauth failures'} = failed.length === 1 ? failed[0].failedUpload : {};
   const text = 'The last upload to ' + listNames(failed.map((server) => server.name)) + ' failed. ' + asSentence(cause);
-  status.sending = {state: 'last_failed', text: text.trim(), do: advice};
+  status.sending = {state: 'last_failed', text: text.trim(), do: advice, cause};
 }
+
+// namesCause reports whether one of the notices already gives the cause of a failure.
+const namesCause = (notices, cause) => Boolean(cause) && notices.some(({text}) => text.includes(asSentence(cause)));
 
 function showServers(servers, status) {
   const uptime = status.uptime_seconds;
@@ -77,7 +80,7 @@ function showServer(row, server, status, sharingIsCommon) {
     url: server.url.replace(/^https:\/\/|\/$/g, ''),
     state: sendingLabels.get(state),
     last: server.last_sent && !situation.some(({kind}) => kind === 'up_to_date') ? (['no', 'last_failed', 'may_be_over'].includes(state) ? 'last success ' : 'last upload ') + formatAge(server.last_sent) : '',
-    cause: asSentence(failure.cause),
+    cause: namesCause(situation, failure.cause) ? '' : asSentence(failure.cause),
     do: adviceIfNew(failure.do),
     situation: situation.map((notice) => notice.kind === 'forward_off' ? 'Forward is off.' : notice.text).join(' '),
     token: describeToken(server),
