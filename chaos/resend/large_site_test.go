@@ -213,6 +213,7 @@ func (m *member) timeStop() time.Duration {
 	startedAt := time.Now()
 	must(m.t, m.Signal(syscall.SIGTERM))
 	m.awaitExit()
+	m.wantCleanExit()
 	return time.Since(startedAt)
 }
 
@@ -221,8 +222,12 @@ func (m *member) awaitExit() {
 	select {
 	case <-m.Done():
 	case <-time.After(loadTimeout):
-		m.Kill()
+		m.t.Fatalf("%s does not stop", m.Name)
 	}
+}
+
+func (m *member) wantCleanExit() {
+	m.t.Helper()
 	if m.ExitCode() != 0 {
 		m.t.Errorf("%s has ended with %s after SIGTERM:\n%s", m.Name, m.State(), m.Log(2000))
 	}

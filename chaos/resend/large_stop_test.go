@@ -94,6 +94,7 @@ func TestLarge_AStopStoresTheJournalAndWaitsForTheDatabase(t *testing.T) {
 			} else {
 				unlock()
 				m.awaitExit()
+				m.wantCleanExit()
 			}
 			m = s.startMember(m.identifier, m.port)
 			m.awaitListed(held, "1 held refused")
@@ -128,8 +129,7 @@ func (s *largeSite) lockLabels() (unlock func()) {
 	return func() { s.query("SELECT count(pg_terminate_backend(pid))" + holder) }
 }
 
-// These scripts call Orthanc while it stops. They send nothing, because the Python plugin of Debian sid
-// then aborts, also without ours.
+// These scripts call Orthanc while it stops.
 const (
 	luaStopHandler = `function Finalize()
   RestApiGet('/studies')
@@ -183,7 +183,14 @@ func (s *largeSite) timeSmallStop(plugin string, isBusy bool) time.Duration {
 	if isBusy {
 		s.startUpload(m, s.storeStudy(m, 1))
 	}
-	took := m.timeStop()
+	startedAt := time.Now()
+	must(s.t, m.Signal(syscall.SIGTERM))
+	m.awaitExit()
+	took := time.Since(startedAt)
+	// If a job ends during the stop, the Python plugin of Debian sid aborts, also without ours. It is unloaded last.
+	if m.countLogged("Python plugin is finalizing") == 0 {
+		m.wantCleanExit()
+	}
 	hasRunScripts := m.countLogged("Lua has read") > 0 && m.countLogged("Python has read") > 0
 	if hasRunScripts != isBusy || m.countLogged(waitWarning) > 0 {
 		s.t.Errorf("the stop has waited, or has not run the scripts:\n%s", m.Log(3000))
