@@ -85,14 +85,19 @@ func (t *jobTracker) queueEvent(event jobEvent) {
 	if event.state != "" {
 		t.lastEventAt = time.Now()
 	}
-	if t.otherJobs[event.id] {
-		delete(t.otherJobs, event.id)
+	if t.takeOtherJobLocked(event.id) {
 		return
 	}
 	if len(t.events) < maxQueuedEvents { // Polling finds the result of a job whose event is dropped.
 		t.events = append(t.events, event)
 	}
 	notify(t.wake)
+}
+
+// takeOtherJobLocked reports whether a job is known to be no STOW job, and forgets it.
+func (t *jobTracker) takeOtherJobLocked(id string) bool {
+	defer delete(t.otherJobs, id)
+	return t.otherJobs[id]
 }
 
 // trackJobs follows Orthanc's jobs until ctx ends.
@@ -139,6 +144,10 @@ func (t *jobTracker) handleEvents(ctx context.Context) (requested []string) {
 	for _, event := range events {
 		if ctx.Err() != nil {
 			break
+		}
+		var isOtherJob bool // A short job can end before its first event is handled.
+		if t.withLock(func() { isOtherJob = t.takeOtherJobLocked(event.id) }); isOtherJob {
+			continue
 		}
 		t.refreshJob(event.id, event.state)
 		if event.cancel {

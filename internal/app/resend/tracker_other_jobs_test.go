@@ -24,7 +24,10 @@ func TestTracker_ReadsAJobOfAnotherTypeOnce(t *testing.T) {
 		e.JobChanged("zip", state)
 		e.tracker.handleEvents(t.Context())
 	}
-	if api.reads != 1 || len(e.tracker.otherJobs) > 0 {
-		t.Errorf("%d reads, and %d jobs are remembered", api.reads, len(e.tracker.otherJobs))
+	e.JobChanged("short", orthanc.JobPending)
+	e.JobChanged("short", orthanc.JobSucceeded)
+	e.tracker.handleEvents(t.Context())
+	if api.reads != 2 || len(e.tracker.otherJobs) > 0 {
+		t.Errorf("%d reads for two jobs, and %d jobs are remembered", api.reads, len(e.tracker.otherJobs))
 	}
 }
