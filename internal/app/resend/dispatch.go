@@ -119,11 +119,11 @@ func (s *state) asStudyLocked(g *group) schedule.Study {
 func (d *dispatcher) isAvailableLocked(s schedule.Study) bool {
 	if o, isOrder := s.Work.(*order); isOrder {
 		isBeingSent := func(id string) bool { return d.jobs.hasActiveJobLocked(o.to.Hash, id) }
-		return !slices.ContainsFunc(o.Images, isBeingSent) && !d.sender.isBeingCancelledLocked(o.studyKey())
+		return !slices.ContainsFunc(o.Images, isBeingSent) && !d.sender.awaitsOwnJobLocked(o.studyKey(), new(schedule.Retry))
 	}
 	g := s.Work.(*group)
 	for range d.sender.idleItemsLocked(g) {
-		return !d.sender.isBeingCancelledLocked(g.studyKey())
+		return !d.sender.awaitsOwnJobLocked(g.studyKey(), &g.retry)
 	}
 	return false
 }

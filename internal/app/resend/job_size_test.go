@@ -252,3 +252,42 @@ func TestJobSize_AScriptMayDeleteTheImagesOfEachJob(t *testing.T) {
 		other.wantBacklog()
 	})
 }
+
+func TestJobSize_ACancelHoldsTheRestAlthoughOrthancEndsBeforeTheJob(t *testing.T) {
+	for name, end := range waysToEnd {
+		t.Run(name, func(t *testing.T) {
+			withForwarder(t, orthancOptions{}, func(m *member) {
+				m.learnSize()
+				release := m.hang("")
+				images := m.receiveCT("a", 60)
+				m.wait(dueTime)
+				m.cancelOverHTTP(m.runningJob())
+				m.wait(4 * time.Second)
+				end(m)
+				release()
+				m = m.start(m.orthanc.orthancOptions)
+				m.wait(longWait)
+				if held := m.listed(Selection{State: StateHeld}); len(held) != 1 || !slices.Contains(held[0].Instances, images[20]) || len(m.arrivals()) > 20 {
+					m.Errorf("%d images have arrived, and %d studies are held", len(m.arrivals()), len(held))
+				}
+			})
+		})
+	}
+}
+
+func TestJobSize_ThePartsOfAStudyDoNotShareTheLine(t *testing.T) {
+	line := fakeLine{speed: tenMbit, timeLimit: 12 * time.Second, status: 502}
+	withOrthanc(t, orthancOptions{manual: true, workers: 40}, func(m *member) {
+		m.setLine(line)
+		m.send(numbered("a.ct%d", 40)...)
+		m.wait(time.Minute)
+		if p := m.resendAndWait(); p.Confirmed != 40 {
+			m.Errorf("the progress is %+v", p)
+		}
+	})
+	withForwarder(t, orthancOptions{workers: 40}, func(m *member) {
+		m.learnSize()
+		m.setLine(line)
+		m.wantJobs("third", 60, 20, 20, 20)
+	})
+}

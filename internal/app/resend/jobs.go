@@ -50,6 +50,7 @@ type job struct {
 	pausedAt          time.Time     // The job was last found to be paused then, if ever.
 	cancelRequestedAt time.Time
 	cancelAccepted    bool // The job has stopped taking steps since the request.
+	hasHeldRest       bool // The cancel has held the rest of the study.
 	cancelledByStop   bool
 	// proofs holds what other jobs have delivered since this one was submitted.
 	proofs map[proof]bool

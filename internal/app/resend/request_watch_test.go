@@ -72,3 +72,14 @@ func TestResend_IncludesAStudyThatAnotherOrthancHasJustListedInALargeDatabase(t 
 		s.wantSearch(false)
 	})
 }
+
+func TestResend_CountsADroppedStudyAsFailed(t *testing.T) {
+	withForwarder(t, orthancOptions{}, func(m *member) {
+		m.receiveInOutage(40)
+		m.setDown(false)
+		time.AfterFunc(3*time.Second, func() { _, _ = m.engine.Drop(m.Context(), Selection{Study: "s20"}) })
+		if p := m.resendAndWait(); p.Confirmed != 39 || p.Failed != 1 {
+			m.Errorf("the progress is %+v", p)
+		}
+	})
+}

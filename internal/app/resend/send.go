@@ -84,6 +84,7 @@ func (s *sender) requestLocked(it *item, kind requestKind) {
 
 // submitRequested starts jobs for the items that are requested.
 func (s *sender) submitRequested(ctx context.Context) error {
+	s.withLock(s.holdCancelledStudiesLocked)
 	s.cancelUnneededJobs(false)
 	s.withLock(s.repeatOpenRequestsLocked)
 	for ctx.Err() == nil {
@@ -114,7 +115,7 @@ func (s *sender) nextBatchLocked() *batch {
 		if len(s.batches) >= limit && (!g.isUrgent || len(s.batches) >= 2*limit) { // Urgent groups come first.
 			break
 		}
-		if time.Now().Before(g.blockedUntil) || g.batches > 0 && s.isBeingCancelledLocked(g.studyKey()) {
+		if time.Now().Before(g.blockedUntil) || s.awaitsOwnJobLocked(g.studyKey(), &g.retry) {
 			i++
 			continue
 		}
@@ -377,11 +378,16 @@ func (s *sender) cancelUnneededJobs(includingUploads bool) {
 	}
 }
 
-// isBeingCancelledLocked reports whether a user has asked to cancel a job of a study. Orthanc ends that job
-// only after its upload, and no further job of the study may start meanwhile.
-func (s *sender) isBeingCancelledLocked(key studyKey) bool {
+// awaitsOwnJobLocked reports whether a study must wait for one of its open jobs. Jobs with a limited size go
+// one at a time, or they would share the line and take as long as a large one. A job that is being cancelled
+// ends only after its upload, and no further one may start meanwhile.
+func (s *sender) awaitsOwnJobLocked(key studyKey, retry *schedule.Retry) bool {
 	for own := range s.allSubmissionsLocked() {
-		if own.study == key.ID && own.isFor(key.Destination) && own.job.isBeingCancelled() {
+		if own.study != key.ID || !own.isFor(key.Destination) {
+			continue
+		}
+		sharesLine := !own.isPaused() && s.archiveLocked(key.Destination).schedule.IsLimited(time.Now(), retry)
+		if sharesLine || own.job.isBeingCancelled() {
 			return true
 		}
 	}

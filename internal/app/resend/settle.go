@@ -169,8 +169,8 @@ func (s *settlement) apply() *upload.JobFailure {
 			resubmitted.uploads = uploads
 		}
 	}
-	if study, isCancelled := s.cancelledStudy(); isCancelled {
-		defer s.holdRestOfStudy(study)
+	if j.Cancelled {
+		s.sender.holdRestOfStudyLocked(j)
 	}
 	var undelivered []string
 	for _, id := range j.Instances {

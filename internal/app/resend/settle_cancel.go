@@ -1,49 +1,47 @@
 package resend
 
+import "slices"
+
 // applyCancel drops what a cancelled job has put into the backlog or was resending. The results
 // of other jobs for the same instances stay.
 func (s *settlement) applyCancel() {
 	j := s.job
-	var resent *group
+	s.sender.holdRestOfStudyLocked(j)
+	hasDropped := false
 	for _, id := range j.Instances {
 		for _, it := range s.backlog.itemsOf(j.To.Hash, id) {
 			// An item outside the batch has failed again after the batch's own item had gone.
 			if j.Resend && it.group.hold == notHeld && it.sending.batch == j.batch {
-				resent = it.group
+				hasDropped = true
 				s.backlog.remove(it)
 			} else if it.isOnlyFor(j.id) {
 				s.backlog.remove(it)
 			}
 		}
 	}
-	if resent == nil {
-		return
+	if hasDropped {
+		s.log.Info("a resend job was cancelled, so its images are removed from the list of unsent studies", "server", j.To.Server, "job", j.id)
 	}
-	s.log.Info("a resend job was cancelled, so its images are removed from the list of unsent studies", "server", j.To.Server, "job", j.id)
-	s.holdRestOfStudy(resent.studyKey())
 }
 
-// cancelledStudy returns the study of one of the engine's jobs that a user has cancelled. The engine itself
-// cancels only jobs that have no waiting images left.
-func (s *settlement) cancelledStudy() (study studyKey, isCancelled bool) {
-	j := s.job
-	switch {
-	case !j.Cancelled || !j.isOwn():
-		return studyKey{}, false
-	case j.order != nil:
-		return j.order.studyKey(), !j.order.isDropped
-	}
-	for _, id := range j.Instances {
-		if it := s.backlog.findWaiting(j.To.Hash, id); it != nil && it.sending.batch == j.batch {
-			return it.group.studyKey(), true
+// holdCancelledStudiesLocked acts on the cancels that Orthanc has accepted. Their jobs end only after their
+// uploads, which can take minutes, and Orthanc may stop before that.
+func (s *sender) holdCancelledStudiesLocked() {
+	for own := range s.allSubmissionsLocked() {
+		if own.job != nil && own.job.cancelAccepted {
+			s.holdRestOfStudyLocked(own.job)
 		}
 	}
-	return studyKey{}, false
 }
 
-// holdRestOfStudy holds the other due images of a study, after one of its jobs was cancelled. An upload that
-// has begun may still deliver some of them.
-func (s *settlement) holdRestOfStudy(key studyKey) {
+// holdRestOfStudyLocked holds the other due images of a study, after a user has cancelled one of the engine's
+// jobs for it. An upload that has begun may still deliver some of them.
+func (s *sender) holdRestOfStudyLocked(j *job) {
+	key, isWanted := s.wantedStudyLocked(j)
+	if !isWanted || j.hasHeldRest {
+		return
+	}
+	j.hasHeldRest = true
 	s.orders.cancelStudy(key)
 	g := s.backlog.groups[groupKey{key.Destination, notHeld, key.ID}]
 	if g == nil {
@@ -51,12 +49,27 @@ func (s *settlement) holdRestOfStudy(key studyKey) {
 	}
 	var rest []*item
 	for _, it := range g.items {
-		b := it.sending.batch
-		if hasOwnCancel := b != nil && b != s.job.batch && b.job.isBeingCancelled(); !hasOwnCancel {
+		if hasOwnCancel := slices.ContainsFunc(s.jobs.sendingLocked(g.hash, it.instance), isCancelledResend); !hasOwnCancel {
 			rest = append(rest, it)
 		}
 	}
 	if len(rest) > 0 {
-		s.logHeld(s.backlog.move(rest, s.job.To, HoldCancelled, causeCancelled)[0].group)
+		s.logHeld(s.backlog.move(rest, j.To, HoldCancelled, causeCancelled)[0].group)
 	}
+}
+
+func isCancelledResend(j *job) bool { return j.Resend && j.isBeingCancelled() }
+
+// wantedStudyLocked returns the study of one of the engine's jobs, unless none of its images is wanted any
+// longer. The engine cancels such a job itself.
+func (s *sender) wantedStudyLocked(j *job) (study studyKey, isWanted bool) {
+	if j.order != nil {
+		return j.order.studyKey(), !j.order.isDropped
+	}
+	for _, id := range j.Instances {
+		if it := s.backlog.findWaiting(j.To.Hash, id); j.Resend && it != nil && it.sending.batch == j.batch {
+			return it.group.studyKey(), true
+		}
+	}
+	return studyKey{}, false
 }

@@ -107,6 +107,11 @@ func (a *Archive) RecordFailure(now time.Time, study *Retry, job Failure) {
 // FirstLimit returns the limit for the jobs of a study that has not failed.
 func (a *Archive) FirstLimit(now time.Time) Size { return Size{Bytes: a.learned.limitAt(now)} }
 
+// IsLimited reports whether the jobs of a study are smaller than usual.
+func (a *Archive) IsLimited(now time.Time, study *Retry) bool {
+	return study.limit.Min(a.FirstLimit(now)) != Size{}
+}
+
 // NextLimit returns the limit for the job of a listed study that is about to start.
 func (a *Archive) NextLimit(now time.Time, study *Retry) Size {
 	if a.IsDown() {
