@@ -27,7 +27,7 @@ func TestNext_TakesTurns(t *testing.T) {
 	for _, c := range []struct{ name, studies, unavailable, want string }{
 		{"newest and oldest", "a b c d e", "", "e a d b c"},
 		{"retries in between", "f1 f2 a b c", "", "c f1 a f2 b"},
-		{"every second retry is a promising one", "f1 f2 f3! f4!", "", "f3! f1 f4! f2"},
+		{"every second retry is a promising one", "f1 f2 f3! f4!", "", "f4! f1 f3! f2"},
 		{"the rest of a study goes first", "f1 a b+ c", "", "b+ c f1 a"},
 		{"only retries", "f1 f2", "", "f1 f2"},
 		{"a study that cannot be sent blocks no other", "a b c", "c", "b a"},

@@ -116,7 +116,8 @@ func (r *Retry) recordFailure(now time.Time, job Failure, archive *Health) {
 		r.attempts.LastAt = now
 	}
 	hasHung := job.TimedOut && !job.isCutOff()
-	r.isPromising = r.failedAt.IsZero() && !hasHung
+	isFirstAttempt := r.failedAt.IsZero() || job.Kind == OrderJob // A large study has several orders.
+	r.isPromising = isFirstAttempt && !hasHung
 	r.failedAt = now
 	r.hasAdvanced = false
 }

@@ -20,8 +20,8 @@ type Study struct {
 
 	// FailedAt orders the retries. The study whose last failure is the oldest goes first, so all take turns.
 	FailedAt time.Time
-	// IsPromising marks a study that has failed only once. Such studies get every second retry, so that they
-	// need not wait for a whole round of those that always fail.
+	// IsPromising marks a study that has failed only once. The latest of them gets every second retry. It need
+	// not wait for a whole round of studies that always fail, and soon shows whether smaller jobs help.
 	IsPromising bool
 }
 
@@ -53,7 +53,7 @@ func findCandidates(now time.Time, studies iter.Seq[Study], isAvailable func(Stu
 		default:
 			offer(&best.retry, compareFailures(s, best.retry) < 0)
 			if s.IsPromising {
-				offer(&best.promising, compareFailures(s, best.promising) < 0)
+				offer(&best.promising, compareFailures(s, best.promising) > 0)
 			}
 		}
 	}
