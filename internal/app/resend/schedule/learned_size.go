@@ -17,9 +17,9 @@ const (
 
 // reduction says that a job of a study has failed, and how large its next jobs may be.
 type reduction struct {
-	study     *Retry
-	startedAt time.Time // of the job
-	from, to  int64     // bytes
+	study      *Retry
+	faultSince time.Time // The fault that ended the job existed then, or later.
+	from, to   int64     // bytes
 }
 
 // learnedSize decides how large the first jobs of a study may be. It learns a size from two studies whose
@@ -50,7 +50,7 @@ func (l *learnedSize) recordReduction(now time.Time, proven reduction) {
 	case proven.from <= MinLearnedBytes: // No size that can be learned would have avoided that failure.
 		return
 	case !hasPrecedent, proven.study == l.precedent.study:
-	case proven.startedAt.Before(l.precedentAt):
+	case proven.faultSince.Before(l.precedentAt):
 		return
 	default:
 		l.bytes = max(proven.to, l.precedent.to, MinLearnedBytes)

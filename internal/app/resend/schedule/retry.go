@@ -97,7 +97,7 @@ func (r *Retry) recordArrival() reduction {
 func (r *Retry) recordFailure(now time.Time, job Failure, archive *Health) {
 	isReduced := r.mayBeTooLarge(job, archive)
 	if isReduced {
-		r.reduce(job)
+		r.reduce(now, job)
 	}
 	if job.continuesAttempt() {
 		return
@@ -136,7 +136,7 @@ func (r *Retry) mayBeTooLarge(job Failure, archive *Health) bool {
 	return r.limit != Size{} || archive.hasWorkedSince(r.failedAt)
 }
 
-func (r *Retry) reduce(job Failure) {
+func (r *Retry) reduce(now time.Time, job Failure) {
 	half := Size{Images: (job.Size.Images + 1) / 2}
 	half.Bytes = lowerLimit(job.Size.Bytes*int64(half.Images)/int64(job.Size.Images), MaxReducedBytes)
 	if job.IsTooLarge { // One huge file says nothing about the number of the others that would fit.
@@ -144,7 +144,10 @@ func (r *Retry) reduce(job Failure) {
 	}
 	r.limit = r.limit.Min(half)
 	r.arrivedJobs = 0
-	r.reduction = reduction{study: r, startedAt: job.StartedAt, from: max(r.reduction.from, job.Size.Bytes), to: r.limit.Bytes}
+	r.reduction = reduction{study: r, faultSince: job.StartedAt, from: max(r.reduction.from, job.Size.Bytes), to: r.limit.Bytes}
+	if job.isCutOff() { // Any other upload may have been doomed since its start, by an outage that is over.
+		r.reduction.faultSince = now
+	}
 }
 
 // reduceFurther lowers the limit of a study whose last reduction has not helped yet.
