@@ -76,6 +76,9 @@ const GroupFleet = "other instances"
 // FindingAttention is the name of a note in GroupFleet that says that an instance has a problem.
 const FindingAttention = "attention"
 
+// FindingForwardDiffers is the name of a note that says that only some instances have Forward.
+const FindingForwardDiffers = "forward differs"
+
 const (
 	// checkTimeout is the time limit of one check. The token request and the archive's response can
 	// take up to 10 s each, but an operator should wait at most 15 s for the whole report.

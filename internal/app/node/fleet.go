@@ -11,10 +11,14 @@ func (n *Node) fleet() admin.Fleet {
 	return admin.Fleet{HasUnseenPeers: n.currentState().conf.Backend == config.BackendRedis, Cluster: n.backend.clusterStatus(nil)}
 }
 
-// checkFleet reports the situation of the other instances. It leaves those that are offline to checkPeers,
-// which knows whether they are still wanted.
+// checkFleet reports the situation of the other instances. One that is offline may have unsent studies, and
+// checkPeers finds it only if it is in Gossip.Peers.
 func checkFleet(assessment admin.Assessment) (findings []doctor.Finding) {
-	names := map[admin.NoticeKind]string{admin.NoticePeerTrouble: doctor.FindingAttention, admin.NoticePeerUnknown: "not checked"}
+	names := map[admin.NoticeKind]string{
+		admin.NoticePeerTrouble: doctor.FindingAttention,
+		admin.NoticePeerOffline: doctor.FindingAttention,
+		admin.NoticePeerUnknown: "not checked",
+	}
 	for _, notice := range assessment.Notices {
 		if name := names[notice.Kind]; name != "" {
 			findings = append(findings, doctor.Finding{Name: name, State: doctor.StateNote, Observed: notice.Text, Fix: notice.AdviceLine()})

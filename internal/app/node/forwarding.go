@@ -52,7 +52,7 @@ func checkForwarding(assessment admin.Assessment) (findings []doctor.Finding) {
 		}
 	}
 	for _, notice := range assessment.CompareForwarding() {
-		findings = append(findings, findingOf(findingForward, notice))
+		findings = append(findings, findingOf(doctor.FindingForwardDiffers, notice))
 	}
 	return findings
 }

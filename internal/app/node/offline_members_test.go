@@ -8,6 +8,7 @@ import (
 
 	"orthanc-oauth/cluster"
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/doctor"
 )
 
 func TestOfflineMembers_NamesAPeerThatHasStopped(t *testing.T) {
@@ -26,6 +27,9 @@ func TestOfflineMembers_NamesAPeerThatHasStopped(t *testing.T) {
 		}
 		return nil
 	})
+	if found := checkFleet(a.assess(t.Context())); len(found) != 1 || found[0].Name != doctor.FindingAttention {
+		t.Errorf("the doctor says of a peer that is not in Peers: %+v", found)
+	}
 }
 
 func TestOfflineMembers_LeavesOutInstancesThatMoved(t *testing.T) {

@@ -108,15 +108,17 @@ func (r DoctorResult) conclusion() string {
 		return "No check failed, but the configuration has " + terminal.Pluralize(r.Warnings, "warning") + "; see above before you restart."
 	case r.isFleetSplit:
 		return `No check failed, but some of the instances do not share their tokens; see "` + doctor.GroupSharing + `".`
-	case r.namesTroubledPeer():
+	case r.hasFinding(doctor.FindingAttention):
 		return `No problems found on this instance, but another one needs attention; see "` + doctor.GroupFleet + `".`
+	case r.hasFinding(doctor.FindingForwardDiffers):
+		return "No problems found. But only some instances forward; check that this is intended."
 	}
 	return "No problems found."
 }
 
-func (r DoctorResult) namesTroubledPeer() bool {
+func (r DoctorResult) hasFinding(name string) bool {
 	return slices.ContainsFunc(r.Groups, func(g doctor.Group) bool {
-		return g.Name == doctor.GroupFleet && slices.ContainsFunc(g.Findings, func(f doctor.Finding) bool { return f.Name == doctor.FindingAttention })
+		return slices.ContainsFunc(g.Findings, func(f doctor.Finding) bool { return f.Name == name })
 	})
 }
 
