@@ -138,6 +138,16 @@ func TestBanner_OfflinePeerStaysUntilItIsDismissed(t *testing.T) {
 	}
 }
 
+func TestMembers_AnOlderPeerIsNotShownAsFine(t *testing.T) {
+	b, s := openTab(t), healthyScene()
+	s.cluster.Members[2].Flags = nil
+	_, at := serveScene(t, s)
+	b.loadPage(at, desktop)
+	if got := b.visible("#members [data-is=state]"); got != "Sending|Sending|Sending; unsent studies unknown" {
+		t.Errorf("the states are %q", got)
+	}
+}
+
 // One such failure does not give the server a problem in the status.
 func TestBanner_WarnsIfTheLastUploadFailed(t *testing.T) {
 	b := openTab(t)

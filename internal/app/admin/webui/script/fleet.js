@@ -19,6 +19,7 @@ function describeMember({self, sending, flags, attention}, status) {
   const cannotSend = levelOfSending(state) === 'bad';
   if (attention) return {level: cannotSend || flags?.lost ? 'bad' : 'warning', label: capitalize(attention)};
   if (cannotSend && flags?.may_be_over) return {level: 'idle', label: sendingLabels.get('may_be_over')};
+  if (!self && !flags && state === 'yes') return {level: 'idle', label: 'Sending; unsent studies unknown'};
   return {level: levelOfSending(state), label: sendingLabels.get(state) || 'Online'};
 }
 
