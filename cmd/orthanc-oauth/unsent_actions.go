@@ -79,7 +79,7 @@ func newSelectionCommand(cmd *cobra.Command, exitCodeHelp string, run actionRunn
 	var selection admin.UnsentSelection
 	f := cmd.Flags()
 	f.StringVar(&selection.Server, "server", "", "select the studies for this server")
-	f.StringVar(&selection.Study, "study", "", "select the study with this Orthanc ID (column STUDY of unsent) or Study Instance UID")
+	f.StringVar(&selection.Study, "study", "", "select one study by its Orthanc ID (column STUDY of unsent) or Study Instance UID")
 	f.StringVar((*string)(&selection.State), "state", "", "select the studies in this state: waiting, held or lost")
 	f.BoolVar(&selection.All, "all", false, "select the studies for all servers")
 	cmd.Args = func(cmd *cobra.Command, urls []string) error {

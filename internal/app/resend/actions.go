@@ -52,18 +52,20 @@ type StudyName struct{ Server, Study string }
 // maxNamedStudies bounds the ids in a message.
 const maxNamedStudies = 20
 
-// DescribeIDs lists Orthanc's ids of the first studies, and says how many it leaves out.
+// DescribeIDs lists Orthanc's ids of the first studies, and says how many it leaves out. If the studies were
+// for different servers, it names those too.
 func (s Selected) DescribeIDs() string {
+	hasSeveralServers := slices.ContainsFunc(s.Names, func(name StudyName) bool { return name.Server != s.Names[0].Server })
 	var ids []string
-	isNamed := map[string]bool{}
-	for _, name := range s.Names {
-		if !isNamed[name.Study] {
-			isNamed[name.Study] = true
-			ids = append(ids, cmp.Or(name.Study, Unknown))
+	for _, name := range s.Names[:min(len(s.Names), maxNamedStudies)] {
+		id := cmp.Or(name.Study, Unknown)
+		if hasSeveralServers {
+			id += " for " + cmp.Or(name.Server, Unknown)
 		}
+		ids = append(ids, id)
 	}
-	if omitted := len(ids) - maxNamedStudies; omitted > 0 {
-		return fmt.Sprintf("%s and %d more", strings.Join(ids[:maxNamedStudies], ", "), omitted)
+	if omitted := len(s.Names) - len(ids); omitted > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(ids, ", "), omitted)
 	}
 	return strings.Join(ids, ", ")
 }

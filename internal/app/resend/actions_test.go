@@ -154,3 +154,15 @@ func hasCounts(got, want Selected) bool {
 	got.Names = nil
 	return reflect.DeepEqual(got, want)
 }
+
+func TestDrop_NamesEachServerOfAStudy(t *testing.T) {
+	withOrthanc(t, orthancOptions{manual: true}, func(m *member) {
+		m.setDown(true)
+		m.send("a")
+		m.submit("other", nil, "a")
+		m.wait(2 * time.Second)
+		if selected, _ := m.engine.Drop(m.Context(), Selection{Study: "a"}); selected.DescribeIDs() != "a for pacs, a for other" {
+			m.Errorf("the drop names %q", selected.DescribeIDs())
+		}
+	})
+}
