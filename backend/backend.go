@@ -279,6 +279,7 @@ type Backend interface {
 	// Set stores a copy of value as a new entry. The entry that it replaces does not return, even if
 	// the new one expires first. A backend is not a general key-value store, and has these limits:
 	//   - Set fails if value exceeds [MaxValue] bytes, or ttl is not positive or exceeds [MaxTTL].
+	//   - Redis does not share an empty value.
 	//   - A process keeps 1,024 keys, and then evicts the least recently updated one.
 	//   - Set does not encrypt value. Package tokens cannot use such a value, so do not set the keys
 	//     of a token manager.

@@ -23,8 +23,8 @@ var authStylesOfOAuth2 = map[oauth2.AuthStyle]AuthStyle{
 // do not affect the result.
 //
 // FromOAuth2 fails if EndpointParams selects another grant than client_credentials. Unlike x/oauth2,
-// this package requires a client ID, and https except on loopback. It takes no HTTP client from a
-// context, so set [Config.Transport] for a proxy or a private CA.
+// this package requires a client ID, a response in JSON, and https except on loopback. It takes no
+// HTTP client from a context, so set [Config.Transport] for a proxy or a private CA.
 func FromOAuth2(client *clientcredentials.Config) (Config, error) {
 	if err := checkOAuth2Client(client); err != nil {
 		return Config{}, fmt.Errorf("cannot convert the clientcredentials.Config: %w", err)
