@@ -305,8 +305,13 @@ func (e *Engine) Progress() Progress {
 		Confirmed: counts.Confirmed, AlreadyPresent: counts.AlreadyPresent, Failed: counts.Failed, Error: e.requests.failure,
 	}
 	for _, request := range e.sender.openRequests {
+		beingRead := e.sender.countBeingReadLocked(request.jobs)
+		if beingRead == 0 && e.labels.mayLackStudiesLocked(request.at) {
+			progress.IsReadingQueue = true
+			continue
+		}
 		// An open request that waits for nothing has yet to be repeated, and may then add instances.
-		progress.JobsBeingRead = max(progress.JobsBeingRead, e.sender.countBeingReadLocked(request.jobs), 1)
+		progress.JobsBeingRead = max(progress.JobsBeingRead, beingRead, 1)
 	}
 	return progress
 }

@@ -291,3 +291,15 @@ func TestJobSize_ThePartsOfAStudyDoNotShareTheLine(t *testing.T) {
 		m.wantJobs("third", 60, 20, 20, 20)
 	})
 }
+
+// Status 400 after a silent wait looks like a refusal, so the images are held when both halves have failed.
+func TestJobSize_AResendOfHeldImagesIsSmaller(t *testing.T) {
+	withForwarder(t, orthancOptions{}, func(m *member) {
+		m.setLine(fakeLine{imageTime: time.Second, timeLimit: 12 * time.Second, status: 400})
+		m.receiveCT("a", 40)
+		m.wantArrivals(2 * time.Minute)
+		if p := m.resendAndWait(); p.Confirmed != 40 {
+			m.Errorf("the progress is %+v", p)
+		}
+	})
+}

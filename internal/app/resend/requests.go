@@ -22,8 +22,8 @@ type Progress struct {
 	// JobsBeingRead counts the failed jobs that will add to Requested. The resend is complete when
 	// both this and Remaining are zero.
 	JobsBeingRead int
-	// IsReadingQueue says that images of Forward that were due may still add to Requested. The resend is not
-	// complete then either.
+	// IsReadingQueue says that due images of Forward, or those that other Orthancs have listed, may still add
+	// to Requested. The resend is not complete then either.
 	IsReadingQueue bool
 	// HasReadQueue says that the queue or the stored list had to be read first, so that a caller may be following this progress.
 	HasReadQueue bool

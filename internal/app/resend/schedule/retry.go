@@ -54,8 +54,12 @@ func (r *Retry) Restore(now time.Time, stored Attempts) {
 	r.failedAt = later(r.failedAt, earlier(stored.LastAt, now))
 }
 
-// Inherit keeps the count of attempts for images that change their state.
-func (r *Retry) Inherit(from *Retry) { r.attempts.Count = max(r.attempts.Count, from.attempts.Count) }
+// Inherit keeps the count of attempts and the size for images that change their state. A resend of held
+// images thus does not repeat the job that was too large.
+func (r *Retry) Inherit(from *Retry) {
+	r.attempts.Count = max(r.attempts.Count, from.attempts.Count)
+	r.limit = r.limit.Min(from.limit)
+}
 
 // ScheduleAt sets the next attempt of a study that has entered the list without a failed job.
 func (r *Retry) ScheduleAt(at time.Time) { r.attempts.NextAt = at }
