@@ -262,7 +262,9 @@ func TestJobSize_ACancelHoldsTheRestAlthoughOrthancEndsBeforeTheJob(t *testing.T
 				images := m.receiveCT("a", 60)
 				m.wait(dueTime)
 				m.cancelOverHTTP(m.runningJob())
-				m.wait(4 * time.Second)
+				if name == "crash" {
+					m.wait(4 * time.Second) // The engine needs that long to see that Orthanc has accepted the cancel.
+				}
 				end(m)
 				release()
 				m = m.start(m.orthanc.orthancOptions)

@@ -36,7 +36,10 @@ func (r *orderRunner) run(o *order, act func(*order) error) error {
 		if o.Claim != nil {
 			claimed, err = o.Claim()
 		}
-		r.withLock(func() { claimed = claimed && !o.isDropped && (o.ListOnly || !r.stopping) })
+		r.withLock(func() {
+			isLeftToNextStart := r.stopping && !o.ListOnly && !o.isCancelled
+			claimed = claimed && !o.isDropped && !isLeftToNextStart
+		})
 		if err != nil || !claimed {
 			return err
 		}

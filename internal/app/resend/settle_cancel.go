@@ -25,10 +25,11 @@ func (s *settlement) applyCancel() {
 }
 
 // holdCancelledStudiesLocked acts on the cancels that Orthanc has accepted. Their jobs end only after their
-// uploads, which can take minutes, and Orthanc may stop before that.
+// uploads, which can take minutes, and Orthanc may stop before that. A stop leaves no time to find out
+// whether Orthanc has accepted a cancel.
 func (s *sender) holdCancelledStudiesLocked() {
 	for own := range s.allSubmissionsLocked() {
-		if own.job != nil && own.job.cancelAccepted {
+		if own.job.isBeingCancelled() && (own.job.cancelAccepted || s.stopping) {
 			s.holdRestOfStudyLocked(own.job)
 		}
 	}
