@@ -103,6 +103,9 @@ func (r *Retry) recordFailure(now time.Time, job Failure, archive *Health) {
 	if isReduced {
 		r.reduce(now, job)
 	}
+	if job.Kind == HalfJob && job.IsRefused { // The bad image is going to be held, so the rest need not back off.
+		r.attempts.NextAt = earlier(r.attempts.NextAt, now.Add(ShortRetryDelay))
+	}
 	if job.continuesAttempt() {
 		return
 	}
