@@ -20,6 +20,8 @@ func (d *fakeDatabase) beginRead(request orthanc.Request) time.Duration {
 		return d.searchTime
 	case strings.HasPrefix(request.URI, "/studies/") && strings.HasSuffix(request.URI, "/instances"):
 		return d.studyReadTime
+	case strings.HasPrefix(request.URI, "/series/") && strings.HasSuffix(request.URI, "/instances"):
+		return d.seriesReadTime
 	}
 	return 0
 }

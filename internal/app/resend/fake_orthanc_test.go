@@ -48,9 +48,10 @@ type fakeDatabase struct {
 	writes, writtenBytes int // They do not include the labels of studies.
 	studyLabelWrites     int
 	// A search for labelled instances takes searchTime for each page, and counts in searchedPages.
-	searchTime    time.Duration
-	searchedPages int
-	studyReadTime time.Duration // A request for the instances of a study takes this long.
+	searchTime     time.Duration
+	searchedPages  int
+	studyReadTime  time.Duration // A request for the instances of a study takes this long.
+	seriesReadTime time.Duration // The same for a series.
 	// If abortsWrites is true, every second write fails, as if it had overlapped with another.
 	abortsWrites, abortedLast bool
 }

@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"iter"
+	"maps"
 	"slices"
 	"time"
 
@@ -87,6 +88,11 @@ type order struct {
 }
 
 func (o *order) studyKey() studyKey { return studyKey{Destination: o.to.Hash, ID: o.Study} }
+
+// isWithheld reports whether a user has decided that the images are not to be sent.
+func (o *order) isWithheld() bool {
+	return o.isCancelled || o.isDropped || o.job.isBeingCancelled() || o.isPaused()
+}
 
 func (o *order) asStudy() schedule.Study {
 	return schedule.Study{Work: o, NotBefore: o.blockedUntil, IsUntried: true, IsUnderWay: o.parts != nil, DueAt: o.DueAt, Seq: o.Seq}
@@ -265,6 +271,12 @@ func (q *orderQueue) removeEnded(test func(*order) bool) (removed []*order) {
 		return passes
 	})
 	return removed
+}
+
+// isFinishingWithheld reports whether the worker has yet to list a withheld order, or to tell the caller of it.
+func (q *orderQueue) isFinishingWithheld() bool {
+	inProgress := slices.AppendSeq(slices.Concat(q.toList, q.ended), maps.Keys(q.taken))
+	return slices.ContainsFunc(inProgress, (*order).isWithheld)
 }
 
 // undelivered yields the orders for a destination whose images are neither delivered nor listed.

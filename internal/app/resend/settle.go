@@ -169,7 +169,7 @@ func (s *settlement) apply() *upload.JobFailure {
 			resubmitted.uploads = uploads
 		}
 	}
-	if j.Cancelled {
+	if j.Cancelled || s.stopping && j.CancelRequested {
 		s.sender.holdRestOfStudyLocked(j)
 	}
 	var undelivered []string

@@ -13,7 +13,7 @@ func (s *settlement) settleOrder(undelivered []string) {
 		s.orders.end(o)
 		return
 	}
-	if wasStopped := s.stopping && (j.end == endInterrupted || j.end == endFailed); wasStopped {
+	if wasStopped := s.stopping && (j.end == endInterrupted || j.end == endFailed); wasStopped && !o.isCancelled {
 		// The caller repeats the order after the restart, but cannot find a deleted image again.
 		s.recordDeleted(s.deletedOf(undelivered))
 		s.orders.putBack(o, 0)

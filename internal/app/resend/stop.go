@@ -23,7 +23,7 @@ const (
 	// settleTimeout bounds the settling of the jobs that ran. The journal keeps all other jobs.
 	settleTimeout = 500 * time.Millisecond
 	// handOverTimeout replaces settleTimeout with a shared database. This Orthanc may never
-	// return, so it turns all of its jobs into labels.
+	// return, so it turns all of its jobs into labels. It also bounds finishWithheldOrders.
 	handOverTimeout = 7 * time.Second
 	// minLossesTimeout is the time for handing over the lost studies if the jobs have used up handOverTimeout.
 	minLossesTimeout = 500 * time.Millisecond
@@ -59,6 +59,7 @@ func (e *Engine) Stop() {
 	e.noteLateJobs()
 	handOverEndsAt := time.Now().Add(handOverTimeout)
 	e.settleAtStop()
+	e.finishWithheldOrders(handOverEndsAt)
 	caps := e.Capabilities()
 	if caps.usesLeases() {
 		e.runFor(max(time.Until(handOverEndsAt), minLossesTimeout), "hand over losses", func(ctx context.Context) {
@@ -134,6 +135,18 @@ func (e *Engine) settleAtStop() {
 		e.worker.awaitRounds(context.Background(), settleTimeout, func() bool { return !e.jobs.hasEndedLocked(hasRun) })
 	case !e.worker.awaitRounds(context.Background(), handOverTimeout, func() bool { return e.jobs.endedCountLocked()+len(e.backlog.writes) == 0 }):
 		e.log.Warn("not all unsent studies could be handed over to the other Orthancs", "hint", handOverHint)
+	}
+}
+
+// finishWithheldOrders waits until the orders that a user has cancelled, paused or dropped are done. The
+// journal has no orders, so Forward would send their images after the next start.
+func (e *Engine) finishWithheldOrders(deadline time.Time) {
+	isFinished := func() bool { return !e.orders.isFinishingWithheld() }
+	var idle bool
+	e.withLock(func() { idle = isFinished() })
+	if !idle && !e.worker.awaitRounds(context.Background(), time.Until(deadline), isFinished) {
+		e.log.Warn("the stop could not store that a study was cancelled or dropped, so some of its images may still be forwarded",
+			"hint", "to prevent that, turn Forward and Resend off before the next start, and then drop the study")
 	}
 }
 
