@@ -63,7 +63,7 @@ func (a *adminHandler) serveCluster(w http.ResponseWriter, r *http.Request) {
 	cluster := a.cfg.Cluster(r.Context())
 	cluster.Members = slices.Clone(cluster.Members)
 	for i, m := range cluster.Members {
-		cluster.Members[i].Attention = m.describeTrouble()
+		cluster.Members[i].Attention = m.describeProblems()
 	}
 	a.respondOK(w, cluster)
 }

@@ -91,8 +91,8 @@ func (a Assessment) CompareForwarding() (notices []Notice) {
 	return notices
 }
 
-// describeTrouble says why a member needs attention, or returns "" if it reports nothing that does.
-func (m MemberStatus) describeTrouble() string {
+// describeProblems says why a member needs attention, or returns "" if it reports nothing that does.
+func (m MemberStatus) describeProblems() string {
 	flags := cmp.Or(m.Flags, new(MemberFlags))
 	var parts []string
 	add := func(applies bool, text string) {
@@ -120,20 +120,36 @@ func (f Fleet) scope() string {
 
 // peers returns the other members, sorted by name. Members that share a name get their address added.
 func (f Fleet) peers() (peers []MemberStatus) {
-	counts := map[string]int{}
+	counts := f.countNames()
 	for _, m := range f.Cluster.Members {
-		counts[m.Name]++
-	}
-	for _, m := range f.Cluster.Members {
-		if counts[m.Name] > 1 || m.Name == "" {
-			m.Name = strings.TrimSpace(m.Name + " (" + m.Address + ")")
-		}
+		m.Name = counts.uniqueName(m.Name, m.Address)
 		if !m.Self {
 			peers = append(peers, m)
 		}
 	}
 	slices.SortFunc(peers, func(a, b MemberStatus) int { return cmp.Compare(a.Name, b.Name) })
 	return peers
+}
+
+// nameCounts says how many instances have each name, which defaults to the host name.
+type nameCounts map[string]int
+
+func (f Fleet) countNames() nameCounts {
+	counts := nameCounts{}
+	for _, m := range f.Cluster.Members {
+		counts[m.Name]++
+	}
+	for _, m := range f.Cluster.Offline {
+		counts[m.Name]++
+	}
+	return counts
+}
+
+func (c nameCounts) uniqueName(name, address string) string {
+	if name != "" && c[name] > 1 {
+		return name + " (" + address + ")"
+	}
+	return cmp.Or(name, address)
 }
 
 func (f Fleet) namePeers(test func(MemberStatus) bool) (names []string) {
@@ -147,16 +163,16 @@ func (f Fleet) namePeers(test func(MemberStatus) bool) (names []string) {
 
 // describePeers names the peers that report a problem, and those that have disappeared.
 func (f Fleet) describePeers() (notices []Notice) {
-	var troubled []NameGroup
+	var byProblems []NameGroup
 	var idle []string
 	for _, m := range f.peers() {
-		if trouble := m.describeTrouble(); trouble != "" {
-			troubled = AddToGroup(troubled, m.Name, trouble)
+		if problems := m.describeProblems(); problems != "" {
+			byProblems = AddToGroup(byProblems, m.Name, problems)
 		} else if m.Flags != nil && m.Flags.MayBeOver {
 			idle = append(idle, m.Name)
 		}
 	}
-	for _, group := range troubled {
+	for _, group := range byProblems {
 		notices = append(notices, Notice{
 			Kind: NoticePeerTrouble, Level: LevelWarning,
 			Text:   withVerb(group.Names, "needs", "need") + " attention: " + group.Text + ".",
@@ -175,8 +191,9 @@ func (f Fleet) describePeers() (notices []Notice) {
 
 func (f Fleet) describeOffline() []Notice {
 	var names []string
+	counts := f.countNames()
 	for _, m := range f.Cluster.Offline {
-		names = append(names, cmp.Or(m.Name, m.Address))
+		names = append(names, counts.uniqueName(m.Name, m.Address))
 	}
 	if len(names) == 0 {
 		return nil

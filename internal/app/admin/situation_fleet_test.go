@@ -52,6 +52,10 @@ func TestAssess_NamesThePeersThatNeedAttention(t *testing.T) {
 		"no list":     {north(withoutList), unknown},
 		"older":       {withPeers(MemberStatus{Name: "north", Sending: SendingStopped}), "north needs attention: cannot send. " + unknown},
 		"Redis":       {func(s *site) { s.fleet.HasUnseenPeers = true }, "With Redis, this instance does not know the state of the others, so ask each of them too."},
+		"offline, same name": {func(s *site) {
+			withPeers()(s)
+			s.fleet.Cluster.Offline = []OfflineMember{{Name: "south", Address: "10.0.0.1:7947"}}
+		}, "south (10.0.0.1:7947) is offline."},
 		"offline": {func(s *site) {
 			s.fleet.Cluster = ClusterStatus{Enabled: true, Offline: []OfflineMember{{Name: "north", Since: time.Unix(0, 0).Format(time.RFC3339)}}}
 		}, "north has been offline since 1970-01-01 00:00 UTC."},
