@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -137,6 +138,16 @@ func TestPromise_RoutesAndTheirFields(t *testing.T) {
 	}
 	compattest.CheckOffered(t, "route", routes)
 	compattest.CheckOffered(t, "field", fields)
+}
+
+// The routes calculate these objects, so the fake instance omits some of their optional fields.
+func TestPromise_FieldsOfCalculatedObjects(t *testing.T) {
+	body, err := json.Marshal(map[string]any{
+		"backlog": compattest.FilledWith[admin.BacklogStatus]("x"),
+		"trouble": compattest.FilledWith[admin.ServerProblem]("x"),
+	})
+	must(t, err)
+	compattest.CheckOffered(t, "object", compattest.Fields(t, body))
 }
 
 // instanceCommands are the commands that call running instances, with their required arguments.

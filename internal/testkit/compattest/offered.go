@@ -55,7 +55,7 @@ func CheckOffered(t *testing.T, kind string, have []string) {
 			added = append(added, kind+" "+line)
 		}
 	}
-	if len(added) > 0 {
+	if len(added) > 0 && !t.Failed() { // The new name of a renamed entry must not become a promise.
 		doctest.CheckFile(t, path, string(addLines(text, added)))
 	}
 }
