@@ -106,6 +106,7 @@ func (g *Gossip) joinMissingPeers(key string) {
 // itself once its backoff is over.
 func (g *Gossip) obtainFromFirstLeader(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
 	s := leaderSearch{Gossip: g, key: key, want: want, fill: fill}
+	latestLeader := g.latestLeaderID(key) // The members that this search asks may replace it.
 	deadline := g.cfg.Clock.Now() + leaderSearchTimeout
 	for m, more := s.nextMember(); more; m, more = s.nextMember() {
 		if e, err := g.store.Decide(key, want); err == nil { // an entry arrived by a push or a digest
@@ -118,6 +119,9 @@ func (g *Gossip) obtainFromFirstLeader(ctx context.Context, key string, want bac
 			s.selfFailed = true
 		}
 		if s.peerFailures >= maxLeaderAttempts {
+			if e, err := s.askForReplacement(ctx, latestLeader); !errors.Is(err, errNextNode) {
+				return e, err
+			}
 			break
 		}
 		if e, err := s.askMemberToLead(ctx, m); !errors.Is(err, errNextNode) {
@@ -136,6 +140,13 @@ func (g *Gossip) obtainFromFirstLeader(ctx context.Context, key string, want bac
 			return e, err
 		}
 	}
+}
+
+// latestLeaderID returns the peer that was last about to acquire key, or "" if there was none.
+func (g *Gossip) latestLeaderID(key string) string {
+	stored, _ := g.latestLeaders.Load(key)
+	id, _ := stored.(string)
+	return id
 }
 
 // recheckProvider probes an unreachable provider ahead of schedule, if the caller with want has no
@@ -220,6 +231,18 @@ func (s *leaderSearch) askMemberToLead(ctx context.Context, m cluster.Member) (e
 	s.secondOpinion = s.secondOpinion || refusal != nil && refusal.Reach == backend.Unanswered
 	s.attempts++
 	return backend.Entry{}, errNextNode
+}
+
+// askForReplacement asks one more member before the search gives up on replacing a rejected token. After
+// an outage, any member may be the first to reach the provider. Its announcement of the replacement is
+// then ignored as a repeat (see rejectionDedupWindow), so only this request makes uploads wait for it.
+func (s *leaderSearch) askForReplacement(ctx context.Context, memberID string) (backend.Entry, error) {
+	order := s.leaderOrder(s.key)
+	i := slices.IndexFunc(order, func(m cluster.Member) bool { return m.ID == memberID })
+	if s.want.Refused == nil || i < 0 {
+		return backend.Entry{}, errNextNode
+	}
+	return s.askMemberToLead(ctx, order[i])
 }
 
 // isNodeLocalFailure reports whether err binds only the node where it happened: that node could not

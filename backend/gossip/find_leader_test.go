@@ -348,3 +348,39 @@ func TestLead_RequestAfterALongWaitGetsItsFullTime(t *testing.T) {
 		f.wantCalls(2)
 	})
 }
+
+// After an outage, a late member of the order may be the first to reach the provider. Its request can
+// revoke the rejected token, so a node that gave up meanwhile would lose every upload that it sends.
+func TestFill_RejectionWaitsForTheOnlyNodeThatReachesTheProvider(t *testing.T) {
+	inFleet(t, 6, func(t *testing.T, f *testFleet) {
+		want := rejectedBy(f.mustFillAll(1, backend.Stamp{}).Stamp, serverX)
+		time.Sleep(time.Minute)
+		order := f.nodesInOrder()
+		recovered, self := order[4], order[5]
+		f.idp.configure(func(p *fakeProvider) {
+			p.latency = 0
+			p.refuse = func(n int) error {
+				if f.nodes[n] != recovered {
+					return &backend.Refusal{Code: "NET-002", Reach: backend.Unreachable}
+				}
+				time.Sleep(500 * time.Millisecond)
+				return nil
+			}
+		})
+		if _, err := self.fillWant(t.Context(), want); err == nil {
+			t.Fatal("the search has not ended after three members")
+		}
+		replaced := make(chan error)
+		go func() {
+			_, err := recovered.fillWant(t.Context(), want)
+			replaced <- err
+		}()
+		time.Sleep(100 * time.Millisecond)
+		if _, err := self.fillWant(t.Context(), want); err != nil {
+			t.Errorf("the node has not waited for the replacement: %v", err)
+		}
+		if err := <-replaced; err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -96,6 +96,9 @@ func (g *Gossip) dispatchRequest(w http.ResponseWriter, r *http.Request, req pee
 	case opLead:
 		g.serveLead(w, r, req)
 	case opPeek:
+		if r.Header.Get(hIntent) != "" {
+			g.latestLeaders.Store(req.key, req.from.ID)
+		}
 		g.servePeek(w, req)
 	case opWait:
 		g.serveWait(w, r, req)
