@@ -48,23 +48,33 @@ func TestLarge_StopsAndResetsKeepTheList(t *testing.T) {
 	}
 }
 
-// With SQLite, Orthanc reads all images once for each image of a new job.
+// With SQLite, Orthanc reads all images once for each image of a new job. A fast machine needs more
+// images for that to outlast the other phases of the stop.
 func TestLarge_AStopWaitsForASubmission(t *testing.T) {
+	for _, images := range []int{300_000, 1_000_000, 3_000_000} {
+		if stopDuringSubmission(t, images) {
+			return
+		}
+	}
+	t.Error("no stop has reported that it waits for the submission")
+}
+
+// stopDuringSubmission requires a clean stop that keeps the list, whether or not it had to wait.
+func stopDuringSubmission(t *testing.T, images int) (hasWaited bool) {
 	s := newEmptySQLiteSite(t)
 	s.forwardsTo = ""
 	m := s.startMember("first", 0)
 	unsent := s.failStudy(m, s.storeStudy(m, instancesPerStudy), stow.Down)
 	m.terminate()
-	s.fillSQLite(300_000)
+	s.fillSQLite(images)
 	m = s.startMember(m.identifier, m.port)
 	s.holdImage(m) // Its label is written after the first search.
 	m.post("/dicomweb-oauth/unsent/resend", map[string]string{"server": otherServer, "study": unsent.id}, nil)
 	time.Sleep(time.Second)
-	t.Logf("the stop has taken %.1f s", m.timeStop().Seconds())
-	if m.countLogged("the submission of a job") == 0 {
-		t.Errorf("the stop has not met the submission:\n%s", m.Log(2000))
-	}
+	t.Logf("with %d images, the stop has taken %.1f s", images, m.timeStop().Seconds())
+	hasWaited = m.countLogged("the submission of a job") > 0
 	s.startMember(m.identifier, m.port).awaitListed(unsent, "100 waiting")
+	return hasWaited
 }
 
 // A lock stands for a search of any length. The job that the stop interrupts gets no label, so only the
