@@ -492,15 +492,22 @@ func (f *networkFixture) checkHealthy(ctx context.Context) error {
 	})
 }
 
+// checkAdvertised compares the addresses of all members that n sees. Their number alone is also right
+// while n has not yet heard that a peer has moved.
 func (f *networkFixture) checkAdvertised(n *nodeProcess, v clusterView) error {
-	port := cmp.Or(f.testCase.hosts[n.number].port, 7946)
-	want := net.JoinHostPort(f.testCase.hosts[n.number].wantAddr, strconv.Itoa(port))
+	want := map[string]string{}
+	for i, h := range f.testCase.hosts {
+		want["n"+strconv.Itoa(i)] = net.JoinHostPort(h.wantAddr, strconv.Itoa(cmp.Or(h.port, 7946)))
+	}
 	for _, m := range v.Members {
-		if m.Name == "n"+strconv.Itoa(n.number) && m.Address == want {
-			return nil
+		if m.Address != want[m.Name] {
+			return fmt.Errorf("node %d sees %s at %s, want %s", n.number, m.Name, m.Address, want[m.Name])
 		}
 	}
-	return fmt.Errorf("node %d is not at %s: %v", n.number, want, v.Members)
+	if !slices.ContainsFunc(v.Members, func(m memberView) bool { return m.Name == "n"+strconv.Itoa(n.number) }) {
+		return fmt.Errorf("node %d does not see itself: %v", n.number, v.Members)
+	}
+	return nil
 }
 
 // checkDegraded returns an error unless every node is degraded for the expected reason.
