@@ -492,8 +492,8 @@ func (f *networkFixture) checkHealthy(ctx context.Context) error {
 	})
 }
 
-// checkAdvertised compares the addresses of all members that n sees. Their number alone is also right
-// while n has not yet heard that a peer has moved.
+// checkAdvertised returns an error unless n sees itself and each peer at the expected address. Counting
+// the members is not enough, because n may still list a peer at its old address.
 func (f *networkFixture) checkAdvertised(n *nodeProcess, v clusterView) error {
 	want := map[string]string{}
 	for i, h := range f.testCase.hosts {
