@@ -17,6 +17,7 @@ type departedMembers struct {
 // departure records which member left an address, and when.
 type departure struct {
 	name string
+	note string
 	at   time.Time
 }
 
@@ -28,13 +29,13 @@ const (
 
 // add records the address of a departed member. Beyond maxDeparted, the oldest addresses are
 // dropped.
-func (d *departedMembers) add(addr netip.AddrPort, name string) {
+func (d *departedMembers) add(m Member) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.lastSeen == nil {
 		d.lastSeen = make(map[netip.AddrPort]departure)
 	}
-	d.lastSeen[addr] = departure{name, time.Now()}
+	d.lastSeen[m.Addr] = departure{m.Name, m.Meta.Note, time.Now()}
 	for len(d.lastSeen) > maxDeparted {
 		var oldest netip.AddrPort
 		for addr, last := range d.lastSeen {
@@ -72,7 +73,7 @@ func (d *departedMembers) lostStatus(members []Member) (list []LostStatus) {
 	defer d.mu.Unlock()
 	for addr, last := range d.lastSeen {
 		if !here[addr] {
-			list = append(list, LostStatus{Addr: addr.String(), Since: int(time.Since(last.at).Seconds()), Name: last.name})
+			list = append(list, LostStatus{Addr: addr.String(), Since: int(time.Since(last.at).Seconds()), Name: last.name, Note: last.note})
 		}
 	}
 	return list

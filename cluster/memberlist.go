@@ -144,7 +144,7 @@ func (events *eventDelegate) NotifyLeave(node *memberlist.Node) {
 		return
 	}
 	m, _ := memberFromNode(node) // Even with invalid metadata, the address is set.
-	events.departed.add(m.Addr, m.Name)
+	events.departed.add(m)
 	events.table.reconciling.Lock()
 	defer events.table.reconciling.Unlock()
 	events.verifyIfContradicted(node.Name, func(Member) bool { return false })

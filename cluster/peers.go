@@ -28,6 +28,7 @@ type peerList struct {
 	all      []peerEntry
 	names    dnscache.Cache                   // caches the lookups of entries that are host or SRV names
 	resolved atomic.Pointer[[]netip.AddrPort] // the last non-empty result of resolving all entries
+	results  joinResults
 }
 
 // parsePeer parses host, host:port, an IPv6 address with or without brackets, or [v6]:port. A host
@@ -110,9 +111,16 @@ func parsePeers(list []string, defaultPort uint16) ([]peerEntry, error) {
 // resolvePeers resolves the peer list again, because the addresses behind a name may change. A slow
 // lookup delays the others only briefly, and is then reported as an error.
 func (c *Cluster) resolvePeers() ([]netip.AddrPort, error) {
+	var mu sync.Mutex
+	entries := map[peerEntry]resolvedPeer{}
 	found, err := c.lookupAll(c.peers.all, func(p peerEntry) ([]netip.AddrPort, error) {
-		return p.resolveWith(c.tasks.Context(), c.peers.names.Resolve)
+		addrs, err := p.resolveWith(c.tasks.Context(), c.peers.names.Resolve)
+		mu.Lock()
+		defer mu.Unlock()
+		entries[p] = resolvedPeer{p, addrs, err}
+		return addrs, err
 	})
+	c.peers.results.recordLookups(entries)
 	if len(found) > 0 {
 		c.peers.resolved.Store(&found)
 	}

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -41,6 +42,7 @@ type LostStatus struct {
 	Addr  string `json:"addr"`
 	Since int    `json:"since_seconds"`
 	Name  string `json:"name,omitempty"` // the member's display name
+	Note  string `json:"note,omitempty"` // the member's last note
 }
 
 // Status returns the current state of the cluster.
@@ -86,6 +88,11 @@ func (c *Cluster) Trouble() (state, reason string) {
 	if len(c.Members()) > 1 && c.hasJoined() {
 		return "", ""
 	}
+	missing := c.MissingPeers()
+	if i := slices.IndexFunc(missing, func(l *Look) bool { return l.Advice != "" }); i >= 0 && !c.hasJoined() {
+		return StateAlone, missing[i].Err.Error() + "; " + missing[i].Advice
+	}
+	silence := "no other instance has responded yet" + describeTried(missing)
 	c.joinMu.Lock()
 	defer c.joinMu.Unlock()
 	switch {
@@ -96,12 +103,31 @@ func (c *Cluster) Trouble() (state, reason string) {
 	case c.hasJoined():
 		return StateAlone, "lost contact with all other instances; check that they are running and that the gossip port is open for TCP and UDP"
 	case c.joinErr != nil && strings.Contains(c.joinErr.Error(), errWrongKey.Error()): // memberlist does not wrap errors.
-		return StateAlone, "no other instance has responded yet; a peer has a different gossip secret or cluster name" + c.transport.keyring.Load().base64Hint
+		return StateAlone, silence + "; a peer has a different gossip secret or cluster name" + c.transport.keyring.Load().base64Hint
 	}
 	if cause, _ := netutil.DNSHint(c.joinErr, "Gossip.Peers"); cause != "" {
-		return StateAlone, "no other instance has responded yet; " + cause
+		return StateAlone, silence + "; " + cause
 	}
-	return StateAlone, "no other instance has responded yet"
+	return StateAlone, silence
+}
+
+// maxTriedShown is how many entries of the peer list describeTried names.
+const maxTriedShown = 5
+
+// describeTried names the entries of the peer list that have missing peers, or returns "".
+func describeTried(missing []*Look) string {
+	var entries []string
+	for _, l := range missing {
+		entries = append(entries, l.Peer)
+	}
+	entries = slices.Compact(entries)
+	if len(entries) == 0 {
+		return ""
+	}
+	if more := len(entries) - maxTriedShown; more > 0 {
+		entries = append(entries[:maxTriedShown], "and "+strconv.Itoa(more)+" more")
+	}
+	return " (tried " + strings.Join(entries, ", ") + ")"
 }
 
 func (c *Cluster) memberStatus(m Member) MemberStatus {
