@@ -10,6 +10,8 @@
 // installed, or fail if ORTHANC_OAUTH_REQUIRE_REAL is set. ORTHANC_OAUTH_ORTHANC selects an Orthanc
 // other than the installed one, such as one from scripts/orthanc-chroot.
 //
+// chaos/faults.md lists the faults that the product must withstand.
+//
 // The subfolders hold the long suites, most of which need the build tag chaos, and what they share:
 //
 //	folder      kind     content

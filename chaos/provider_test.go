@@ -18,7 +18,7 @@ import (
 	"orthanc-oauth/tokens/provider"
 )
 
-// The tests in this file cover the provider faults (testing.md, 22-32). They run a real sidecar
+// The tests in this file cover the provider faults (chaos/faults.md, 22-32). They run a real sidecar
 // that has one server, with its own scripted provider, for each fault.
 
 // providerFault is a bad response of the provider, with the effects that the caller and the

@@ -19,7 +19,7 @@ const (
 )
 
 // These timeouts bound connection setup. Three seconds are three round trips on the slowest
-// supported links (testing.md, 15).
+// supported links (chaos/faults.md, 15).
 const (
 	handshakeTimeout = 3 * time.Second
 	dialTimeout      = 5 * time.Second

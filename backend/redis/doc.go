@@ -13,7 +13,8 @@
 //	manager, err := tokens.Open(tokens.Config{Backend: shared}, servers...)
 //
 // Redis may be down, hung, read-only or full. A node then requests tokens for
-// itself, and writes them to Redis once it works again.
+// itself, and writes them to Redis once it works again. If Redis forbids TIME in
+// scripts, every read needs a write, and so fails while Redis is full or read-only.
 //
 // # Data in Redis
 //

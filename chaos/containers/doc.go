@@ -1,5 +1,5 @@
 // Package containers injects realistic faults into the fleet of ../docker-compose.yml and checks
-// the promises in docs/design/testing.md. The fleet consists of real Orthancs with the plugin
+// the promises in chaos/faults.md. The fleet consists of real Orthancs with the plugin
 // behind a load balancer, an archive behind a gate that checks tokens, and gossip, Redis or memory
 // as the backend.
 //

@@ -36,7 +36,7 @@ func (p faultPlan) String() string {
 // faultKind describes a kind of fault and how to inject it.
 type faultKind struct {
 	name        string
-	rows        string // row numbers in the fault tables of docs/design/testing.md
+	rows        string // row numbers in the fault tables of chaos/faults.md
 	weight      int
 	minDuration time.Duration
 	maxDuration time.Duration

@@ -1,5 +1,5 @@
 // Package history records what happened in a chaos run and checks the record against the promises
-// in docs/design/testing.md. The suites inject faults in different ways, but all of them are judged
+// in chaos/faults.md. The suites inject faults in different ways, but all of them are judged
 // by this package.
 //
 //   - Timeline records which node could reach which at any time.

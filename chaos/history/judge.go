@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// These are the limits that docs/design/testing.md promises.
+// These are the limits that chaos/faults.md promises.
 const (
 	AvailableBound = 10 * time.Second // longest request, if a token can be obtained
 	HeldBound      = 2 * time.Second  // longest request, if no call to the provider is needed

@@ -1,5 +1,5 @@
 // Package hostile attacks the gossip port of a real fleet of three orthanc-oauth serve processes on
-// loopback, and checks that the fleet keeps serving (testing.md, 52-55). There are three attackers:
+// loopback, and checks that the fleet keeps serving (chaos/faults.md, 52-55). There are three attackers:
 //
 //   - An unauthenticated client at another loopback address floods the port, while the test
 //     measures memory and the latency of uncached requests.

@@ -21,7 +21,7 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// maxGrowth is the promised limit on the growth of memory during a flood, in MiB (testing.md, 55).
+// maxGrowth is the promised limit on the growth of memory during a flood, in MiB (chaos/faults.md, 55).
 const maxGrowth = 64
 
 // floodDuration is the least time that each flood lasts. It goes on until all requests are made.

@@ -1,5 +1,5 @@
 // Package processes injects faults into a fleet of real orthanc-oauth serve processes and checks
-// the promises in docs/design/testing.md against the results of the clients and the counts of the
+// the promises in chaos/faults.md against the results of the clients and the counts of the
 // identity provider.
 //
 // Each node runs in its own network namespace, connected to a bridge in another namespace. The

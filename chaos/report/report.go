@@ -90,7 +90,7 @@ func longestStall(tallies map[string]Tally) (longest Stall) {
 // stall may count for several kinds.
 type Kind struct {
 	Name         string  `json:"name"`
-	Rows         string  `json:"rows"` // row numbers in the fault tables of docs/design/testing.md
+	Rows         string  `json:"rows"` // row numbers in the fault tables of chaos/faults.md
 	Count        int     `json:"count"`
 	Failed       int     `json:"failed"` // transfers that failed because of the fault
 	Ours         int     `json:"ours"`   // transfers that failed because of the product

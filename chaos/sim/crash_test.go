@@ -18,7 +18,7 @@ var stepFlag = flag.Duration("sim.step", 4*time.Millisecond, "step between the m
 const leadTime = 48 * time.Millisecond
 
 // TestCrash_OfALeaderAtEveryMoment stops the leader at every moment of an acquisition. The next
-// node must take over, and at most one acquisition may be lost (testing.md, 3).
+// node must take over, and at most one acquisition may be lost (chaos/faults.md, 3).
 func TestCrash_OfALeaderAtEveryMoment(t *testing.T) {
 	for _, how := range []stopMode{kill, crash, leave} {
 		for at := time.Duration(0); at < leadTime; at += *stepFlag * slowdown {

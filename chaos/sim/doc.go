@@ -1,4 +1,4 @@
-// Package sim tests the gossip backend against the promises in docs/design/testing.md, in virtual
+// Package sim tests the gossip backend against the promises in chaos/faults.md, in virtual
 // time. Complete nodes (tokens.Manager, backend/gossip and cluster, with real memberlist, TLS and
 // net/http) run in a testing/synctest bubble over an in-memory network. Their surroundings are
 // simulated:

@@ -187,7 +187,7 @@ const (
 
 func (m stopMode) String() string { return [...]string{"killed", "crashed", "leaves"}[m] }
 
-// closeWithin is how long stopping may take (testing.md, 7).
+// closeWithin is how long stopping may take (chaos/faults.md, 7).
 const closeWithin = 3 * time.Second
 
 // stop ends the running instance. Only a graceful leave takes virtual time.

@@ -28,7 +28,8 @@ filled in and secrets hidden.
 
 ` + whoShouldRun + ` Check reads
 the secret files and Orthanc's Lua scripts, and tests whether the paths in Plugins exist and
-whether another program uses the gossip port.
+whether another program uses the gossip port. It does not run the scripts or load the plugins, so
+it does not notice a syntax error in a script, or that a required plugin is missing.
 It sends nothing over the network, so it cannot tell whether a secret is right; use
 "orthanc-oauth doctor --pre FILE" for that. It replaces ${VAR} with the value from this shell's
 environment, which may differ from ` + environmentOwner + `.

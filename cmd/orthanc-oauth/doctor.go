@@ -47,13 +47,20 @@ token or a secret. It uses the current content of the secret files, and fails if
 configuration has changes that are not in use. If you run it again within 5 s and no file has
 changed, you get the same report.
 
+Doctor also sends one request without credentials to each identity provider and archive. It
+reports a certificate two weeks before it expires, or in the last fifth of a short lifetime.
+A refused secret changes the instance's status, but a failed query or an unavailable identity
+provider does not. With gossip, doctor compares whether the instances forward to none, some or
+all of their servers, but not to which servers.
+
 With Redis, give the addresses of all instances to check token sharing. Doctor then warns
 if instances have the same credentials but keep different tokens.
 
 With --pre, doctor checks a configuration that is not in use yet. It runs a temporary
 instance for up to 15 s, which requests tokens but does not join the fleet. Run it on
 the instance's machine, as administrator or as Orthanc's user.
-It tests the files in the same way as "orthanc-oauth check FILE".
+It tests the files in the same way as "orthanc-oauth check FILE". Its tokens are separate ones,
+so if the identity provider allows only one token per client, running instances must replace theirs.
 
 With --bundle, doctor also writes a file for support, with this report, the status, the
 configuration, versions and metrics. The file contains host names, file names and client

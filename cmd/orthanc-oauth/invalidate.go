@@ -10,6 +10,10 @@ instances. If several of them share the token, it is replaced only once. The old
 deleted even if the request fails, and transfers then fail until the identity provider issues
 a new token.
 
+An instance that cannot reach Redis or its peers requests its own token. If Redis is down, repeat
+the command when Redis is back, because Redis still holds the old token. If you run the command
+several times in a row, transfers can fail for up to 5 s, because token requests are limited.
+
 The archive still accepts the old token until it expires; to prevent that, revoke it at the
 identity provider.`, "Discard the token of one archive and get a new one",
 		"0 if every instance has obtained a token, otherwise 1. It is also 0 if the\nidentity provider has issued the same token again, which the output then says.")

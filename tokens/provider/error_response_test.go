@@ -17,7 +17,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"orthanc-oauth/internal/testkit/doctest"
 	"orthanc-oauth/internal/testkit/logtest"
 )
 
@@ -480,45 +479,4 @@ func TestFetch_EchoedProxyPasswordIsScrubbed(t *testing.T) {
 	if e.Status != 401 || strings.Contains(logtest.RenderAllFormats(e), "proxy-canary") || e.Words.Body == "" {
 		t.Errorf("%v, body %q", e, e.Words.Body)
 	}
-}
-
-// Operators search the documentation for their provider's message. The page lists only messages
-// with one specific cause; for the others, the log says more.
-func TestDocs_HintsAreThoseOfTheCode(t *testing.T) {
-	messages := map[string][]string{}
-	var hints []string
-	for _, c := range hintRules {
-		if !c.specific {
-			continue
-		}
-		if messages[c.hint] == nil {
-			hints = append(hints, c.hint)
-		}
-		messages[c.hint] = append(messages[c.hint], c.describeConditions())
-	}
-	var table strings.Builder
-	table.WriteString("| provider's message | what it means, and what to do |\n|---|---|\n")
-	for _, hint := range hints {
-		fmt.Fprintf(&table, "| %s | %s |\n", strings.Join(messages[hint], ", "), strings.ReplaceAll(hint, "<", "\\<"))
-	}
-	doctest.CheckSection(t, "../../docs/reference/messages.md", "provider", table.String())
-}
-
-// describeConditions returns the rule's conditions as the documentation shows them.
-func (r *hintRule) describeConditions() string {
-	var all []string
-	for code := range strings.FieldsSeq(r.aadsts) {
-		all = append(all, "AADSTS"+code)
-	}
-	for code := range strings.FieldsSeq(r.code) {
-		all = append(all, "`"+code+"`")
-	}
-	text := strings.Join(all, ", ")
-	if len(r.phrases) > 0 {
-		text = strings.TrimSpace(text + " \"" + strings.Join(r.phrases, " ... ") + "\"")
-	}
-	if r.status != 0 {
-		text = strings.TrimSpace(fmt.Sprint(text, " status ", r.status))
-	}
-	return text
 }

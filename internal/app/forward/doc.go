@@ -17,6 +17,16 @@
 // the work of one that never returns. One that has joined later gets the earlier changes at the other's
 // stop (handover.go). A lease in the mark keeps them from sending a study twice.
 //
+// The position is not in the resend journal. Older versions would report such a record as damage, a replaced
+// container would wait 30 s to adopt it, and the journal would overwrite it as soon as the database has gone
+// back in time, which is when the stored value is needed.
+//
+// A mark lists exact ranges of changes. One range for each study would be smaller, but would hide a change
+// that appears late from all other Orthancs.
+//
+// Every study is ordered as soon as it is due, so that one schedule sees all that waits for an archive.
+// Ordering one study at a time would need less memory, but two packages would then choose the next study.
+//
 // A deletion erases changes from the log, so Orthanc's events tell what was deleted, and whether it had been
 // called stable (events.go). A database can also use the numbers of changes again (renumbering.go).
 //

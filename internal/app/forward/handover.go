@@ -11,7 +11,8 @@ import (
 // An Orthanc that replaces another one on a shared database begins at the end of the log, and cannot read
 // the other's positions. So an Orthanc that stops with a queue offers the closed range of changes that it
 // has yet to settle. The Orthanc that takes the offer follows that range as it follows the log. The range
-// ends at the stop, so it covers no time in which Forward was off.
+// ends at the stop, so it covers no time in which Forward was off. It also misses the images that
+// arrive during the stop. The offer is stored on the newest queued study, and is lost if that is deleted.
 const (
 	handoverMetadata    = "7949"
 	handoverLabelPrefix = "forward-queue-"

@@ -76,7 +76,7 @@ func withEarlyClosingArchive(t *testing.T, secure bool, answer string, f func(t 
 	})
 }
 
-// The 401 must win over the write error, however late it is read (testing.md, 33c).
+// The 401 must win over the write error, however late it is read (chaos/faults.md, 33c).
 func TestEarlyResponse_RejectionIsReadLateAndTheUploadIsReplayed(t *testing.T) {
 	for _, secure := range []bool{false, true} {
 		withEarlyClosingArchive(t, secure, "HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n", func(t *testing.T, r *proxyFixture) {

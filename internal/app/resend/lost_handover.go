@@ -14,6 +14,7 @@ import (
 // A DICOM instance is lost if it was deleted from Orthanc before the archive confirmed it. There is
 // then nothing to put a label on, so only this Orthanc's private journal records the loss. An
 // Orthanc that stops may never return, so it offers its lost groups to the others; see orthanc.Offers.
+// Orthanc's key-value stores would be cleaner, but Debian's PostgreSQL plugin does not support them.
 const (
 	offerMetadata    = "7947"
 	offerLabelPrefix = "unsent-losses-"

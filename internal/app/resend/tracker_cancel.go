@@ -10,7 +10,8 @@ import (
 
 // The plugin sees a request to cancel a job before Orthanc's filters, which may deny it. Orthanc shows
 // the cancel of a running job only after its upload has ended, and that upload may be waiting for a
-// busy archive. The tracker therefore watches whether the job still takes steps.
+// busy archive. The tracker therefore watches whether the job still takes steps. A cancel by a script inside
+// Orthanc passes no filter, so the plugin sees it only when the job has ended.
 const (
 	// storeCancelTimeout bounds how long a user's request to cancel a job waits for the database.
 	storeCancelTimeout = 250 * time.Millisecond

@@ -52,7 +52,8 @@ func (h *ProxyHistory) hasConnected(r proxyRoute, target *url.URL) bool {
 // the proxy variables are ambiguous and the route of ProxyFor has never accepted a connection. A
 // proxy that refuses a request is therefore never bypassed, because it has accepted the connection.
 // Routes are probed with empty connections before the request starts, so no body has to be sent
-// twice.
+// twice. The older route is remembered only after it has reached the host. Otherwise a short outage
+// of an archive could tie it to a proxy that cannot reach it.
 type ProxySelector struct {
 	Configured string // Orthanc's HttpProxy.
 	History    *ProxyHistory

@@ -19,13 +19,13 @@ import (
 //	protocol.md, Time: a heading
 //	protocol.md, Membership, Packets: a heading, and a heading below it
 //	protocol.md, Leading, 3: a step of the numbered list under a heading
-//	testing.md, 21a: a row of the fault matrix; 30 is in the row 28-31
-//	testing.md, 52-55: a range of rows
+//	chaos/faults.md, 21a: a row of the fault matrix; 30 is in the row 28-31
+//	chaos/faults.md, 52-55: a range of rows
 //
 // A location ends at the end of the comment, at a quote, or at one of the characters , . ; : ).
-// After a comma, another location may follow: testing.md, 3, 7, are two rows. A lower-case word
-// resumes the comment's own text. A number without the comma is an error, and so is an anchor. Web
-// addresses are ignored.
+// After a comma, another location may follow: chaos/faults.md, 3, 7, are two rows. A lower-case
+// word resumes the comment's own text. A number without the comma is an error, and so is an anchor.
+// Web addresses are ignored.
 
 // pageIndex holds the documentation pages by their path from the repository root.
 type pageIndex map[string]docPage
@@ -43,7 +43,7 @@ type heading struct {
 }
 
 // faultMatrixPage is the page whose tables have numbered rows.
-const faultMatrixPage = "docs/design/testing.md"
+const faultMatrixPage = "chaos/faults.md"
 
 var (
 	headingLine = regexp.MustCompile(`^(#{1,6}) +(.+?) *$`)
@@ -182,7 +182,7 @@ func commentText(group *ast.CommentGroup) string {
 func TestComments_PointAtPagesAndHeadingsThatExist(t *testing.T) {
 	all := make(pageIndex)
 	walkFiles(t, ".md", func(name string, text []byte) {
-		if strings.HasPrefix(name, "docs/") || name == "README.md" {
+		if strings.HasPrefix(name, "docs/") || name == "README.md" || name == faultMatrixPage {
 			all[name] = parsePage(name, string(text))
 		}
 	})
@@ -238,13 +238,13 @@ func TestComments_BrokenPointersAreDetected(t *testing.T) {
 		{"no step", `// (protocol.md, Lead, 3)`, true},
 		{"a heading that is a number", `// protocol.md, 401: what a refusal does`, false},
 		{"the comment goes on", `// protocol.md, which says 3 s, and protocol.md, Get, says how`, false},
-		{"an invariant and a row", `// testing.md, Available, and testing.md, 7`, false},
-		{"rows", `// what testing.md, 21a, 7, demands; testing.md, 28-31; testing.md, 30`, false},
-		{"from row to row", `// testing.md, 7-21a`, false},
-		{"no row", `// testing.md, 8`, true},
-		{"no such rows", `// testing.md, 7-32`, true},
+		{"an invariant and a row", `// chaos/faults.md, Available, and chaos/faults.md, 7`, false},
+		{"rows", `// what chaos/faults.md, 21a, 7, demands; chaos/faults.md, 28-31; chaos/faults.md, 30`, false},
+		{"from row to row", `// chaos/faults.md, 7-21a`, false},
+		{"no row", `// chaos/faults.md, 8`, true},
+		{"no such rows", `// chaos/faults.md, 7-32`, true},
 		{"a row of another page", `// protocol.md, 7`, true},
-		{"a row without a comma", `// the longest links supported (testing.md 7)`, true},
+		{"a row without a comma", `// the longest links supported (chaos/faults.md 7)`, true},
 		{"a heading as an anchor", `// see protocol.md#get`, true},
 	} {
 		t.Run(c.why, func(t *testing.T) {

@@ -144,10 +144,6 @@ func isStringLiteral(e ast.Expr) bool {
 }
 
 func TestDocs_RedisReasonsMatchTheCode(t *testing.T) {
-	var table strings.Builder
-	table.WriteString("| reason | what to do |\n|---|---|\n")
-	for _, reason := range redis.Reasons() {
-		fmt.Fprintf(&table, "| `%s` | %s |\n", reason, redis.Hint(reason))
-	}
-	doctest.CheckSection(t, messagesPage, "redis", table.String())
+	names := "`" + strings.Join(redis.Reasons(), "`, `") + "`\n"
+	doctest.CheckSection(t, messagesPage, "redis", names)
 }

@@ -6,6 +6,10 @@
 // blame the other side for its own delay. A [Meter] detects such stalls by how late a timer fires.
 // In a process that does not stall, its timeouts behave like ordinary ones.
 // Longer timeouts would be simpler, but would slow down every real failover.
+//
+// Stalls extend the timeouts for Redis and for peers, and the lease of a Redis lock. They do not extend
+// a caller's wait for a token, the time for finding a leader, token lifetimes, or memberlist's probes,
+// which slow down by themselves.
 package stall
 
 import (
