@@ -10,9 +10,9 @@ import (
 	"orthanc-oauth/internal/testkit/doctest"
 )
 
-const docsFile = "../../docs/operations/distributed-caching.md"
+const docsFile = "../../docs/operations/redis.md"
 
-// TestDocs_RulesAreThoseTested checks that docs/operations/distributed-caching.md shows the ACL
+// TestDocs_RulesAreThoseTested checks that docs/operations/redis.md shows the ACL
 // rules that the deployment tests use.
 func TestDocs_RulesAreThoseTested(t *testing.T) {
 	raw, err := os.ReadFile(docsFile)

@@ -19,7 +19,7 @@ import (
 const docsFile = "../../../docs/reference/configuration.md"
 
 // TestDocs_TablesMatchTheSchema checks that the tables in docs/reference/configuration.md match
-// schema.json and legacyKeys.
+// schema.json.
 func TestDocs_TablesMatchTheSchema(t *testing.T) {
 	for name, table := range generateTables(t) {
 		doctest.CheckSection(t, docsFile, name, table)
@@ -64,7 +64,7 @@ func generateTables(t *testing.T) map[string]string {
 		"/$defs/budget": server.Properties["TokenBudget"], "/$defs/resilience": server.Properties["ResilienceConfig"],
 	}
 	orders, limits := keyOrders(t)
-	all := map[string]string{"refused": refusedKeysTable(), "without effect": noEffectKeysTable()}
+	all := map[string]string{}
 	for i, p := range keyTableSpecs {
 		keys := orders[p.object+"/properties"]
 		if i+1 < len(keyTableSpecs) && keyTableSpecs[i+1].object == p.object {
@@ -200,29 +200,6 @@ func aliasText(key string, in keyScope) string {
 		old = append(old, "`RedisUrl`: `redis://`, `rediss://` or `unix://`")
 	}
 	return strings.Join(old, " ")
-}
-
-func refusedKeysTable() string {
-	text := "| key | why |\n|---|---|\n" + tableRow("`Mode`", noDirectModeReason)
-	keys := slices.DeleteFunc(slices.Clone(legacyKeys), func(k legacyKey) bool { return k.refuseReason == "" })
-	for len(keys) > 0 {
-		why, names := keys[0].refuseReason, ""
-		for ; len(keys) > 0 && keys[0].refuseReason == why; keys = keys[1:] {
-			names += " `" + keys[0].key + "`"
-		}
-		text += tableRow(strings.TrimSpace(names), why)
-	}
-	return text
-}
-
-func noEffectKeysTable() string {
-	text := "| key | advice |\n|---|---|\n"
-	for _, k := range legacyKeys {
-		if k.noEffectHint != "" {
-			text += tableRow("`"+k.key+"`", k.noEffectHint)
-		}
-	}
-	return text
 }
 
 // TestDocs_ExamplesAreAccepted parses every JSON block in docs/reference/configuration.md. It

@@ -34,6 +34,7 @@ func TestReadme_ExamplesAreAccepted(t *testing.T) {
 		{"docs/operations/secrets.md", 0},
 		{"docs/operations/troubleshooting.md", 0},
 		{"docs/operations/distributed-caching.md", 1},
+		{"docs/operations/redis.md", 1},
 		{"docs/reference/providers.md", 1},
 	} {
 		raw, err := os.ReadFile("../../../" + doc.file)

@@ -15,7 +15,7 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// redisSetups has an entry for each example in docs/operations/distributed-caching.md. Each
+// redisSetups has an entry for each example in docs/operations/redis.md. Each
 // function starts a matching Redis on loopback and returns the settings that differ from the
 // example. All passwords are setupPassword.
 var redisSetups = map[string]func(t *testing.T) map[string]any{
@@ -94,7 +94,7 @@ const undocumentedSetups = "<!-- shape: plain -->\n```jsonc\n{\"PasswordFile\": 
 
 func TestRedisDocs_EachBlockWorks(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../docs/operations/distributed-caching.md")
+	page, err := os.ReadFile("../../../docs/operations/redis.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,23 +9,24 @@ import (
 )
 
 // Readers who know the Python plugin's guide, "Distributed Caching for Multi-Instance Deployments",
-// will look for its topics. Each of its main headings must have a counterpart in the current guide.
+// will look for its topics. Each of its main headings must have a counterpart in the manual.
 func TestGuide_CoversTheHeadingsOfThePythonPluginsGuide(t *testing.T) {
 	const guide = "docs/operations/distributed-caching.md"
+	const redisPage = "docs/operations/redis.md"
 	all := loadAllPages(t)
 	for _, h := range []struct{ old, now string }{
 		{"Distributed Caching for Multi-Instance Deployments", "#distributed-caching-sharing-tokens-between-instances"},
 		{"Overview", "#which-backend"},
-		{"Option 1: Redis (Recommended)", "#redis"},
-		{"Option 2: Memory Cache (Default)", "#memory"},
-		{"AWS ElastiCache Redis", "#amazon-elasticache"},
-		{"Azure Cache for Redis", "#azure"},
-		{"Google Cloud Memorystore", "#google-memorystore"},
+		{"Option 1: Redis (Recommended)", redisPage + "#set-it-up"},
+		{"Option 2: Memory Cache (Default)", "#which-backend"},
+		{"AWS ElastiCache Redis", redisPage + "#amazon-elasticache"},
+		{"Azure Cache for Redis", redisPage + "#azure"},
+		{"Google Cloud Memorystore", redisPage + "#google-memorystore"},
 		{"... Scalability", "#size-of-a-fleet"},
 		{"... Failover", "#failures"},
 		{"Monitoring", "#monitoring"},
-		{"Troubleshooting", "#troubleshooting"},
-		{"Security Considerations", "#security"},
+		{"Troubleshooting", "docs/operations/troubleshooting.md#each-instance-requests-its-own-token"},
+		{"Security Considerations", "docs/security.md#encryption"},
 		{"Migration from Memory to Redis", "#change-the-backend"},
 	} {
 		name, anchor, _ := strings.Cut(h.now, "#")
