@@ -15,4 +15,8 @@
 //
 // To follow a request, read serve.go, upstream_request.go, attempt.go and passthrough.go, and then
 // report.go.
+//
+// In a response with status 400 or higher, the credentials of the request are replaced by [redacted].
+// A gzip or deflate body that this changes is forwarded uncompressed. The bodies of all other
+// responses pass byte for byte.
 package proxy
