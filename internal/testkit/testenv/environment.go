@@ -20,7 +20,7 @@ var (
 	// keptVariables matches the variables that steer the tests, and those that the go command needs
 	// when a test builds a program. Go's own names have no underscore, unlike those of Google's SDK.
 	keptVariables = regexp.MustCompile(`^(` +
-		`ORTHANC_OAUTH_(REQUIRE_REAL|BINARY|PLUGIN|ORTHANC|NEWEST_ORTHANC)|` +
+		`ORTHANC_OAUTH_(REQUIRE_REAL|BINARY|PLUGIN|ORTHANC|NEWEST_ORTHANC|RELEASES)|` +
 		`PATH|HOME|TMPDIR|XDG_(CACHE|CONFIG)_HOME|GO[A-Z0-9]+|CGO_\w+|CC)$`)
 	// keptOnWindows matches the variables that Windows and Wine need to start a program.
 	keptOnWindows = regexp.MustCompile(`(?i)^(` +

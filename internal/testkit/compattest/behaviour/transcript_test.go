@@ -89,7 +89,7 @@ func (s scenario) findProblems(released []*transcript, current *transcript) (pro
 	return problems
 }
 
-func (s scenario) findExceptionProblems(reference, current *transcript) (problems []string) {
+func (s scenario) findExceptionProblems(reference, current *transcript) []string {
 	switch e := s.except; {
 	case e.reason == "" || len(e.now) == 0:
 		return []string{"its exception needs a reason, and the result that is right now"}
@@ -98,7 +98,12 @@ func (s scenario) findExceptionProblems(reference, current *transcript) (problem
 	case len(s.regressions(reference, current)) == 0:
 		return []string{fmt.Sprintf("the current build behaves like %s, although its exception says: %s", e.release, e.reason)}
 	}
-	for _, problem := range current.unmetExpectations(s.except.now, nil) {
+	return s.except.findViolations(current)
+}
+
+// findViolations returns the ways in which the current build lacks the corrected result.
+func (e *exception) findViolations(current *transcript) (problems []string) {
+	for _, problem := range current.unmetExpectations(e.now, nil) {
 		problems = append(problems, "contrary to its exception, the current build "+problem)
 	}
 	return problems
