@@ -116,3 +116,21 @@ func TestLibrarySituation(t *testing.T) {
 		})
 	}
 }
+
+func TestLibrarySituation_TheAdviceForACorruptImageWorks(t *testing.T) {
+	t.Parallel()
+	l := newForwardLab(t, libraryPath(t))
+	l.respond(func(w http.ResponseWriter, _ *http.Request, instances []string) {
+		w.WriteHeader(http.StatusConflict)
+		fmt.Fprint(w, storeResponse(nil, instances, 0xC000))
+	})
+	l.start()
+	corrupt := l.importInstances("patient", 16, "1.1")
+	l.awaitText("status", "is held")
+	l.awaitText("failures", "delete it in Orthanc, and then send a corrected copy")
+	l.respond(l.storeAll)
+	l.mustCall(t, http.MethodDelete, "/instances/"+corrupt.ID, "")
+	l.importInstances("patient", 32, "1.1")
+	l.awaitForwarded("pacs:1.1")
+	l.awaitUnsent(0)
+}

@@ -53,7 +53,7 @@ var problemsByStatus = map[int]*problem.Problem{
 	),
 	http.StatusRequestEntityTooLarge: studyProblem(
 		"the upload is larger than the archive, or a proxy in front of it, accepts",
-		"raise the upload limit of the archive or its proxy (nginx: client_max_body_size), or send each series as its own job",
+		"raise the upload limit of the archive or its proxy (nginx: client_max_body_size), or send fewer images at once; when the plugin resends a study, it does that by itself",
 	),
 	http.StatusUnsupportedMediaType: studyProblem(
 		"the archive does not accept this format or transfer syntax",
@@ -90,6 +90,9 @@ const hintDuplicate = "no action is needed if the archive already has the same i
 const (
 	hintRejection = "see the archive's log, and ask its operator whether the image is needed; if not, drop the study"
 	hintPatient   = "correct the patient in Orthanc or in the archive, then send the study again"
+
+	// Orthanc ignores an image that it already has, unless OverwriteInstances is set.
+	hintReplaceImage = "find the image in the archive's log, delete it in Orthanc, and then send a corrected copy from the modality; Orthanc ignores the copy as long as it has the old image"
 )
 
 // These failure reasons concern one image or study, but pass by themselves.
@@ -120,9 +123,9 @@ var problemsByFailureReason = []struct {
 	{0xA700, 0xA7FF, outOfResources},
 	{0x0213, 0x0213, outOfResources},
 	{reasonBeingCreated, reasonBeingCreated, studyProblem("another request is still storing this image in the archive", "if the reason stays, an earlier upload has left the image incomplete, so delete it from the archive")},
-	{0xA900, 0xA9FF, studyProblem("the image's content does not match its SOP class", "find the image in the archive's log, and have it corrected at the modality that created it")},
+	{0xA900, 0xA9FF, studyProblem("the image's content does not match its SOP class", hintReplaceImage)},
 	{0xC122, 0xC122, studyProblem("the archive does not accept the transfer syntax", "enable the transfer syntax in the archive, or transcode the study in Orthanc and send the result")},
-	{0xC000, 0xCFFF, studyProblem("the archive cannot read the image, which may be corrupt", "find the image in the archive's log, and send it from the modality again")},
+	{0xC000, 0xCFFF, studyProblem("the archive cannot read the image, which may be corrupt", hintReplaceImage)},
 	{dicomweb.ReasonProcessingFailure, dicomweb.ReasonProcessingFailure, studyProblem("the archive failed to process the image", "see the archive's log for the reason; if all images fail, check the archive's storage and database")},
 	{dicomweb.ReasonDuplicate, dicomweb.ReasonDuplicate, studyProblem("the archive already has an image with this UID", hintDuplicate)},
 	{dicomweb.ReasonDuplicateAzure, dicomweb.ReasonDuplicateAzure, studyProblem("the archive already has an image with this UID", hintDuplicate)},
