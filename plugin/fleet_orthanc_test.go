@@ -76,3 +76,16 @@ func TestLibraryFleet_NamesAPeerDuringItsOutage(t *testing.T) {
 	north.mustCall(t, http.MethodPost, "/dicomweb-oauth/servers/pacs/test", "")
 	north.awaitText("status", `"status":"healthy"`)
 }
+
+func TestLibraryFleet_SaysThatStudiesWaitedOnAPeerThatHasGone(t *testing.T) {
+	t.Parallel()
+	north := newForwardLab(t, libraryPath(t))
+	south := newForwardLab(t, north.library)
+	south.startInFleet("south", north.startInFleet("north"))
+	north.respondWithStatus(http.StatusBadGateway)
+	north.importStudy("1.1")
+	south.awaitText("status", "studies are waiting")
+	north.stopCleanly(t)
+	south.awaitText("status", "Studies were waiting there.")
+	south.awaitText("doctor", "Studies were waiting there.")
+}

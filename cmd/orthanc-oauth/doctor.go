@@ -53,6 +53,10 @@ A refused secret changes the instance's status, but a failed query or an unavail
 provider does not. With gossip, doctor compares whether the instances forward to none, some or
 all of their servers, but not to which servers.
 
+A terminal shows one line for each group of checks that passes, then the notes, then the
+problems with their fixes. The last line is the verdict for all addresses. With --wide, and
+in a pipe, you get every check. A note does not change the exit status.
+
 With Redis, give the addresses of all instances to check token sharing. Doctor then warns
 if instances have the same credentials but keep different tokens.
 
@@ -118,6 +122,9 @@ func (o doctorOptions) diagnoseInstances(ctx context.Context, urls []string) ([]
 	}
 	results := apiclient.RequestEach(ctx, client, instances, func(ctx context.Context, c *apiclient.Client, url string) report.DoctorResult {
 		result := fetchDoctorReport(ctx, c, url)
+		if len(instances) > 1 && result.Error == "" {
+			result.Self = report.Identify(ctx, c, url)
+		}
 		if o.bundle != "" {
 			result.Files = fetchBundleFiles(ctx, c, url)
 		}

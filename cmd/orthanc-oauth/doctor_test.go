@@ -93,8 +93,8 @@ func TestDoctor_WarnsIfInstancesDoNotShareThroughRedis(t *testing.T) {
 		"another prefix":    {start(server.Addr, 0, "b:"), "do not share their tokens"},
 	} {
 		got := runCommand(t, "", "doctor", "--token-file", filepath.Join(first.dir, "admin.token"), "http://"+first.admin, "http://"+c.second.admin)
-		if got.code != exitOK || strings.Count(got.out, c.want) != 2 {
-			t.Errorf("%s: code %d, want %q for both instances in\n%s%s", name, got.code, c.want, got.out, got.errOut)
+		if got.code != exitOK || strings.Count(got.out, c.want) != 1 {
+			t.Errorf("%s: code %d, want %q once in\n%s%s", name, got.code, c.want, got.out, got.errOut)
 		}
 	}
 }

@@ -95,12 +95,8 @@ func TestScreens_FitTheTerminalAndNameACauseOnce(t *testing.T) {
 				args := append([]string{command}, instances...)
 				got := runAtWidth(t, width, args...)
 				wantToFit(t, got.out, width)
-				wantCauses := 1
-				if command == "doctor" { // Each instance has its own report.
-					wantCauses = len(instances)
-				}
 				causes := strings.Count(unwrapped(got.out), outageCause[1:]) // It may begin a sentence.
-				if causes != wantCauses || strings.Contains(got.out, first) != (len(instances) > 1) || got.code != runCommand(t, "", args...).code {
+				if causes != 1 || strings.Contains(got.out, first) != (len(instances) > 1) || got.code != runCommand(t, "", args...).code {
 					t.Errorf("%v at %d columns: code %d, the cause %d times\n%s", args, width, got.code, causes, got.out)
 				}
 			}

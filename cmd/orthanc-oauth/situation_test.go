@@ -95,6 +95,14 @@ func TestSituation_TestAsksForNoResendIfThatIsAutomatic(t *testing.T) {
 	}
 }
 
+func TestSituation_TestMentionsNoWaitingStudiesIfThereAreNone(t *testing.T) {
+	t.Parallel()
+	instance := startForwardingInstance(t, &admin.ServerProblem{Cause: "it is full"}, resend.ServerSummary{}, queuedEntry)
+	if out := unwrapped(runAtWidth(t, 80, "test", "pacs", instance).out); !strings.Contains(out, "No study is waiting") || strings.Contains(out, "sent automatically") {
+		t.Error(out)
+	}
+}
+
 func TestSituation_AGapHasItsCauseAndItsCommands(t *testing.T) {
 	t.Parallel()
 	const cause = "the numbers repeat"

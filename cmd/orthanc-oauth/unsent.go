@@ -57,7 +57,11 @@ To compare Orthanc with the archive, run orthanc-oauth verify SERVER.`,
 		},
 		RunE: func(cmd *cobra.Command, urls []string) error {
 			fetch := func(ctx context.Context, c *apiclient.Client, instance string) report.UnsentResult {
-				return report.FetchUnsent(ctx, c, instance, filter, withDetails)
+				result := report.FetchUnsent(ctx, c, instance, filter, withDetails)
+				if len(urls) > 1 && result.Error == "" {
+					result.Self = report.Identify(ctx, c, instance)
+				}
+				return result
 			}
 			return apiclient.RequestAndPrint(cmd, opts, urls, fetch, func(w io.Writer, results []report.UnsentResult) error {
 				return report.PrintUnsent(w, results, withDetails)

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"orthanc-oauth/internal/util/sanitize"
 )
 
 // maxNamesShown is how many names AbbreviateNames lists.
@@ -40,4 +42,21 @@ func GroupBySharing(servers []ServerStatus) (groups []NameGroup) {
 		groups = AddToGroup(groups, s.Name, s.Sharing)
 	}
 	return groups
+}
+
+// ServerArgument returns the server for a command that an operator copies: its name if there is only one
+// candidate, and otherwise a placeholder.
+func ServerArgument(candidates ...string) string {
+	const placeholder = "SERVER"
+	if len(candidates) != 1 {
+		return placeholder
+	}
+	return sanitize.ShellArgOrPlaceholder(candidates[0], placeholder)
+}
+
+func namesOf(servers []ServerStatus) (names []string) {
+	for _, s := range servers {
+		names = append(names, s.Name)
+	}
+	return names
 }

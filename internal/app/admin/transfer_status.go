@@ -46,6 +46,8 @@ type ServerProblem struct {
 	QueriesOnly bool `json:"queries_only,omitempty"`
 	// ResentAutomatically says that failed uploads to the server are sent again without a request.
 	ResentAutomatically bool `json:"resent_automatically,omitempty"`
+	// NoneWaiting says that no study is waiting for the server. It is false if that is unknown.
+	NoneWaiting bool `json:"none_waiting,omitempty"`
 	// MayBeOver says that no study is waiting, so that no retry will show whether the problem has ended.
 	MayBeOver bool `json:"may_be_over,omitempty"`
 }
@@ -130,7 +132,7 @@ func SummarizeSending(servers []ServerStatus) *SendingSummary {
 	case len(atRisk) > 0:
 		return summarizeFailing(SendingAtRisk, "Uploads to %s will fail "+describeFirstExpiry(atRisk)+".", atRisk)
 	case idle == len(servers):
-		return &SendingSummary{State: SendingUnknown, Text: "Nothing has been sent since the start.", Advice: "use Test, or orthanc-oauth test SERVER, to check the token and the connection"}
+		return &SendingSummary{State: SendingUnknown, Text: "Nothing has been sent since the start.", Advice: "use Test, or orthanc-oauth test " + ServerArgument(namesOf(servers)...) + ", to check the token and the connection"}
 	}
 	for _, s := range servers {
 		if f := s.LastFailedJob(); f != nil {

@@ -50,8 +50,8 @@ func TestSummarizeSending_DescribesEachState(t *testing.T) {
 		want    SendingSummary
 	}{
 		"no server":        {nil, SendingSummary{State: SendingUnknown, Text: "No server is configured.", Advice: "add an archive to Servers in the configuration, or run orthanc-oauth init"}},
-		"only queries":     {[]ServerStatus{modified(workingServer("a"), func(s *ServerStatus) { s.LastSent = "" })}, SendingSummary{State: SendingUnknown, Text: "Nothing has been sent since the start.", Advice: "use Test, or orthanc-oauth test SERVER, to check the token and the connection"}},
-		"nothing sent":     {[]ServerStatus{idle}, SendingSummary{State: SendingUnknown, Text: "Nothing has been sent since the start.", Advice: "use Test, or orthanc-oauth test SERVER, to check the token and the connection"}},
+		"only queries":     {[]ServerStatus{modified(workingServer("a"), func(s *ServerStatus) { s.LastSent = "" })}, SendingSummary{State: SendingUnknown, Text: "Nothing has been sent since the start.", Advice: "use Test, or orthanc-oauth test a, to check the token and the connection"}},
+		"nothing sent":     {[]ServerStatus{idle}, SendingSummary{State: SendingUnknown, Text: "Nothing has been sent since the start.", Advice: "use Test, or orthanc-oauth test idle, to check the token and the connection"}},
 		"all is well":      {[]ServerStatus{workingServer("a"), idle}, SendingSummary{State: SendingOK, Text: "Uploads are working."}},
 		"no token":         {[]ServerStatus{serverWithExpiredSecret("a", false), idle}, SendingSummary{SendingStopped, "Cannot send to a. " + secret, "add one", "AADSTS7000222: expired"}},
 		"token ends":       {[]ServerStatus{workingServer("b"), serverWithExpiredSecret("a", true)}, SendingSummary{SendingAtRisk, "Uploads to a will fail in 0 s. " + secret, "add one", "AADSTS7000222: expired"}},

@@ -40,16 +40,14 @@ func (t Target) clockFinding(offset time.Duration) Finding {
 	name := t.Role + " clock"
 	difference := offset.Abs().Round(time.Second)
 	if offset.Abs() < maxSkew {
-		return Finding{name, StateOK, "within " + max(time.Second, difference).String() + " of this machine's clock", ""}
+		return Finding{Name: name, State: StateOK, Observed: "within " + max(time.Second, difference).String() + " of this machine's clock"}
 	}
 	direction := "ahead of"
 	if offset > 0 {
 		direction = "behind"
 	}
-	return Finding{
-		name, StateFailed, fmt.Sprintf("this machine's clock is %s %s the %s's", difference, direction, t.Role),
-		"enable time synchronization (NTP) on both machines; to check this machine, run " + oscmd.CheckClock(),
-	}
+	return Finding{Name: name, State: StateFailed, Observed: fmt.Sprintf("this machine's clock is %s %s the %s's", difference, direction, t.Role), Fix: "enable time synchronization (NTP) on both machines; to check this machine, run " + oscmd.CheckClock()}
+
 }
 
 // CompareClocks returns the findings about an archive, with a note instead of a passed clock check

@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"io"
 	"log"
 	"net/http"
@@ -64,5 +65,41 @@ func TestExplainFailure_AsksForAClientCertificate(t *testing.T) {
 	got := Target{Role: "archive"}.explainFailure(&url.URL{Scheme: "https", Host: "pacs.invalid"}, &connectionTrace{}, err)
 	if fix := got[len(got)-1].Fix; !strings.Contains(fix, "CertificateFile") {
 		t.Errorf("%v: got %+v", err, got)
+	}
+}
+
+func TestCheckConnection_PassesAGatewayThatHangsUpOnItsRoot(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.String() != "/dicom-web" {
+			conn, _, _ := http.NewResponseController(w).Hijack()
+			_ = conn.Close()
+		}
+	}))
+	t.Cleanup(server.Close)
+	for path, want := range map[string]State{"/dicom-web?key=secret": StateOK, "/other": StateFailed} {
+		transport := &http.Transport{Proxy: func(*http.Request) (*url.URL, error) { return nil, nil }} //nolint:nilnil // It means no proxy.
+		if got := (Target{Role: "archive", URL: server.URL + path, Transport: transport}).CheckConnection(t.Context()).Findings; got[0].State != want {
+			t.Errorf("%s: %+v", path, got)
+		}
+	}
+}
+
+func TestCertificateFinding_IgnoresCertificatesThatVerificationDoesNotNeed(t *testing.T) {
+	validFor := func(days time.Duration) *x509.Certificate {
+		return &x509.Certificate{NotBefore: time.Now().AddDate(-1, 0, 0), NotAfter: time.Now().Add(days * 24 * time.Hour)}
+	}
+	leaf, root, expiring := validFor(60), validFor(900), validFor(1)
+	for name, c := range map[string]struct {
+		chains [][]*x509.Certificate
+		want   State
+	}{
+		"unused":        {[][]*x509.Certificate{{leaf, root}}, StateOK},
+		"in one of two": {[][]*x509.Certificate{{leaf, expiring, root}, {leaf, root}}, StateOK},
+		"needed":        {[][]*x509.Certificate{{leaf, expiring, root}}, StateFailed},
+	} {
+		state := &tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf, expiring}, VerifiedChains: c.chains}
+		if got := (Target{Transport: new(http.Transport)}).certificateFinding(state); got.State != c.want {
+			t.Errorf("%s: %+v", name, got)
+		}
 	}
 }

@@ -18,7 +18,7 @@ func DiskChecks(folder string) []Check {
 		folder, err := filepath.Abs(folder)
 		var fs syscall.Statfs_t
 		if err := errors.Join(err, syscall.Statfs(folder, &fs)); err != nil {
-			return []Finding{{"free disk", StateNote, "folder " + folder + " cannot be checked: " + err.Error(), ""}}
+			return []Finding{{Name: "free disk", State: StateNote, Observed: "folder " + folder + " cannot be checked: " + err.Error()}}
 		}
 		return []Finding{diskSpaceFinding(folder, fs.Bavail*uint64(fs.Bsize), fs.Blocks*uint64(fs.Bsize))} //nolint:gosec // the block size is positive
 	}}}
@@ -45,15 +45,15 @@ const (
 func diskSpaceFinding(folder string, free, size uint64) Finding {
 	observed := fmt.Sprintf("%.1f of %.1f GB free in %s", float64(free)/1e9, float64(size)/1e9, folder)
 	if free < minFreeBytes {
-		return Finding{"free disk", StateFailed, observed, "free up disk space, or Orthanc will soon reject incoming images; to see the usage, run df -h " + folder}
+		return Finding{Name: "free disk", State: StateFailed, Observed: observed, Fix: "free up disk space, or Orthanc will soon reject incoming images; to see the usage, run df -h " + folder}
 	}
-	return Finding{"free disk", StateOK, observed, ""}
+	return Finding{Name: "free disk", State: StateOK, Observed: observed}
 }
 
 func openFilesFinding(open, limit uint64) Finding {
 	observed := fmt.Sprintf("%d open, limit %d", open, limit)
 	if limit < minOpenFileLimit || open > limit/10*8 {
-		return Finding{"open files", StateFailed, observed, "raise the limit: run systemctl edit orthanc (or the sidecar's unit), add LimitNOFILE=65536 under [Service], and restart the service"}
+		return Finding{Name: "open files", State: StateFailed, Observed: observed, Fix: "raise the limit: run systemctl edit orthanc (or the sidecar's unit), add LimitNOFILE=65536 under [Service], and restart the service"}
 	}
-	return Finding{"open files", StateOK, observed, ""}
+	return Finding{Name: "open files", State: StateOK, Observed: observed}
 }

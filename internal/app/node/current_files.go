@@ -126,7 +126,7 @@ func (n *Node) withCurrentFiles(action tokenAction) tokenAction {
 // diagnoseWithCurrentFiles applies changed files and then runs the doctor.
 func (n *Node) diagnoseWithCurrentFiles(ctx context.Context) (doctor.Report, error) {
 	_ = n.watcher.pollNow(ctx, nil) // checkStaleFiles reports files that could not be applied.
-	if finding := n.compareConfigFiles(); n.lastComparison.Swap(finding) != finding {
+	if finding := n.compareConfigFiles(); n.lastComparison.Swap(finding.Observed) != finding.Observed {
 		n.doctor.ForgetReport()
 	}
 	report, err := n.doctor.Diagnose(ctx)

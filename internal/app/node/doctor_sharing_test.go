@@ -1,10 +1,16 @@
 package node
 
 import (
+	"errors"
 	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
+	"orthanc-oauth/cluster"
+	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/testkit/redistest"
 )
@@ -60,4 +66,65 @@ func TestDoctor_ListsTheTokenThatIsInRedisNow(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+func TestDoctor_OnlyNotesPastEvictions(t *testing.T) {
+	t.Parallel()
+	env := newDoctorEnv(t, envFault{})
+	server := redistest.Start(t, "maxmemory 4mb", "maxmemory-policy allkeys-lru")
+	for i := range 64 {
+		server.Do("SETRANGE", "other:"+strconv.Itoa(i), "200000", "x")
+	}
+	server.Do("CONFIG", "SET", "maxmemory", "1gb")
+	n, _ := startNode(t, env.configSection(env.secret, redisSettings(server, nil)))
+	if report := n.doctor.RunChecks(t.Context()); !report.OK || stateOf(report, "redis memory") != doctor.StateNote {
+		t.Errorf("%+v", report)
+	}
+}
+
+func TestDoctor_PassesASeedThatListsOnlyItself(t *testing.T) {
+	t.Parallel()
+	env, port := newDoctorEnv(t, envFault{}), redistest.FreePort(t)
+	seed, _ := startNode(t, env.gossipSection(port, "", "127.0.0.1:"+port))
+	startNode(t, env.gossipSection(redistest.FreePort(t), "", "127.0.0.1:"+port))
+	eventually(t, func() error {
+		if report := seed.doctor.RunChecks(t.Context()); !report.OK || stateOf(report, "peers") != doctor.StateNote {
+			return fmt.Errorf("%+v", report)
+		}
+		return nil
+	})
+}
+
+func TestCompletePeerFinding_OnlyNotesAFailureInTheOtherIPFamily(t *testing.T) {
+	t.Parallel()
+	for isRedundant, want := range map[bool]doctor.State{true: doctor.StateNote, false: doctor.StateFailed} {
+		probe := &cluster.Look{Peer: "fleet", Addr: netip.MustParseAddrPort("[fd00::1]:7946"), Err: errors.New("no route"), Redundant: isRedundant}
+		if got := completePeerFinding(peerFinding(probe, true), probe, nil); got.State != want {
+			t.Errorf("redundant: %v, finding: %+v", isRedundant, got)
+		}
+	}
+}
+
+func TestLastOfTwoInstances_ReportsItsPeerOnce(t *testing.T) {
+	t.Parallel()
+	env, peerPort := newDoctorEnv(t, envFault{}), redistest.FreePort(t)
+	section := env.gossipSection(peerPort, "")
+	section["Gossip"].(map[string]any)["Name"] = "there"
+	peer, _ := startNode(t, section)
+	n, _ := startNode(t, env.gossipSection(redistest.FreePort(t), "", "127.0.0.1:"+peerPort))
+	awaitSharedKey(t, []*Node{n, peer})
+	closeNode(t, peer)
+	eventually(t, func() error {
+		status := n.status(t.Context())
+		if status.Status != admin.Degraded || len(status.Situation) != 1 || !slices.Equal(status.Situation[0].Reasons, status.Reasons) {
+			return fmt.Errorf("one notice must stand for the reason: %+v", status)
+		}
+		return nil
+	})
+	report := n.doctor.RunChecks(t.Context())
+	members, _ := findFailure(report, "members")
+	probe, err := findFailure(report, "peer")
+	if err != nil || members.CausedBy != probe.Name || len(probe.Peers) != 1 || probe.Peers[0].Name != "there" {
+		t.Errorf("%+v", report)
+	}
 }

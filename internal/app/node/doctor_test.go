@@ -213,13 +213,11 @@ var brokenSetUps = []struct {
 	{"the password of Redis is wrong", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
 		return env.configSection(env.secret, redisSettings(redistest.Start(t, "requirepass canary-redis"), map[string]any{"PasswordFile": secretFile(t, "wrong")}))
 	}, "redis", "correct Username, Password"},
-	{"Redis evicts keys", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
-		s := redistest.Start(t, "maxmemory 4mb", "maxmemory-policy allkeys-lru")
-		for i := range 64 {
-			s.Do("SETRANGE", "other:"+strconv.Itoa(i), "200000", "x")
-		}
-		return env.configSection(env.secret, redisSettings(s, nil))
-	}, "redis memory", "raise maxmemory"},
+	{"`AllowedCIDRs` excludes the peers", envFault{}, func(t *testing.T, env *doctorEnv) map[string]any {
+		section := env.gossipSection(redistest.FreePort(t), "", closedAddr(t))
+		section["Gossip"].(map[string]any)["AllowedCIDRs"] = []string{"10.0.0.0/8"}
+		return section
+	}, "peer", `set Gossip.AllowedCIDRs to ["127.0.0.0/24"]`},
 }
 
 // chmodAdvice is the doctor's fix for a secret that everybody can read. Root gets other advice,
@@ -344,7 +342,7 @@ func TestDoctor_PassesAWorkingSetup(t *testing.T) {
 	}
 }
 
-func TestDoctor_ReportsAFailedReloadUntilOneSucceeds(t *testing.T) {
+func TestDoctor_FailsForARefusedChangeUntilItIsUndone(t *testing.T) {
 	t.Parallel()
 	n := startReloadableNode(t, newTestEnv(t).configSection(secretFile(t, oldSecret), nil))
 	for key, wantFix := range map[string]string{"RateLimitRequests": "restart Orthanc", "NoSuchSetting": "orthanc-oauth check"} {
@@ -356,6 +354,9 @@ func TestDoctor_ReportsAFailedReloadUntilOneSucceeds(t *testing.T) {
 			t.Errorf("%s: got %+v, %v", key, f, err)
 		}
 		n.editConfig(func(section, _ map[string]any) { delete(section, key) })
+		if report := n.doctor.RunChecks(t.Context()); !report.OK || stateOf(report, "configuration") != doctor.StateNote {
+			t.Errorf("after the change was undone: %+v", report)
+		}
 		n.mustReload(t)
 		if report := n.doctor.RunChecks(t.Context()); !report.OK {
 			t.Errorf("after a successful reload: %+v", report)

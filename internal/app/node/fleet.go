@@ -20,8 +20,12 @@ func checkFleet(assessment admin.Assessment) (findings []doctor.Finding) {
 		admin.NoticePeerUnknown: "not checked",
 	}
 	for _, notice := range assessment.Notices {
-		if name := names[notice.Kind]; name != "" {
-			findings = append(findings, doctor.Finding{Name: name, State: doctor.StateNote, Observed: notice.Text, Fix: notice.AdviceLine()})
+		name := names[notice.Kind]
+		if notice.IsAboutOldPeers {
+			name = doctor.FindingTooOld
+		}
+		if name != "" {
+			findings = append(findings, doctor.Finding{Name: name, State: doctor.StateNote, Observed: notice.Text, Fix: notice.AdviceLine(), Peers: notice.Peers})
 		}
 	}
 	return findings

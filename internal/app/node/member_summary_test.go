@@ -13,7 +13,6 @@ import (
 	"orthanc-oauth/cluster"
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/testkit/memnet"
 )
 
@@ -67,23 +66,23 @@ func TestDoctor_DoesNotBlameTheSettingsOfAStartingMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		member := newLoneMember(t, "https:65535")
 		var derived atomic.Bool
-		wantState := func(want doctor.State) {
+		wantExcuse := func(want bool) {
 			t.Helper()
 			synctest.Wait()
 			self := member.Cluster.Self()
-			if f := notSharingFinding(self, "pacs", self.Meta.Version); f.State != want {
-				t.Errorf("finding %+v, want the state %q", f, want)
+			if note, isExcused := excuseForNotSharing(self, "pacs", self.Meta.Version); isExcused != want {
+				t.Errorf("the note is %+v; want an excuse: %v", note, want)
 			}
 		}
-		wantState(doctor.StateNote)
+		wantExcuse(true)
 		go member.publishSummary(t.Context(), func() memberSummary {
 			return memberSummary{sending: admin.SendingUnknown, starting: !derived.Load()}
 		})
 		time.Sleep(time.Minute)
-		wantState(doctor.StateNote)
+		wantExcuse(true)
 		derived.Store(true)
 		time.Sleep(startingPollInterval)
-		wantState(doctor.StateFailed)
+		wantExcuse(false)
 	})
 }
 

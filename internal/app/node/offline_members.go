@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net"
 	"slices"
+	"strings"
 	"time"
 
 	"orthanc-oauth/cluster"
@@ -28,9 +29,44 @@ func offlineMembers(st cluster.Status, now time.Time) (offline []admin.OfflineMe
 		}
 		latestHost[lost.Name] = hostOfAddress(lost.Addr)
 		since := now.Add(-time.Duration(lost.Since) * time.Second)
-		offline = append(offline, admin.OfflineMember{Name: lost.Name, Address: lost.Addr, Since: since.UTC().Format(time.RFC3339)})
+		offline = append(offline, admin.OfflineMember{Name: lost.Name, Address: lost.Addr, Since: since.UTC().Format(time.RFC3339), Flags: parseMemberFlags(lost.Note)})
 	}
 	return offline
+}
+
+// missingPeers converts the peers that do not respond, and leaves out those that are known to be offline.
+func missingPeers(looks []*cluster.Look, offline []admin.OfflineMember) (missing []admin.MissingPeer) {
+	for _, look := range looks {
+		if _, isOffline := findOfflineMember(look, offline); isOffline {
+			continue
+		}
+		peer := admin.MissingPeer{Peer: look.Peer, Address: addressOf(look), Advice: look.Advice}
+		if look.Advice != "" {
+			peer.Cause = look.Err.Error()
+		}
+		missing = append(missing, peer)
+	}
+	return missing
+}
+
+// findOfflineMember returns the instance that was last seen at a peer's address. The name of a stopped
+// container has no address, so the host name is compared then.
+func findOfflineMember(look *cluster.Look, offline []admin.OfflineMember) (_ admin.OfflineMember, found bool) {
+	for _, m := range offline {
+		isSameHost := look.Peer == m.Name || strings.HasPrefix(look.Peer, m.Name+".") || strings.HasPrefix(look.Peer, m.Name+":")
+		if m.Address == addressOf(look) || !look.Addr.IsValid() && isSameHost {
+			return m, true
+		}
+	}
+	return admin.OfflineMember{}, false
+}
+
+// addressOf returns the address of a peer, or "" if its name has none.
+func addressOf(look *cluster.Look) string {
+	if !look.Addr.IsValid() {
+		return ""
+	}
+	return look.Addr.String()
 }
 
 func hostOfAddress(address string) string {

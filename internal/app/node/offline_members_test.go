@@ -2,6 +2,7 @@ package node
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"testing"
 	"time"
@@ -48,6 +49,23 @@ func TestOfflineMembers_LeavesOutInstancesThatMoved(t *testing.T) {
 		{Name: "pod-1", Address: "10.0.0.3:7946", Since: "2030-01-02T11:00:00Z"},
 	}
 	if !slices.Equal(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+func TestMissingPeers_LeavesOutOfflineMembers(t *testing.T) {
+	t.Parallel()
+	offline := offlineMembers(cluster.Status{Lost: []cluster.LostStatus{{Name: "east", Addr: "10.0.0.1:7946", Note: "no +auw"}}}, time.Now())
+	if !offline[0].HadUnsentStudies() {
+		t.Errorf("the last flags are lost: %+v", offline)
+	}
+	got := missingPeers([]*cluster.Look{
+		{Peer: "fleet", Addr: netip.MustParseAddrPort("10.0.0.1:7946")},
+		{Peer: "fleet", Addr: netip.MustParseAddrPort("10.0.0.2:7946")},
+		{Peer: "east.example.com:7946"},
+		{Peer: "eastern"},
+	}, offline)
+	if want := []admin.MissingPeer{{Peer: "fleet", Address: "10.0.0.2:7946"}, {Peer: "eastern"}}; !slices.Equal(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }

@@ -54,7 +54,7 @@ func TestWarnAboutSeparateTokens(t *testing.T) {
 				t.Fatal(err)
 			}
 			notes := strings.Count(out.String(), "not shared with")
-			if notes != c.wantNotes || strings.Contains(out.String(), "No problems found") != (c.wantNotes == 0) || !results[0].Succeeded() {
+			if notes != c.wantNotes || strings.Contains(out.String(), "do not share their tokens") != (c.wantNotes > 0) || !results[0].Succeeded() {
 				t.Errorf("want %d notes and no failure in\n%s", c.wantNotes, &out)
 			}
 		})

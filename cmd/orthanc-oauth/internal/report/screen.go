@@ -26,6 +26,8 @@ type notice struct {
 
 	commands    []string // They carry out the fix.
 	listCommand string
+
+	isAboutPeers bool // The instances only report the problem.
 }
 
 func newReportScreen(w io.Writer, instanceCount int) *reportScreen {
@@ -66,36 +68,50 @@ func (s *reportScreen) addNotice(url, text, fix string) *notice {
 // flushNotices adds the recorded notices to the page.
 func (s *reportScreen) flushNotices() {
 	for _, n := range s.pending {
+		label := "On:  "
+		if n.isAboutPeers {
+			label = "Reported by: "
+		} else if s.hasSeveralInstances {
+			n.text = addAddresses(n.text, nil, n.instances)
+			n.fix = addAddresses(n.fix, nil, n.instances)
+		}
 		s.AddParagraph(n.text)
-		s.AddDetail("On:  ", s.instanceCell(strings.Join(n.instances, ", ")))
+		s.AddDetail(label, s.instanceCell(strings.Join(n.instances, ", ")))
 		s.addFix(n.fix)
 		for _, command := range n.commands {
-			s.AddCommand(command)
+			s.addCommandFor(command, n.instances)
 		}
 		if n.listCommand != "" {
 			s.AddDetail("", "To list the studies:")
-			s.AddCommand(n.listCommand)
+			s.addCommandFor(n.listCommand, n.instances)
 		}
 	}
 	s.pending = nil
 }
 
-// addFix adds advice to the current block, or refers to the same advice in an earlier one. It
-// reports whether the advice is new.
-func (s *reportScreen) addFix(fix string) (isNew bool) {
+// addCommandFor adds a command that reaches the instances at urls.
+func (s *reportScreen) addCommandFor(command string, urls []string) {
+	if !s.hasSeveralInstances && urls[0] == apiclient.DefaultInstance {
+		s.AddCommand(command)
+		return
+	}
+	for _, line := range withAddresses(command, urls) {
+		s.AddCommand(line)
+	}
+}
+
+// addFix adds advice to the current block, or refers to the same advice in an earlier one.
+func (s *reportScreen) addFix(fix string) {
 	switch {
 	case fix == "":
-		return false
 	case strings.HasPrefix(fix, admin.AdviceNone):
 		s.AddDetail("", admin.Capitalize(fix)+".")
-		return false
 	case slices.Contains(s.shownFixes, fix):
 		s.AddDetail("Fix: ", "as above")
-		return false
+	default:
+		s.shownFixes = append(s.shownFixes, fix)
+		s.AddDetail("Fix: ", fix)
 	}
-	s.shownFixes = append(s.shownFixes, fix)
-	s.AddDetail("Fix: ", fix)
-	return true
 }
 
 // addServerProblems adds a notice for each distinct problem of an instance's servers.

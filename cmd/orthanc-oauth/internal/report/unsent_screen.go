@@ -85,9 +85,10 @@ func showUnsentGroup(screen *reportScreen, group []unsentRow, withDetails bool) 
 	}
 	screen.AddParagraph(admin.Capitalize(string(first.State)) + ", " + admin.AbbreviateNames(counts) + first.shownCause())
 	advice := cmp.Or(distinct(group, func(r unsentRow) string { return r.Advice })...)
-	if !first.isExplained && screen.addFix(advice) {
+	if !first.isExplained && advice != "" {
+		screen.addFix(advice)
 		for _, command := range distinctCommands(group) {
-			screen.AddCommand(command)
+			screen.addCommandFor(command, distinct(group, func(r unsentRow) string { return r.instance }))
 		}
 	}
 	grid := &terminal.Grid{
@@ -140,7 +141,7 @@ func commandsFor(s admin.UnsentStudy) []string {
 		}
 		return []string{"orthanc-oauth unsent acknowledge --study STUDY"}
 	case resend.StateHeld:
-		return []string{"orthanc-oauth unsent resend --server SERVER --study STUDY", "orthanc-oauth unsent drop --server SERVER --study STUDY"}
+		return []string{"orthanc-oauth unsent resend --server " + serverOf(s) + " --study STUDY", "orthanc-oauth unsent drop --server " + serverOf(s) + " --study STUDY"}
 	}
 	return []string{"orthanc-oauth resend"}
 }

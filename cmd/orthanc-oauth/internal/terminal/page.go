@@ -23,13 +23,18 @@ func NewPage(out io.Writer) *Page { return &Page{out: out, width: Width(out)} }
 
 // AddParagraph starts a block with text.
 func (p *Page) AddParagraph(text string) {
-	p.startBlock()
+	p.StartBlock()
 	p.AddLine(text)
 }
 
 // AddLine adds text to the current block.
 func (p *Page) AddLine(text string) {
 	p.lines = append(p.lines, hangText("", sanitize.Line(text), p.width)...)
+}
+
+// AddItem adds text to the current block, aligned after a mark.
+func (p *Page) AddItem(mark, text string) {
+	p.lines = append(p.lines, hangText(mark, sanitize.Line(text), p.width)...)
 }
 
 // AddDetail adds indented text after a label such as "Fix: ". It ignores empty text.
@@ -47,14 +52,14 @@ func (p *Page) AddCommand(command string) {
 // AddGrid adds g as a block of its own, unless it has no rows.
 func (p *Page) AddGrid(g *Grid) {
 	if len(g.rows) > 0 {
-		p.startBlock()
+		p.StartBlock()
 		p.addGrid(g, "")
 	}
 }
 
 // AddList adds g below the current block, indented and after an empty line.
 func (p *Page) AddList(g *Grid) {
-	p.startBlock()
+	p.StartBlock()
 	p.AddDetailGrid(g)
 }
 
@@ -71,7 +76,11 @@ func (p *Page) addGrid(g *Grid, indent string) {
 	}
 }
 
-func (p *Page) startBlock() {
+// Height returns the number of lines that have been added.
+func (p *Page) Height() int { return len(p.lines) }
+
+// StartBlock separates the next lines from the earlier ones.
+func (p *Page) StartBlock() {
 	if len(p.lines) > 0 {
 		p.lines = append(p.lines, "")
 	}

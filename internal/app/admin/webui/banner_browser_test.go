@@ -38,6 +38,10 @@ func TestBanner_IsGreenOnlyIfNothingNeedsAttention(t *testing.T) {
 			s.expireSecretSoon()
 			s.status.OtherReasons = []string{"the configuration has not been applied; correct it"}
 		}, "warning", "The configuration has not been applied."},
+		"missing peer": {func(s *nodeScene) {
+			s.cluster.Joined = true
+			s.cluster.Missing = []admin.MissingPeer{{Peer: "orthanc-4"}}
+		}, "warning", "No response from orthanc-4 in Gossip.Peers."},
 		"backend": {func(s *nodeScene) {
 			s.status.Backend.State = "alone"
 			s.status.Backend.Summary = "gossip: alone; check the port"

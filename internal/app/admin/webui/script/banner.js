@@ -56,7 +56,7 @@ const isWorkingOffBacklog = (situation) => situation.some(({kind}) => kind === '
 
 // situationNotices returns the instance's notices, except for good news.
 function situationNotices({situation = [], uptime_seconds: uptime}) {
-  const isDismissible = (notice) => notice.kind === 'untracked' || notice.kind === 'deleted';
+  const isDismissible = (notice) => ['untracked', 'deleted', 'peer_missing'].includes(notice.kind);
   return situation
       .filter((notice) => notice.level !== 'ok' && !(isDismissible(notice) && isDismissed(notice.text, instanceNow - 1000 * uptime)))
       .map((notice) => ({...notice, level: levelOfNotice.get(notice.level), dismiss: isDismissible(notice) ? () => dismiss([notice.text]) : undefined}));
@@ -89,7 +89,7 @@ function sendingNotice(status, servers, situation) {
   if (situation.length > 0) return undefined;
   if (notice.level === 'idle') return {...notice, words: [describeGoodNews(status, servers), ...remarksOf(status, 'peer_unknown')].join(' ')};
   notice.do = [asSentence(notice.do), describeGoodNews(status, servers)].filter(Boolean).join(' ');
-  notice.words = [describeEmptyList(backlog), ...remarksOf(status, 'peer_unknown')].join(' ');
+  notice.words = [describeEmptyList(backlog, servers), ...remarksOf(status, 'peer_unknown')].join(' ');
   return notice;
 }
 

@@ -26,7 +26,7 @@ function showAll({now, version, status, servers, cluster, failures, unsent}) {
   const fleet = fleetOf(cluster, status);
   showHeader(status, version);
   showBanner(collectNotices(status, servers, fleet));
-  showUnsent(status, unsent, failures);
+  showUnsent(status, servers, unsent, failures);
   showServers(servers, status);
   showFleet(fleet);
   showFailures(failures, status);

@@ -1,0 +1,70 @@
+package report
+
+import (
+	"context"
+	"slices"
+
+	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/doctor"
+)
+
+// Instances report on each other. A report about several of them shows each problem once, and prefers
+// the account of the instance that has it.
+
+// Identify returns the name and the ID by which the other members know an instance. The result is empty
+// without gossip, and if the instance does not respond.
+func Identify(ctx context.Context, c *apiclient.Client, url string) doctor.Peer {
+	if view := FetchMembers(ctx, c, url); view.Succeeded() {
+		for _, m := range view.Members {
+			if m.Self {
+				return doctor.Peer{Name: m.Name, ID: m.ID, Address: m.Address}
+			}
+		}
+	}
+	return doctor.Peer{}
+}
+
+// withoutAsked returns the peers that have not been asked themselves.
+func withoutAsked(peers, asked []doctor.Peer) []doctor.Peer {
+	return slices.DeleteFunc(slices.Clone(peers), func(p doctor.Peer) bool {
+		return p.ID != "" && slices.ContainsFunc(asked, func(a doctor.Peer) bool { return a.ID == p.ID })
+	})
+}
+
+// withoutNamed returns the peers that are not among those that a report has named already.
+func withoutNamed(peers, named []doctor.Peer) []doctor.Peer {
+	return slices.DeleteFunc(slices.Clone(peers), func(p doctor.Peer) bool {
+		return slices.ContainsFunc(named, func(n doctor.Peer) bool { return n.Address == p.Address && (p.Address != "" || n.Name == p.Name) })
+	})
+}
+
+// removeRepeatedPeers removes from the situations of the asked instances each notice about peers that
+// another part of the report covers.
+func removeRepeatedPeers(situations []*[]admin.Notice, asked []doctor.Peer) {
+	named := map[admin.NoticeKind][]doctor.Peer{}
+	for _, situation := range situations {
+		for _, n := range *situation {
+			if n.Kind == admin.NoticePeerOffline { // It says more than a notice about a missing peer.
+				named[admin.NoticePeerMissing] = append(named[admin.NoticePeerMissing], n.Peers...)
+			}
+		}
+	}
+	for _, situation := range situations {
+		var kept []admin.Notice
+		for _, n := range *situation {
+			rest := withoutNamed(withoutAsked(n.Peers, asked), named[n.Kind])
+			if len(rest) == 0 && len(n.Peers) > 0 {
+				continue
+			}
+			if n.Kind == admin.NoticePeerTrouble && len(rest) < len(n.Peers) {
+				n = admin.DescribePeerTrouble(rest)
+			}
+			kept = append(kept, n)
+		}
+		for _, n := range kept {
+			named[n.Kind] = append(named[n.Kind], n.Peers...)
+		}
+		*situation = kept
+	}
+}

@@ -1,0 +1,73 @@
+package report
+
+import (
+	"strings"
+	"testing"
+
+	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
+	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/doctor"
+)
+
+func statusOf(name string, situation ...admin.Notice) StatusResult {
+	return StatusResult{
+		ResultHeader: apiclient.ResultHeader{URL: "http://" + name + ":8042"}, Self: peerNamed(name),
+		Status: &admin.Status{Status: admin.Healthy, Instance: name, Situation: situation},
+	}
+}
+
+func TestPrintStatus_ShowsEachProblemOnceAtTheInstanceThatHasIt(t *testing.T) {
+	outage := admin.Notice{Kind: admin.NoticeCannotSend, Text: "Cannot send to pacs.", ListCommand: "orthanc-oauth unsent --server pacs"}
+	trouble := admin.DescribePeerTrouble([]doctor.Peer{peerNamed("north"), peerNamed("west")})
+	offline := func(since string) admin.Notice {
+		return admin.Notice{Kind: admin.NoticePeerOffline, Text: "east has been offline since " + since, Peers: []doctor.Peer{offlineEast}}
+	}
+	missing := admin.Notice{Kind: admin.NoticePeerMissing, Text: "No response from east:7946.", Peers: []doctor.Peer{{Name: "east:7946", Address: offlineEast.Address}}}
+	for _, width := range []int{0, 80} {
+		var text strings.Builder
+		instances := []StatusResult{statusOf("south", trouble, missing), statusOf("north", outage, offline("1:01")), statusOf("centre", trouble, offline("1:02"))}
+		if err := PrintStatus(terminal.Screen{Writer: &text, Width: width}, instances); err != nil {
+			t.Fatal(err)
+		}
+		out := unwrapped(text.String())
+		for part, want := range map[string]int{
+			"west needs attention": 1, "attention": 1, "north, west": 0, "east": 1, "On: http://south": 0,
+			"orthanc-oauth unsent --server pacs http://north:8042": 1,
+		} {
+			if got := strings.Count(out, part); got != want {
+				t.Errorf("at %d columns, %q appears %d times, want %d:\n%s", width, part, got, want, &text)
+			}
+		}
+	}
+}
+
+func TestWithAddresses_GivesVerifyOneAddressAtATime(t *testing.T) {
+	urls := []string{"http://a:1", "http://b:1"}
+	for command, want := range map[string]string{
+		"orthanc-oauth test pacs":   "orthanc-oauth test pacs http://a:1 http://b:1",
+		"orthanc-oauth verify pacs": "orthanc-oauth verify pacs http://a:1|orthanc-oauth verify pacs http://b:1",
+	} {
+		if got := strings.Join(withAddresses(command, urls), "|"); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestPrintUnsent_SaysOnceThatTheListIsEmptyAndNamesTheOnlyServer(t *testing.T) {
+	for want, servers := range map[string][]string{"verify pacs": {"pacs"}, "verify SERVER": {"pacs", "cloud"}} {
+		for _, width := range []int{0, 80} {
+			var result UnsentResult
+			for _, name := range servers {
+				result.Situation = append(result.Situation, admin.Notice{Kind: admin.NoticeUpToDate, Servers: []string{name}, Text: "No study is waiting for " + name + "."})
+			}
+			var text strings.Builder
+			if err := PrintUnsent(terminal.Screen{Writer: &text, Width: width}, []UnsentResult{result}, false); err != nil {
+				t.Fatal(err)
+			}
+			if out := unwrapped(text.String()); !strings.Contains(out, want) || !strings.Contains(out, "unsent studies are listed") || strings.Contains(out, "is waiting") {
+				t.Errorf("at %d columns, want %q in\n%s", width, want, &text)
+			}
+		}
+	}
+}
