@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/http/httptest"
 	"slices"
 	"strings"
@@ -106,14 +107,14 @@ func TestUnsent_ActionsSendExactlyTheSelection(t *testing.T) {
 		code   int
 		action string
 	}{
-		"resend --server=pacs --state=held": {exitOK, "resend pacs//held"},
-		"drop --server=pacs --study=s":      {exitOK, "drop pacs/s/"},
-		"drop --study=27F7126F-4F66FB14":    {exitOK, "drop /27f7126f-4f66fb14/"},
-		"acknowledge --all":                 {exitOK, "acknowledge //"},
-		"drop --server=typo":                {exitFailed, ""},
-		"drop":                              {exitUsage, ""},
-		"drop --server=pacs --study=":       {exitUsage, ""},
-		"drop --state=gone":                 {exitUsage, ""},
+		"resend --server=pacs --state=held":             {exitOK, "resend pacs//held"},
+		"drop --server=pacs --study=s":                  {exitOK, "drop pacs/s/"},
+		"drop --study=" + strings.ToUpper(exampleStudy): {exitOK, "drop /" + exampleStudy + "/"},
+		"acknowledge --all":                             {exitOK, "acknowledge //"},
+		"drop --server=typo":                            {exitFailed, ""},
+		"drop":                                          {exitUsage, ""},
+		"drop --server=pacs --study=":                   {exitUsage, ""},
+		"drop --state=gone":                             {exitUsage, ""},
 	} {
 		backlog := new(scriptedBacklog)
 		got := runCommand(t, "", strings.Fields("unsent "+line+" "+backlog.serve(t))...)
@@ -144,6 +145,22 @@ func TestResend_FollowsTheProgressOnlyWithWait(t *testing.T) {
 				t.Errorf("%+v", got)
 			}
 		})
+	}
+}
+
+func TestResend_DoesNotBlameTheAddressIfOrthancStopsDuringTheWait(t *testing.T) {
+	t.Parallel()
+	backlog := &scriptedBacklog{progress: []resend.Progress{{Requested: 2, Remaining: 2}}}
+	routes := http.NewServeMux()
+	routes.Handle("/", admin.New(admin.Config{Servers: func(context.Context) []admin.ServerStatus { return nil }, Backlog: backlog}))
+	routes.HandleFunc("/dicomweb-oauth/status", func(w http.ResponseWriter, _ *http.Request) {
+		conn, _, _ := http.NewResponseController(w).Hijack()
+		_ = conn.Close()
+	})
+	instance := startFakeServer(t, routes.ServeHTTP)
+	got := runCommand(t, "", "resend", "--wait", instance)
+	if got.code != exitFailed || !strings.Contains(got.errOut, "Orthanc has stopped") || !strings.Contains(got.errOut, "orthanc-oauth unsent "+instance) || strings.Contains(got.errOut, "port") {
+		t.Errorf("%+v", got)
 	}
 }
 
@@ -242,6 +259,44 @@ func TestResend_WaitsForJobsThatAreStillBeingRead(t *testing.T) {
 		reportsJob := strings.Contains(got.out, "started  1 failed job is still being read")
 		if got.code != wantCode || !reportsJob || !strings.Contains(got.errOut, "of 2 images confirmed") || len(backlog.actions) != 1 {
 			t.Errorf("%+v: %+v after %q", end, got, backlog.actions)
+		}
+	}
+}
+
+func TestUnsent_AcceptsAShortIDOnlyIfOneStudyMatchesOnAllInstances(t *testing.T) {
+	t.Parallel()
+	twin, single := exampleStudy[:18]+"00000000-00000000-00000000", "11111111"+exampleStudy[8:]
+	start := func(studies ...string) (*scriptedBacklog, string) {
+		backlog := new(scriptedBacklog)
+		for _, study := range studies {
+			backlog.entries = append(backlog.entries, resend.Entry{Server: "pacs", Study: study, State: resend.StateHeld})
+		}
+		return backlog, startFakeServer(t, admin.New(admin.Config{Servers: func(context.Context) []admin.ServerStatus { return nil }, Backlog: backlog}).ServeHTTP)
+	}
+	backlog, first := start(exampleStudy, single)
+	_, second := start(twin, single)
+	for _, c := range []struct {
+		args             []string
+		dropped, message string
+	}{
+		{[]string{"--study", exampleStudy[:17], first}, exampleStudy, "done"},
+		{[]string{"--study", strings.ToUpper(single[:17]), first, second}, single, "done"},
+		{[]string{"--study", exampleStudy, "--study", exampleStudy, first}, exampleStudy, "done"},
+		{[]string{"--study", exampleStudy[:17], first, second}, "", "2 studies have an ID that begins like this"},
+		{[]string{"--study", exampleStudy[:17], first, "http://127.0.0.1:1"}, "", "cannot be looked up"},
+		{[]string{"--study", exampleStudy[:16], first}, "", "at least the first 17 characters"},
+		{[]string{"--study", twin[:20], first}, "", "no unsent study"},
+		{[]string{"--study", exampleStudy, "--study", single, first}, "", "--study accepts only one value"},
+		{[]string{"--server", "other", "--server", "pacs", first}, "", "--server accepts only one value"},
+	} {
+		backlog.actions = nil
+		got := runCommand(t, "", append([]string{"unsent", "drop"}, c.args...)...)
+		want := ""
+		if c.dropped != "" {
+			want = "drop /" + c.dropped + "/"
+		}
+		if actions := strings.Join(backlog.actions, ", "); actions != want || (got.code == exitOK) != (want != "") || !strings.Contains(got.out+got.errOut, c.message) {
+			t.Errorf("%v did %q: %+v", c.args, actions, got)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
+	"orthanc-oauth/cmd/orthanc-oauth/internal/report"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/util/taskgroup"
@@ -56,11 +57,15 @@ func FollowResend(cmd *cobra.Command, client *apiclient.Client, started Result, 
 func awaitProgress(ctx context.Context, c *apiclient.Client, instance string) (_ *admin.ResendProgress, failure string) {
 	taskgroup.Sleep(ctx, progressInterval)
 	var status admin.Status
-	if header := c.Get(ctx, instance, "status", &status); !header.Succeeded() {
+	header := c.Get(ctx, instance, "status", &status)
+	listCommand := report.JoinNonEmpty(" ", "orthanc-oauth unsent", addressArgument(instance))
+	switch {
+	case header.IsRefused():
 		return nil, header.Error
-	}
-	if status.Backlog == nil || status.Backlog.Progress == nil {
-		return nil, "Orthanc has probably restarted; to see which studies are still unsent, run: orthanc-oauth unsent"
+	case !header.Succeeded(): // The address has just worked, so the usual hints about it would mislead.
+		return nil, "Orthanc has stopped or no longer responds; once it is back, see which studies are still unsent with: " + listCommand
+	case status.Backlog == nil || status.Backlog.Progress == nil:
+		return nil, "Orthanc has probably restarted; to see which studies are still unsent, run: " + listCommand
 	}
 	return status.Backlog.Progress, ""
 }
