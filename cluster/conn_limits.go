@@ -11,7 +11,7 @@ import (
 // These constants limit the number of connections.
 const (
 	maxUnauthenticated        = 64 // connections that have not authenticated yet
-	maxUnauthenticatedPerAddr = 8  // such connections from one address
+	maxUnauthenticatedPerAddr = 8  // such connections from one address, for each member at that address
 
 	maxOutboundPerPeer = 8                      // connections that our client opens to a peer
 	maxInboundPerPeer  = 2 * maxOutboundPerPeer // during a rotation a peer has old and new connections
@@ -50,6 +50,8 @@ func (conn *trackedConn) Close() error {
 // if there is none, the oldest from the busiest address. Refusing the new connection instead would
 // let any client that shares a peer's address lock that peer out.
 type unauthenticatedConns struct {
+	membersAt func(netip.Addr) int // counts the members that advertise an address; may be nil
+
 	mu    sync.Mutex
 	all   []*trackedConn
 	count map[netip.Addr]int
@@ -64,7 +66,7 @@ func (c *unauthenticatedConns) admit(conn *trackedConn) (evict *trackedConn) {
 		c.count = make(map[netip.Addr]int)
 	}
 	switch {
-	case c.count[conn.from] >= maxUnauthenticatedPerAddr:
+	case c.isAddrFull(conn.from):
 		evict = c.oldestFrom(conn.from)
 	case len(c.all) >= maxUnauthenticated && c.count[conn.from] > 0:
 		evict = c.oldestFrom(conn.from)
@@ -78,6 +80,14 @@ func (c *unauthenticatedConns) admit(conn *trackedConn) (evict *trackedConn) {
 	c.all = append(c.all, conn)
 	c.count[conn.from]++
 	return evict
+}
+
+// isAddrFull reports whether an address has used up its share. Instances on one machine have the same
+// address, and each opens several connections if many tokens are needed at once. With one share for
+// all of them, their handshakes would keep evicting each other.
+func (c *unauthenticatedConns) isAddrFull(from netip.Addr) bool {
+	count := c.count[from]
+	return count >= maxUnauthenticatedPerAddr && (c.membersAt == nil || count >= maxUnauthenticatedPerAddr*c.membersAt(from))
 }
 
 func (c *unauthenticatedConns) oldestFrom(from netip.Addr) *trackedConn {

@@ -88,6 +88,25 @@ func TestUnauthenticatedConns_AnEvictedMemberRetries(t *testing.T) {
 	})
 }
 
+func TestUnauthenticatedConns_EachMemberOfAnAddressHasItsShare(t *testing.T) {
+	first := startLoopbackNode(t)
+	for range 2 {
+		if err := startLoopbackNode(t).joinAddr(first.Addr()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	eventually(t, func() error { return checkMemberCount(3, first) })
+	for addr, want := range map[netip.Addr]int{first.Addr().Addr(): 3 * maxUnauthenticatedPerAddr, netip.MustParseAddr(nodeIP(0)): maxUnauthenticatedPerAddr} {
+		conns := unauthenticatedConns{membersAt: first.transport.unauthenticated.membersAt}
+		for range maxUnauthenticated {
+			conns.admit(&trackedConn{from: addr})
+		}
+		if len(conns.all) != want {
+			t.Errorf("%d connections from %v, want %d", len(conns.all), addr, want)
+		}
+	}
+}
+
 func TestUnauthenticatedConns_EvictTheOldestFromTheSameAddress(t *testing.T) {
 	var s unauthenticatedConns
 	at := func(i int) netip.Addr { return netip.MustParseAddr(nodeIP(i)) }
