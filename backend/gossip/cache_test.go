@@ -14,7 +14,6 @@ import (
 	"orthanc-oauth/cluster"
 	"orthanc-oauth/internal/testkit/logtest"
 	"orthanc-oauth/internal/testkit/memnet"
-	"orthanc-oauth/internal/util/localonly"
 )
 
 func TestCache_MethodsReachTheFleetRightAfterTheStart(t *testing.T) {
@@ -30,9 +29,9 @@ func TestCache_MethodsReachTheFleetRightAfterTheStart(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inFleet(t, 1, func(t *testing.T, f *testFleet) {
 				f.mustFillAll(1, f.mustFillAll(1, backend.Stamp{}).Stamp)
-				ctx, isLocalOnly := localonly.Track(t.Context())
-				if err := c.call(ctx, f.startNode().gossip); err != nil || isLocalOnly() {
-					t.Errorf("error %v, only local: %v", err, isLocalOnly())
+				ctx, report := backend.WithDeleteReport(t.Context())
+				if err := c.call(ctx, f.startNode().gossip); err != nil || len(report.Unconfirmed()) > 0 {
+					t.Errorf("error %v, unconfirmed: %v", err, report.Unconfirmed())
 				}
 				if e, _ := f.nodes[0].gossip.store.Get(testKey); string(e.Value) != c.want {
 					t.Errorf("the running node has %q, want %q", e.Value, c.want)
@@ -98,10 +97,11 @@ func TestDelete_ReportsThatNoPeerHasResponded(t *testing.T) {
 	inFleet(t, 2, func(t *testing.T, f *testFleet) {
 		f.mustFillAll(1, backend.Stamp{})
 		f.killNode(f.nodes[1])
-		ctx, isLocalOnly := localonly.Track(t.Context())
-		if existed, err := f.nodes[0].gossip.Delete(ctx, testKey); !existed || err != nil || !isLocalOnly() {
-			t.Errorf("existed: %v, error %v, only local: %v", existed, err, isLocalOnly())
+		ctx, report := backend.WithDeleteReport(t.Context())
+		if existed, err := f.nodes[0].gossip.Delete(ctx, testKey); !existed || err != nil {
+			t.Errorf("existed: %v, error %v", existed, err)
 		}
+		wantUnconfirmed(t, report, backend.Unconfirmed{Name: "node1"})
 	})
 }
 

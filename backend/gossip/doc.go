@@ -35,7 +35,8 @@
 //
 // # Files
 //
-//	cache.go           Get, Set, Exists, Delete and Clear
+//	cache.go           Get, Set and Exists
+//	delete.go          Delete and Clear
 //	find_leader.go     the requesting side: find a node to lead
 //	lead.go            the leading side: yield to competing leaders, then acquire
 //	replication.go     peek at peers, and push entries to them

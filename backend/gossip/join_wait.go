@@ -3,6 +3,8 @@ package gossip
 import (
 	"context"
 	"time"
+
+	"orthanc-oauth/backend"
 )
 
 // meetInterval is how often the cache methods ask the members about a key that none of them seems
@@ -51,13 +53,32 @@ func (g *Gossip) awaitFirstJoin(ctx context.Context, p Peers) {
 	}
 }
 
-// joinNowAndWait reports whether this node has joined a peer before ctx ends.
-func joinNowAndWait(ctx context.Context, p Peers) bool {
+// awaitJoinToAcquire reports whether this node has joined a peer. If callers are blocked, it uses the
+// shared wait of awaitFirstJoin, because a lone node would otherwise wait for each of its keys.
+func (g *Gossip) awaitJoinToAcquire(ctx context.Context, p Peers, want backend.Want) bool {
+	if want.Patient {
+		return joinNowAndWait(ctx, p)
+	}
+	g.awaitFirstJoin(ctx, p)
+	return joinNow(p)
+}
+
+// joinNow reports whether this node has joined a peer. If not, it starts another attempt, because
+// the network may have recovered since the last one.
+func joinNow(p Peers) (hasJoined bool) {
 	select {
 	case <-p.Joined():
 		return true
 	default:
-		p.JoinNow() // The network may have recovered since the last attempt.
+		p.JoinNow()
+		return false
+	}
+}
+
+// joinNowAndWait reports whether this node has joined a peer before ctx ends.
+func joinNowAndWait(ctx context.Context, p Peers) bool {
+	if joinNow(p) {
+		return true
 	}
 	select {
 	case <-p.Joined():

@@ -56,6 +56,19 @@ func (g *Gossip) eligiblePeers(key string) (out []cluster.Member) {
 	return out
 }
 
+// isInOrder reports whether the key's order contains the member with the given ID.
+func (g *Gossip) isInOrder(key, id string) bool {
+	return slices.ContainsFunc(g.leaderOrder(key), func(m cluster.Member) bool { return m.ID == id })
+}
+
+// members returns all members, including this node, or nil before Start.
+func (g *Gossip) members() []cluster.Member {
+	if p := g.peers.Load(); p != nil {
+		return (*p).Members()
+	}
+	return nil
+}
+
 // hasPeerWithKey reports whether the key's order contains another member, responsive or not.
 func (g *Gossip) hasPeerWithKey(key string) bool {
 	return slices.ContainsFunc(g.leaderOrder(key), func(m cluster.Member) bool { return !m.Self })
@@ -78,11 +91,9 @@ func (g *Gossip) isCutOff() bool {
 
 // peerByID returns the member with the given ID, unless that is this node.
 func (g *Gossip) peerByID(id string) (cluster.Member, bool) {
-	if p := g.peers.Load(); p != nil {
-		for _, m := range (*p).Members() {
-			if m.ID == id && !m.Self {
-				return m, true
-			}
+	for _, m := range g.members() {
+		if m.ID == id && !m.Self {
+			return m, true
 		}
 	}
 	return cluster.Member{}, false

@@ -95,7 +95,7 @@ func (a *adminHandler) buildRoutes() map[string]route {
 	add(cfg.Backlog != nil, "unsent/acknowledge", action(http.MethodPost, "acknowledge", a.backlogActionHandler(a.acknowledgeStudies)))
 	add(cfg.Test != nil, "servers/*/test", remote(action(http.MethodPost, "test", http.HandlerFunc(a.serveTest))))
 	add(cfg.Test != nil, "servers/*/token", remote(action(http.MethodPost, "token", a.tokenActionHandler(cfg.Test))))
-	add(cfg.Invalidate != nil, "servers/*/invalidate", remote(action(http.MethodPost, "invalidate", a.tokenActionHandler(cfg.Invalidate))))
+	add(cfg.Invalidate != nil, "servers/*/invalidate", remote(action(http.MethodPost, "invalidate", a.serveInvalidate)))
 	add(cfg.Renew != nil, "servers/*/renew", remote(action(http.MethodPost, "renew", a.tokenActionHandler(cfg.Renew))))
 	add(cfg.Servers != nil, "ui", readOnly("ui", relativeRedirect("ui/index.html")))
 	add(cfg.Servers != nil, "ui/ui/index.html", readOnly("ui", relativeRedirect("../index.html")))
