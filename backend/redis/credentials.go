@@ -21,8 +21,7 @@ const defaultCredentialsInterval = 10 * time.Second
 // passwords, and for passwords that are kept in a file.
 //
 // It is called for each new connection, and every [Options.CredentialsEvery]. If the result has
-// changed, the open connections authenticate again. In Sentinel mode go-redis cannot do that, so
-// connections are replaced after four minutes instead.
+// changed, the open connections authenticate again.
 type Credentials func(ctx context.Context) (username, password string, err error)
 
 type userPassword struct{ username, password string }
