@@ -63,6 +63,15 @@ func BenchmarkFresh(b *testing.B) {
 			}
 		}
 	})
+	b.Run("serial/OAuth2", func(b *testing.B) {
+		adapter := s.OAuth2()
+		b.ReportAllocs()
+		for b.Loop() {
+			if _, err := adapter.Token(); err != nil {
+				b.Fatal(err)
+			}
+		}
+	})
 	b.Run("parallel/Source", func(b *testing.B) {
 		b.ReportAllocs()
 		b.RunParallel(func(pb *testing.PB) {

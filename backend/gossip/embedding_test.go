@@ -57,6 +57,9 @@ func joinFleetAndQuery(ctx context.Context, out io.Writer) error {
 		return err
 	}
 	defer manager.Close(context.Background())
+	if err := manager.Ready(ctx); err != nil {
+		return err
+	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, archiveURL+"/studies", nil)
 	if err != nil {
 		return err

@@ -23,8 +23,13 @@ var authStylesOfOAuth2 = map[oauth2.AuthStyle]AuthStyle{
 // do not affect the result.
 //
 // FromOAuth2 fails if EndpointParams selects another grant than client_credentials. Unlike x/oauth2,
-// this package requires a client ID, a response in JSON, and https except on loopback. It takes no
-// HTTP client from a context, so set [Config.Transport] for a proxy or a private CA.
+// this package:
+//   - requires a client ID, a response in JSON, and https except on loopback;
+//   - does not try the second authentication style after status 422 or 500, or after invalid_grant, so
+//     set AuthStyle for a provider that rejects the first style in that way;
+//   - follows no redirect of the token endpoint;
+//   - fails if the token type is not a spelling of Bearer;
+//   - takes no HTTP client from a context, so set [Config.Transport] for a proxy or a private CA.
 func FromOAuth2(client *clientcredentials.Config) (Config, error) {
 	if err := checkOAuth2Client(client); err != nil {
 		return Config{}, fmt.Errorf("cannot convert the clientcredentials.Config: %w", err)

@@ -406,3 +406,42 @@ func TestFetch_NamesTheTokenSizeLimit(t *testing.T) {
 		t.Errorf("%v, hint %q", e, e.Hint)
 	}
 }
+
+func TestLimitToJWTExpiry_NeedsBothClocks(t *testing.T) {
+	now := time.Unix(1_800_000_000, 0)
+	const stated, noDate = time.Hour, time.Duration(1)
+	for name, c := range map[string]struct {
+		left, dateOffset, localOffset, want time.Duration
+	}{
+		"a fresh response":               {left: stated, want: stated},
+		"a cached response":              {left: time.Minute, want: time.Minute},
+		"a longer-lived JWT":             {left: 2 * stated, want: stated},
+		"our clock is ahead":             {left: stated, localOffset: 59 * time.Minute, want: stated},
+		"the provider's Date is ahead":   {left: stated, dateOffset: 59 * time.Minute, want: stated},
+		"cached, and our clock is ahead": {left: time.Minute, localOffset: stated, want: time.Minute},
+		"cached, and one clock is late":  {left: time.Minute, dateOffset: -time.Minute, want: 2 * time.Minute},
+		"no Date":                        {left: time.Minute, dateOffset: noDate, want: stated},
+		"exp has passed":                 {left: -time.Minute, want: stated},
+	} {
+		header := http.Header{}
+		if c.dateOffset != noDate {
+			header.Set("Date", now.Add(c.dateOffset).UTC().Format(http.TimeFormat))
+		}
+		token := unsignedJWT(fmt.Sprintf(`{"exp":%d}`, now.Add(c.left).Unix()))
+		if got := limitToJWTExpiry(stated, token, header, now.Add(c.localOffset)); got != c.want {
+			t.Errorf("%s: %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestFetch_CachedResponseEndsWithItsJWT(t *testing.T) {
+	for token, isLimited := range map[string]bool{unsignedJWT(fmt.Sprintf(`{"exp":%d}`, time.Now().Unix()+600)): true, unsignedJWT(`{}`): false, "opaque": false} {
+		client := startEndpoint(t, AuthPost, func(w http.ResponseWriter, _ *http.Request) {
+			fmt.Fprintf(w, `{"access_token":%q,"expires_in":3600}`, token)
+		})
+		r, err := client.Fetch(t.Context())
+		if err != nil || isLimited && r.Lifetime > 10*time.Minute || !isLimited && r.Lifetime != time.Hour {
+			t.Errorf("%s: lifetime %v, error %v", token, r.Lifetime, err)
+		}
+	}
+}

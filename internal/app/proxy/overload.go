@@ -96,6 +96,9 @@ func (u *upstreamRequest) watchTokenWait() {
 	if time.Now().UnixNano() < u.up.slowTokenUntil.Load() {
 		grace = overloadPollInterval
 	}
+	if u.mayWaitForRenewal() {
+		grace += tokenGrace // That wait is no longer than this, and ends with a usable token.
+	}
 	u.overload.watch(grace, func() {
 		u.up.slowTokenUntil.Store(time.Now().Add(slowTokenMemory).UnixNano())
 		u.abort(problem.FromTokenError(u.up.Name, &problem.Problem{
@@ -104,6 +107,16 @@ func (u *upstreamRequest) watchTokenWait() {
 			Hints:   []string{"run orthanc-oauth doctor to find out why the identity provider is slow", problem.HintSendAgain},
 		}))
 	})
+}
+
+// mayWaitForRenewal reports whether the request may wait for a renewal before its first attempt,
+// although it has a valid token.
+func (u *upstreamRequest) mayWaitForRenewal() bool {
+	if u.attempts > 0 || u.Repeatable() {
+		return false
+	}
+	status := u.up.Source.Status()
+	return status.Valid && status.RefreshIn == 0
 }
 
 // watchResponseWait covers one attempt, until the header of the response arrives. Only queries

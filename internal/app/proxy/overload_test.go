@@ -76,3 +76,14 @@ func TestOverload_EndsOnlyQueriesToASlowArchive(t *testing.T) {
 		wantEqual(t, "upload on an overloaded host", r.upload("/pacs/studies", 1000).status, http.StatusOK)
 	}, withWaitLimits(WaitLimits{Overloaded: overloaded.Load}))
 }
+
+func TestOverload_UploadSurvivesItsWaitForARenewal(t *testing.T) {
+	inVirtualTime(t, echoSizeAndChecksum, 0, func(t *testing.T, r *proxyFixture) {
+		r.query("/pacs/studies").expect(t, "query", http.StatusOK, noWaitLimit)
+		up := (*r.proxy.upstreams.Load())["pacs"]
+		time.Sleep(time.Until(up.Source.Held().Expiry()) - 10*time.Second)
+		up.slowTokenUntil.Store(time.Now().Add(slowTokenMemory).UnixNano())
+		r.idp.setDelay(8 * time.Second)
+		r.upload("/pacs/studies", 1000).expect(t, "upload", http.StatusOK, 2*time.Second+noWaitLimit)
+	}, withWaitLimits(WaitLimits{Overloaded: func() bool { return true }}))
+}
