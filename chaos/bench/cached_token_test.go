@@ -62,21 +62,27 @@ func benchCachedToken(t *testing.T) *reportSection {
 		about: "A Go program calls `Source.Token`, or `Token` of the `ReuseTokenSource` in golang.org/x/oauth2, while the cached token is valid.",
 	}
 	for _, variant := range []struct {
-		name, pattern, processors string
-	}{{"1 goroutine", "Fresh/serial", "1"}, {"2 goroutines", "Fresh/parallel", "2"}} {
+		name, pattern, processors, benchmark string
+		mayAllocate                          bool // the interface oauth2.TokenSource returns a pointer
+	}{
+		{"1 goroutine", "Fresh/serial", "1", "Source", false},
+		{"2 goroutines", "Fresh/parallel", "2", "Source", false},
+		{"1 goroutine, `OAuth2().Token`", "Fresh/serial", "1", "OAuth2", true},
+	} {
 		var last map[string]measurements // One process runs both benchmarks. The product's turn starts it, and the other turn reads its result here.
 		turn := func(name string) func(*testing.T) measurements {
 			return func(t *testing.T) measurements {
-				if name == "Source" {
+				if name == variant.benchmark {
 					last = own.runMatching(t, variant.pattern, "-test.cpu", variant.processors, "-test.benchtime", "200ms")
 				}
 				results := last[variant.pattern+"/"+name]
 				return measurements{took: results["sec/op"] * 1e9, allocs: results["allocs/op"]}
 			}
 		}
-		c := &benchComparison{name: variant.name, candidates: []benchCandidate{{product, turn("Source")}, {"x/oauth2", turn("ReuseTokenSource")}}, goals: []benchGoal{
-			{candidate: product, column: allocs, hard: true},
-		}}
+		c := &benchComparison{name: variant.name, candidates: []benchCandidate{{product, turn(variant.benchmark)}, {"x/oauth2", turn("ReuseTokenSource")}}}
+		if !variant.mayAllocate {
+			c.goals = []benchGoal{{candidate: product, column: allocs, hard: true}}
+		}
 		c.runRounds(t, roundCount())
 		c.computeRatios(took)
 		out.comparisons = append(out.comparisons, c)

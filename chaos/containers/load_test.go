@@ -125,7 +125,7 @@ func (l *loadGenerator) runTransfer(ctx context.Context, kind string, i int, ser
 	defer cancel()
 	o := clientOp{
 		kind: kind, server: server, mark: strconv.FormatInt(l.marks.Add(1), 10),
-		Op: history.Op{Node: -1, Key: archive, Data: true, Begun: l.w.timeline.Now()},
+		Op: history.Op{Node: -1, Key: archive, Data: true, Upload: kind == stow, Begun: l.w.timeline.Now()},
 	}
 	sent, kept := l.sent[i%len(l.sent)], l.kept[i%len(l.kept)]
 	body := map[string]map[string]any{

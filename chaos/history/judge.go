@@ -12,6 +12,7 @@ import (
 const (
 	AvailableBound = 10 * time.Second // longest request, if a token can be obtained
 	HeldBound      = 2 * time.Second  // longest request, if no call to the provider is needed
+	RenewalWait    = 2 * time.Second  // how much longer an upload may take, because it waits for a running renewal
 	FaultTail      = 15 * time.Second // how long a fault still counts after its end
 	ConvergeBound  = 30 * time.Second // longest time until all nodes agree again
 	MeanExtra      = 0.2              // mean number of extra acquisitions per fault
@@ -42,6 +43,7 @@ type Op struct {
 	Key         string
 	Server      string // the target server, if several accept the key's tokens
 	Data        bool   // the request used the data path; otherwise it only requested a token
+	Upload      bool   // the request was an upload that cannot be replayed
 	Proof       bool   // the request also tested that the node's credential works
 	Begun, Over time.Duration
 	Stood       time.Duration // the part of the duration in which the whole machine stalled
@@ -193,7 +195,7 @@ func (j *Judge) needsSecretCheck(o Op) bool {
 // judgeLatency returns Slow if a successful request took longer than the promise Available allows,
 // and Fine otherwise.
 func (j *Judge) judgeLatency(o Op) Verdict {
-	if o.Took() <= HeldBound {
+	if o.Took() <= HeldBound || o.Upload && o.Took() <= HeldBound+RenewalWait {
 		return Fine
 	}
 	if o.Took() <= AvailableBound && j.needsSecretCheck(o) {

@@ -5,6 +5,7 @@ package scale
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"net"
 	"net/netip"
@@ -15,6 +16,7 @@ import (
 
 	"orthanc-oauth/backend/gossip"
 	"orthanc-oauth/cluster"
+	"orthanc-oauth/internal/testkit/logtest"
 	"orthanc-oauth/internal/testkit/memnet"
 	"orthanc-oauth/internal/util/taskgroup"
 	"orthanc-oauth/tokens"
@@ -37,6 +39,7 @@ type testFleet struct {
 	tokenUses     atomic.Int64 // calls of Token
 	delayedUses   atomic.Int64 // calls of Token that had to wait
 	sent          trafficCounters
+	warnings      logtest.Buffer // of all backends
 
 	mu    sync.Mutex
 	nodes []*fleetNode // an element is nil while its node restarts
@@ -102,6 +105,7 @@ func (f *testFleet) startNode(i int) *fleetNode {
 	n.member, err = gossip.NewMember(cluster.Config{
 		Name: fmt.Sprint("node-", i), BindAddr: nodeAddress(i), BindPort: 7946, Peers: []string{nodeAddress(0), nodeAddress(1), nodeAddress(2)},
 		Secrets: [][]byte{[]byte("0123456789abcdef0123456789abcdef")}, Network: meteredHost{n.host, &f.sent},
+		Log: f.warnings.Logger(slog.LevelWarn),
 	})
 	if err != nil {
 		f.t.Fatal(err)

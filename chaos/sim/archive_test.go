@@ -120,7 +120,11 @@ func (a archiveTransport) handleRequest(req *http.Request) (*http.Response, time
 	}
 	s.ambiguous = s.rejected && a.to.style != unauthorized
 	if g != nil {
-		s.gen = a.in.gens[g]
+		// A request that began with an earlier secret may still get a token of that secret, even a new one.
+		if a.in.hasSecretOf(g) || request.startedAt > a.in.node.secretChangedAt {
+			s.gen = a.in.gens[g]
+			w.judge.checkReportedDeletes(a.in, g)
+		}
 		request.attempts = append(request.attempts, s)
 	}
 	if s.rejected {

@@ -12,9 +12,13 @@ import (
 // checkGrant checks, at the moment of a grant, whether the acquisition was necessary. Replacing a
 // token that a server has rejected always counts as necessary; the key's Trail checks the cooldown.
 func (c *invariantChecker) checkGrant(g *tokenGrant) {
+	if !g.requester.hasSecretOf(g) {
+		c.w.events.add(g.requester.String(), "%v, for requests that began with the earlier secret, which is no longer shared", g)
+		return
+	}
 	reach := c.w.componentOf(g.requester)
 	for _, old := range c.w.idp.grants {
-		if old.key != g.key || old.revoked || old.deleted || old.reported || old.denied || c.w.now() >= earliestRefreshAt(old) {
+		if old.secret != g.secret || old.revoked || old.deleted || old.reported || old.denied || c.w.now() >= earliestRefreshAt(old) {
 			continue
 		}
 		if reason, causedAt := c.redundancyReason(g.requester, old, reach); reason != "" {
@@ -39,7 +43,7 @@ func (c *invariantChecker) redundancyReason(requester *nodeInstance, old *tokenG
 		}
 	}
 	switch {
-	case old.inFlight && !old.requester.dead && reach[old.requester.node.i] && old.requester.node.pauses == 0 && c.canDiscoverEachOther(requester, old.requester, reach):
+	case old.inFlight && !old.requester.dead && old.requester.hasSecretOf(old) && reach[old.requester.node.i] && old.requester.node.pauses == 0 && c.canDiscoverEachOther(requester, old.requester, reach):
 		return fmt.Sprintf("%v is on its way to %v", old, old.requester), c.w.now()
 	case old.lost && !old.counted:
 		old.counted = true

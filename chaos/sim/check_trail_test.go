@@ -14,13 +14,14 @@ import (
 // grants by pointer, because a grant has no name until its response has reached a node. The world's
 // mutex guards it.
 type keyRecord struct {
-	w          *simWorld
-	grants     []grantEvent
-	arrivals   []arrivalEvent
-	requests   []finishedRequest
-	denials    []*history.Denial
-	floors     []history.Floor
-	clockJumps []history.Forgot
+	w         *simWorld
+	grants    []grantEvent
+	arrivals  []arrivalEvent
+	requests  []finishedRequest
+	denials   []*history.Denial
+	floors    []history.Floor
+	deletes   []reportedDelete
+	forgotten []history.Forgot // by a jump of a clock or a new secret
 }
 
 type grantEvent struct {
@@ -52,6 +53,9 @@ func (k *keyRecord) recordArrival(in *nodeInstance, g *tokenGrant, gen uint64) {
 		return
 	}
 	in.gens[g] = gen
+	if !in.hasSecretOf(g) { // It serves only the requests that began with the earlier secret.
+		k.forgotten = append(k.forgotten, history.Forgot{At: k.w.now(), Who: in.holder()})
+	}
 	k.arrivals = append(k.arrivals, arrivalEvent{k.w.now(), in, g, gen})
 }
 
@@ -71,7 +75,7 @@ func (g *tokenGrant) name() string { return g.id.String() }
 
 // buildTrail returns the Trail that checks the promises about rejected and deleted tokens.
 func (k *keyRecord) buildTrail(key int) *history.Trail {
-	t := &history.Trail{Tokens: make(map[string]history.Token), Floors: k.floors, Forgot: k.clockJumps}
+	t := &history.Trail{Tokens: make(map[string]history.Token), Floors: k.floors, Forgot: k.forgotten}
 	for _, g := range k.w.idp.grants {
 		if g.key == key {
 			t.Tokens[g.name()] = history.Token{Soft: earliestRefreshAt(g), Sure: surelyValidUntil(g), Hard: usableUntil(g), Ended: g.revokedAt, Supplanted: g.supplanted}

@@ -6,7 +6,7 @@
 //   - an identity provider that records its grants
 //   - two archives per key, called x and y, which accept or reject tokens independently
 //   - client requests, some of them uploads that cannot be replayed
-//   - a wall clock per node
+//   - a wall clock per node, and a client secret per node and key
 //   - faults, either scripted or generated from a seed
 //
 // An invariant checker (the judge) knows at every moment which nodes could reach each other, and

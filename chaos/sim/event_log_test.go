@@ -64,9 +64,10 @@ func (l *eventLog) tokenInLogs() bool {
 	return bytes.Contains(l.logs.Bytes(), []byte(tokenPrefix))
 }
 
-// newLogger returns the logger of one node, whose lines become part of the event log.
-func (l *eventLog) newLogger(who string) *slog.Logger {
-	return slog.New(slog.NewTextHandler(logSink{l, who}, &slog.HandlerOptions{Level: slog.LevelInfo, ReplaceAttr: dropTimeAttr}))
+// newLogger returns the logger of one node, whose lines become part of the event log. It calls
+// onSuspect when the node calls a peer unresponsive.
+func (l *eventLog) newLogger(who string, onSuspect func()) *slog.Logger {
+	return slog.New(slog.NewTextHandler(logSink{l, who, onSuspect}, &slog.HandlerOptions{Level: slog.LevelInfo, ReplaceAttr: dropTimeAttr}))
 }
 
 func dropTimeAttr(groups []string, a slog.Attr) slog.Attr {
@@ -77,12 +78,16 @@ func dropTimeAttr(groups []string, a slog.Attr) slog.Attr {
 }
 
 type logSink struct {
-	events *eventLog
-	who    string
+	events    *eventLog
+	who       string
+	onSuspect func()
 }
 
 func (s logSink) Write(p []byte) (int, error) {
 	s.events.add(s.who, "log %s", bytes.TrimSpace(p))
+	if bytes.Contains(p, []byte("peer not responding")) {
+		s.onSuspect()
+	}
 	s.events.mu.Lock()
 	defer s.events.mu.Unlock()
 	if s.events.logs.Len() < 8<<20 {

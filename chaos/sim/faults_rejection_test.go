@@ -72,22 +72,6 @@ func singleTokenFault(w *simWorld, _ *rand.Rand) (string, func()) {
 	return "", func() { w.setIdP(func(p *fakeProvider) { p.singleToken, p.singleTokenUntil = false, w.now() }) }
 }
 
-// deleteFault deletes one key's token, or all tokens, through one node, as an operator would.
-func deleteFault(w *simWorld, r *rand.Rand) (string, func()) {
-	in, k, all := w.pickNode(r).runningInstance(), r.IntN(w.o.keys), r.IntN(4) == 0
-	if in == nil {
-		return "nothing", noUndo
-	}
-	w.tasks.Go(func() {
-		if all {
-			_ = in.manager.Clear(in.ctx)
-		} else {
-			w.invalidateToken(in, k)
-		}
-	})
-	return fmt.Sprintf("key %d through %v, all: %v", k, in, all), noUndo
-}
-
 // changeIdPTemporarily applies change to the provider. The returned function restores the failure
 // mode, the latency and the number of caches. It leaves a setting alone if another fault has
 // changed it since.

@@ -27,10 +27,14 @@ type simNode struct {
 	starts        int
 	pauses        int
 	loadSuspended bool // it sends no background load, so that a scenario controls all requests
+
+	secretVersions  []int         // by key
+	secretChangedAt time.Duration // -1 if never
+	clockJumpedAt   time.Duration // -1 if never
 }
 
 func newNode(w *simWorld, i int) *simNode {
-	n := &simNode{w: w, i: i}
+	n := &simNode{w: w, i: i, secretVersions: make([]int, w.o.keys), secretChangedAt: -1, clockJumpedAt: -1}
 	if w.o.skew {
 		n.skew.Store(int64(time.Duration(w.rng.IntN(1200)-600) * time.Second))
 	}
@@ -121,7 +125,7 @@ func (n *simNode) start() *nodeInstance {
 }
 
 func (in *nodeInstance) buildAndStartManager() (err error) {
-	w, log := in.node.w, in.node.w.events.newLogger(in.String())
+	w, log := in.node.w, in.node.w.events.newLogger(in.String(), in.checkSuspect)
 	member, err := gossip.NewMember(cluster.Config{
 		Name: in.node.String(), BindAddr: addrOf(in.node.i), BindPort: 7946, Peers: w.seedAddresses(),
 		ClusterName: "sim", Secrets: [][]byte{[]byte("0123456789abcdef0123456789abcdef")},
@@ -137,9 +141,9 @@ func (in *nodeInstance) buildAndStartManager() (err error) {
 		return err
 	}
 	in.clients = make([][serversPerKey]serverClient, w.o.keys)
-	for k := range w.o.keys {
+	for k, secret := range in.node.currentSecrets() {
 		for n, s := range w.servers[k] {
-			if in.clients[k][n], err = in.newServerClient(s); err != nil {
+			if in.clients[k][n], err = in.newServerClient(s, secret); err != nil {
 				return err
 			}
 		}
@@ -149,11 +153,11 @@ func (in *nodeInstance) buildAndStartManager() (err error) {
 
 // newServerClient creates the instance's client for a server. As in internal/app/node, each server
 // is configured separately and shares its credential with the other servers of the key.
-func (in *nodeInstance) newServerClient(s *fakeArchive) (d serverClient, err error) {
-	endpoint := fmt.Sprintf("https://idp.example/%d", s.key)
+func (in *nodeInstance) newServerClient(s *fakeArchive, secret clientSecret) (d serverClient, err error) {
+	endpoint := secret.endpoint()
 	client, err := provider.NewClientCredentials(provider.Config{
 		TokenEndpoint: endpoint, ClientID: "sim", ClientSecret: provider.NewSecret("secret"),
-		AuthStyle: provider.AuthPost, Transport: providerTransport{in, s.key},
+		AuthStyle: provider.AuthPost, Transport: providerTransport{in, secret},
 	})
 	if err != nil {
 		return d, err
@@ -162,10 +166,7 @@ func (in *nodeInstance) newServerClient(s *fakeArchive) (d serverClient, err err
 	if err != nil {
 		return d, err
 	}
-	d.source, err = in.manager.Set(tokens.SourceConfig{
-		Name: s.String(), Provider: resilient, URL: s.url(),
-		Credential: tokens.Credential{TokenEndpoint: endpoint, ClientID: "sim", Grant: "client_credentials", Root: credentialRoot(s.key)},
-	})
+	d.source, err = in.manager.Set(tokens.SourceConfig{Name: s.String(), Provider: resilient, URL: s.url(), Credential: secret.credential()})
 	if err != nil {
 		return d, err
 	}

@@ -19,7 +19,7 @@ var (
 	firstFlag  = flag.Uint64("sim.first", 100, "first seed")
 	faultsFlag = flag.Int("sim.faults", 300, "start further runs until there have been so many faults")
 	nodesFlag  = flag.Int("sim.nodes", 0, "nodes of every run (default: 3 to 50, mostly 3 to 12)")
-	keysFlag   = flag.Int("sim.keys", 0, "keys of every run (default: 1 to 20, mostly 1 to 3)")
+	keysFlag   = flag.Int("sim.keys", 0, "keys of every run (default: 1 to 200, mostly 1 to 3)")
 )
 
 // randomOptions derives a fleet from a seed.
@@ -32,12 +32,22 @@ func randomOptions(seed uint64) fleetOptions {
 		delay:           []time.Duration{0, 0, time.Millisecond, 5 * time.Millisecond}[r.IntN(4)],
 		requestInterval: time.Duration(300+r.IntN(500)) * time.Millisecond,
 		skew:            r.IntN(2) == 0, uploadShare: 0.15,
+		faultKinds: slices.Concat(fleetFaults, rejectionFaults),
 	}
 	switch {
 	case seed%50 == 49:
 		o.nodes, o.keys, o.requestInterval = 20+r.IntN(31), 1, 2*time.Second
 	case seed%25 == 24:
 		o.keys, o.requestInterval = 20, 2*time.Second
+	case seed%50 == 37:
+		o.nodes = 3 + r.IntN(3)
+		o.keys = 50 + r.IntN(151)
+		o.latency = time.Duration(1000+r.IntN(2000)) * time.Millisecond
+		o.lifetime = 5 * time.Minute
+		o.requestInterval = time.Minute
+		o.faultKinds = faultsNamed("all-keys", "delete", "clear-hung", "leave", "clock")
+	case seed%5 == 3:
+		o.faultKinds = slices.Concat(fleetFaults, secretFaults)
 	}
 	o.nodes, o.keys = cmp.Or(*nodesFlag, o.nodes), cmp.Or(*keysFlag, o.keys)
 	return o
@@ -83,16 +93,16 @@ func (w *simWorld) runBurst() {
 
 func (w *simWorld) pickFaultKind() faultKind {
 	total := 0
-	for _, k := range faultKinds {
+	for _, k := range w.o.faultKinds {
 		total += k.weight
 	}
 	n := w.rng.IntN(total)
-	for _, k := range faultKinds {
+	for _, k := range w.o.faultKinds {
 		if n -= k.weight; n < 0 {
 			return k
 		}
 	}
-	return faultKinds[0]
+	return w.o.faultKinds[0]
 }
 
 // runTotals sums up the runs of all seeds.
@@ -100,6 +110,7 @@ type runTotals struct {
 	mu                                           sync.Mutex
 	runs, failedRuns, faults, bursts, gets       int
 	failed, rejected, grants, extras, quiet, max int
+	faultsTimesKeys                              int
 	violations                                   map[invariantName]int
 	slowest                                      time.Duration
 	byKind                                       map[string][2]int // number of faults and of extra acquisitions
@@ -115,6 +126,7 @@ func (r *runTotals) add(w *simWorld, bursts int) {
 	j := &w.judge
 	r.runs++
 	r.faults += len(w.faults)
+	r.faultsTimesKeys += len(w.faults) * w.o.keys
 	r.bursts += bursts
 	r.gets += j.gets
 	r.failed += j.failed
@@ -139,12 +151,12 @@ func (r *runTotals) add(w *simWorld, bursts int) {
 func (r *runTotals) String() string {
 	mean := func(n int) float64 { return float64(r.extras) / max(1, float64(n)) }
 	s := fmt.Sprintf(`
-runs %d (%d with violations), faults %d in %d bursts
+runs %d (%d with violations), faults %d in %d bursts (%d with each key counted)
 gets %d; without a token %d (excused unless listed below), refused by the remote %d
-acquisitions %d; extra %d: %.3f per fault, %.3f per burst, at most %d per fault and component; in quiet %d
+acquisitions %d; extra %d: %.3f per fault, %.3f per fault and key, %.3f per burst, at most %d per fault and component; in quiet %d
 slowest get while the provider was well %v
 violations %v
-`, r.runs, r.failedRuns, r.faults, r.bursts, r.gets, r.failed, r.rejected, r.grants, r.extras, mean(r.faults), mean(r.bursts), r.max, r.quiet, r.slowest, r.violations)
+`, r.runs, r.failedRuns, r.faults, r.bursts, r.faultsTimesKeys, r.gets, r.failed, r.rejected, r.grants, r.extras, mean(r.faults), mean(r.faultsTimesKeys), mean(r.bursts), r.max, r.quiet, r.slowest, r.violations)
 	for _, k := range faultKinds {
 		if n := r.byKind[k.name]; n[0] > 0 {
 			s += fmt.Sprintf("%-12s %6d faults %4d extra\n", k.name, n[0], n[1])

@@ -51,8 +51,37 @@ func deleteDuringPartition(name string, grants int, delete func(w *simWorld, in 
 
 func deleteByInvalidate(w *simWorld, in *nodeInstance) { w.invalidateToken(in, 0) }
 
-func deleteByClear(w *simWorld, in *nodeInstance) {
-	w.events.add(in.String(), "clears: %v", in.manager.Clear(in.ctx))
+func deleteByClear(w *simWorld, in *nodeInstance) { w.clearTokens(in) }
+
+// deleteAfterNewSecret returns a scenario in which the provider refuses a new secret, so that all
+// nodes still use the token of the old one when it is deleted.
+func deleteAfterNewSecret(name string, delete func(w *simWorld, in *nodeInstance)) tokenScenario {
+	var first *tokenGrant
+	var deletedAt time.Duration
+	return tokenScenario{
+		name: name, o: healthyFleet(4), grants: 2,
+		play: func(w *simWorld) {
+			time.Sleep(5 * time.Second)
+			first = w.currentGrant(0)
+			w.withFault("new-secret", false, 10*time.Second, func() func() {
+				accept := w.replaceSecret(0, time.Second, true)
+				delete(w, w.nodes[1].runningInstance())
+				deletedAt = w.now()
+				return accept
+			})
+			time.Sleep(90 * time.Second)
+		},
+		expect: func(w *simWorld) { assertNotSent(w, first, deletedAt) }, summary: summarizeServers,
+	}
+}
+
+// manyKeysFleet returns a fleet with a slow provider, in which a script sends all requests.
+func manyKeysFleet(nodes, keys int) fleetOptions {
+	o := healthyFleet(nodes)
+	o.keys = keys
+	o.latency = 3 * time.Second
+	o.requestInterval = 0
+	return o
 }
 
 var deleteScenarios = []tokenScenario{
@@ -69,6 +98,42 @@ var deleteScenarios = []tokenScenario{
 	deleteDuringPartition("a clear in one of two halves: the other half drops the token when the partition heals", 2, deleteByClear, func(*fakeProvider) {}, expectRecovery(0)),
 	deleteDuringPartition("a delete in one of two halves, the provider is down: the other half's token does not come back", 2, deleteByInvalidate,
 		func(p *fakeProvider) { p.failure = idpFailure{status: 503} }, expectRecovery(150*time.Second)),
+	deleteAfterNewSecret("new secret: invalidate deletes the token of the old one", deleteByInvalidate),
+	deleteAfterNewSecret("new secret: clear deletes the token of the old one", deleteByClear),
+	{
+		name: "all seeds restart before a delete: the other node's token does not come back",
+		o:    healthyFleet(3).modified(func(o *fleetOptions) { o.seedPeers = 2 }),
+		play: func(w *simWorld) {
+			for range 3 { // The fleet's generation rises above that of a new fleet.
+				time.Sleep(2 * time.Second)
+				w.instantFault("delete", true, func() { w.invalidateToken(w.nodes[2].runningInstance(), 0) })
+			}
+			w.withFault("seeds", false, 40*time.Second, func() func() { return w.stopSeeds(0, false) })
+			time.Sleep(40 * time.Second)
+		},
+		expect: expectRecovery(0), summary: summarizeServers,
+	},
+	{
+		name: "a clear with a hung peer: 50 tokens are deleted on all others in time", o: manyKeysFleet(3, 50), grants: 50,
+		play: func(w *simWorld) {
+			w.queryAllKeys()
+			time.Sleep(30 * time.Second)
+			w.withFault("pause", false, 10*time.Second, func() func() {
+				w.nodes[2].addPause(1)
+				w.clearTokens(w.nodes[0].runningInstance())
+				return func() { w.nodes[2].addPause(-1) }
+			})
+		},
+		expect: expectRecovery(0),
+	},
+	{
+		name: "200 keys at once and a slow provider: 200 acquisitions", o: manyKeysFleet(5, 200), grants: 200,
+		play: func(w *simWorld) {
+			time.Sleep(30 * time.Second)
+			w.queryAllKeys()
+		},
+		expect: expectBoth(expectRecovery(0), expectMaxCalls(200)),
+	},
 	{
 		name: "the provider grants the same bytes again after a delete: they are served", o: healthyFleet(6), grants: 1,
 		play: func(w *simWorld) {

@@ -4,7 +4,6 @@ package sim
 
 import (
 	"context"
-	"crypto/sha256"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -27,6 +26,7 @@ type fleetOptions struct {
 	uploadShare     float64       // the share of requests whose bodies cannot be replayed
 	skew            bool          // every clock is wrong, by up to ten minutes
 	seedPeers       int           // number of nodes in the configured peer list; 0 means 3
+	faultKinds      []faultKind   // what a random run picks from
 }
 
 func (o fleetOptions) String() string {
@@ -45,15 +45,18 @@ type simWorld struct {
 	nodes  []*simNode
 	over   bool // the bubble has ended, and virtual time with it
 
-	mu       sync.Mutex
-	servers  [][serversPerKey]*fakeArchive // by key
-	records  []*keyRecord                  // by key
-	topology topologyHistory
-	links    linkTable
-	idp      fakeProvider
-	judge    invariantChecker
-	faults   []*fault
-	tasks    sync.WaitGroup // requests and shutdowns in progress
+	secrets sync.Map // the clientSecret of each cache key
+
+	mu        sync.Mutex
+	servers   [][serversPerKey]*fakeArchive // by key
+	records   []*keyRecord                  // by key
+	topology  topologyHistory
+	links     linkTable
+	idp       fakeProvider
+	judge     invariantChecker
+	faults    []*fault
+	isClosing bool
+	tasks     sync.WaitGroup // requests and shutdowns in progress
 }
 
 // simulate runs play in a synctest bubble and lets the fleet converge. It then runs the additional
@@ -84,8 +87,10 @@ func (w *simWorld) startFleet() {
 	for k := range w.o.keys {
 		w.servers = append(w.servers, [serversPerKey]*fakeArchive{{key: k}, {key: k, n: 1}})
 		w.records = append(w.records, &keyRecord{w: w})
+		w.registerSecret(clientSecret{key: k})
 	}
 	w.idp = fakeProvider{latency: w.o.latency, byToken: make(map[string]*tokenGrant), blocked: make(map[int]int), connectDelay: make(map[int]time.Duration), blockMode: make(map[int]blockingMode), reachableSince: make(map[int]time.Duration)}
+	w.idp.refusedSecrets = make(map[clientSecret]bool)
 	w.judge = newInvariantChecker(w)
 	w.events.add("", "%v", w.o)
 	for i := range w.o.nodes {
@@ -112,12 +117,6 @@ func (w *simWorld) seedAddresses() (list []string) {
 		list = append(list, addrOf(i))
 	}
 	return list
-}
-
-// credentialRoot returns the root secret of the credential of key k.
-func credentialRoot(k int) []byte {
-	sum := sha256.Sum256(fmt.Appendf(nil, "root %d", k))
-	return sum[:]
 }
 
 // runningInstances returns the instances that are running, including paused ones.
@@ -197,6 +196,9 @@ func (w *simWorld) checkConverged() error {
 // close stops the fleet. It then lets virtual time pass, because memberlist's goroutines outlive
 // its shutdown.
 func (w *simWorld) close() {
+	w.mu.Lock()
+	w.isClosing = true
+	w.mu.Unlock()
 	for _, in := range w.runningInstances() {
 		in.node.stop(leave)
 	}
