@@ -47,7 +47,6 @@ func (t Target) clockFinding(offset time.Duration) Finding {
 		direction = "behind"
 	}
 	return Finding{Name: name, State: StateFailed, Observed: fmt.Sprintf("this machine's clock is %s %s the %s's", difference, direction, t.Role), Fix: "enable time synchronization (NTP) on both machines; to check this machine, run " + oscmd.CheckClock()}
-
 }
 
 // CompareClocks returns the findings about an archive, with a note instead of a passed clock check
