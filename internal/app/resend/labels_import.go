@@ -53,6 +53,23 @@ func (l *labelSync) importLabelsOfJob(j *job) error {
 	return l.importLabelChunk(refs, false)
 }
 
+// importLabelsOfGroup imports the labels that other Orthancs have added to a group, without waiting for the next
+// refresh, and returns them.
+func (l *labelSync) importLabelsOfGroup(key groupKey) (refs []labelRef, err error) {
+	instances, err := l.client.LabelsInStudy(key.study)
+	if err != nil {
+		return nil, err
+	}
+	l.withLock(func() {
+		for _, instance := range instances {
+			if ref := (labelRef{key.label(), instance.ID}); slices.Contains(instance.Labels, ref.label) && l.backlog.isUnknown(ref) {
+				refs = append(refs, ref)
+			}
+		}
+	})
+	return refs, l.importLabelChunk(refs, false)
+}
+
 // importLabelChunk adds labelled instances. With hold, they are not sent without a decision, because
 // they may have been dropped in the time that the database has lost.
 func (l *labelSync) importLabelChunk(refs []labelRef, hold bool) error {

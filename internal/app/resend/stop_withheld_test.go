@@ -77,3 +77,62 @@ func (m *member) withholdStudy(study string, cancels int) {
 		m.Fatalf("Drop returns %+v, %v", selected, err)
 	}
 }
+
+const stopWarning = "the stop could not store"
+
+// The forwarder marks the images of a cancelled job only at the stop, because its upload hangs until then.
+func TestStop_ACancelOutlastsASlowDatabase(t *testing.T) {
+	for _, shared := range []bool{false, true} {
+		for markDelay, warnings := range map[time.Duration]int{0: 0, 2 * time.Second: 0, time.Minute: 1} {
+			t.Run(fmt.Sprintf("shared %v, calls take %v", shared, markDelay), func(t *testing.T) {
+				withForwarder(t, orthancOptions{shared: shared, identifier: "one"}, func(m *member) {
+					release := m.hang("")
+					m.receive("a.1", "a.2")
+					m.wait(dueTime)
+					m.cancelOverHTTP(m.runningJob())
+					m.wait(5 * time.Second)
+					m.locked(func() { m.orthanc.markDelay = markDelay })
+					m.stop()
+					if got := m.logged(stopWarning); got != warnings {
+						m.Errorf("the stop has warned %d times, want %d", got, warnings)
+					}
+					release()
+					m = m.start(m.orthanc.orthancOptions)
+					m.wantArrivals(time.Minute)
+					m.wantBacklog("cancelled a.1 a.2")
+				})
+			})
+		}
+	}
+}
+
+func TestStop_WarnsIfADropIsNotStored(t *testing.T) {
+	withForwarder(t, orthancOptions{}, func(m *member) {
+		m.listFirstImage()
+		m.hang("")
+		m.receive("a.1")
+		m.wait(dueTime)
+		m.drop("a", 2)
+		m.locked(func() { m.orthanc.markDelay = time.Minute })
+		if m.stop(); m.logged(stopWarning) != 1 {
+			m.Error("the stop has not warned")
+		}
+	})
+}
+
+// The stop has lost the mark of two held images, and one of them gets a new file before the next order.
+func TestStop_AHoldDoesNotKeepBackANewFile(t *testing.T) {
+	withForwarder(t, orthancOptions{}, func(m *member) {
+		release := m.hang("")
+		m.receive("a.1", "a.2")
+		m.wait(dueTime)
+		m.cancelOverHTTP(m.runningJob())
+		m.locked(func() { m.orthanc.markDelay = time.Minute })
+		m.stop()
+		release()
+		m.store("a.2", "a.3")
+		m = m.start(m.orthanc.orthancOptions)
+		m.wantArrivals(time.Minute, "a.2", "a.3")
+		m.wantBacklog("cancelled a.1")
+	})
+}

@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// reorderTime is how long package forward may take to order the images again that it has withdrawn.
-const reorderTime = 250 * time.Millisecond
+// reorderTime is how long package forward may take to order or to queue the images again that it has withdrawn.
+const reorderTime = 10 * time.Second
 
 // Study names one study on its way to one destination.
 type Study struct{ Destination, ID string }
@@ -40,6 +40,8 @@ type Observation struct {
 	TriedAt time.Time
 	// IsArchivePaused is true if no automatic job can start, and IsArchiveHung if waiting would take hours.
 	IsArchivePaused, IsArchiveHung bool
+	// IsStudyArriving is true if the study has images that are not due yet, as all are for a while after a failover.
+	IsStudyArriving bool
 }
 
 // Step is what follows from an Observation.
@@ -62,9 +64,15 @@ type Ledger struct {
 
 type awaitedStudy struct {
 	requestedAt time.Time
-	open        map[string]time.Time // It has the time at which an image's order was withdrawn, or zero.
+	open        map[string]withdrawal
 	settled     map[string]bool
 	hasTurn     bool
+}
+
+// withdrawal is zero unless the order of an image has been withdrawn.
+type withdrawal struct {
+	at       time.Time
+	isMarked bool
 }
 
 // Counts returns the present counts.
@@ -76,7 +84,7 @@ func (l *Ledger) Await(key Study, image string, requestedAt time.Time) {
 		l.studies = map[Study]*awaitedStudy{}
 	}
 	if l.studies[key] == nil {
-		l.studies[key] = &awaitedStudy{open: map[string]time.Time{}, settled: map[string]bool{}}
+		l.studies[key] = &awaitedStudy{open: map[string]withdrawal{}, settled: map[string]bool{}}
 	}
 	study := l.studies[key]
 	if requestedAt.After(study.requestedAt) {
@@ -86,7 +94,7 @@ func (l *Ledger) Await(key Study, image string, requestedAt time.Time) {
 	if l.IsOpen(key, image) || study.settled[image] {
 		return
 	}
-	study.open[image] = time.Time{}
+	study.open[image] = withdrawal{}
 	l.counts.Requested++
 	l.counts.Remaining++
 	if !study.hasTurn {
@@ -115,10 +123,11 @@ func (l *Ledger) Confirm(key Study, image string, wasPresent bool) {
 // Fail counts an open image as not arrived.
 func (l *Ledger) Fail(key Study, image string) { l.settle(key, image, &l.counts.Failed) }
 
-// Withdraw notes that an image has left the queue without a result, perhaps because another Orthanc has sent it.
-func (l *Ledger) Withdraw(now time.Time, key Study, image string) {
+// Withdraw notes that an image has left the queue without a result. IsMarked says that another Orthanc has
+// settled it. Otherwise it has to be ordered again, and its absence proves nothing.
+func (l *Ledger) Withdraw(now time.Time, key Study, image string, isMarked bool) {
 	if l.IsOpen(key, image) {
-		l.studies[key].open[image] = now
+		l.studies[key].open[image] = withdrawal{at: now, isMarked: isMarked}
 	}
 }
 
@@ -139,14 +148,14 @@ func (l *Ledger) NextStudy() (key Study, images []string, requestedAt time.Time)
 // Observe decides about an open image. With GiveUp, it has counted the image as not arrived.
 func (l *Ledger) Observe(now time.Time, key Study, image string, seen Observation) Step {
 	study := l.studies[key]
-	if withdrawnAt := study.open[image]; !withdrawnAt.IsZero() {
-		switch {
-		case seen.Place != Absent:
-			study.open[image] = time.Time{}
-		case now.Sub(withdrawnAt) < reorderTime:
+	switch withdrawn := study.open[image]; {
+	case withdrawn.isMarked && seen.Place == Absent:
+		return LookUp
+	case withdrawn.isMarked: // The image is listed or ordered again, so the mark says nothing about what follows.
+		study.open[image] = withdrawal{}
+	case seen.Place == Absent && !withdrawn.at.IsZero():
+		if seen.IsStudyArriving || now.Sub(withdrawn.at) < reorderTime {
 			return Wait
-		default:
-			return LookUp
 		}
 	}
 	switch {

@@ -16,6 +16,7 @@ func TestObserve(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		withdrawnAt time.Time
+		isMarked    bool
 		seen        Observation
 		want        Step
 	}{
@@ -28,12 +29,14 @@ func TestObserve(t *testing.T) {
 		{name: "tried before the request", seen: Observation{Place: Idle, TriedAt: start.Add(-time.Second)}, want: Send},
 		{name: "tried since", seen: Observation{Place: Idle, TriedAt: start}, want: GiveUp},
 		{name: "just withdrawn", withdrawnAt: now, want: Wait},
-		{name: "taken by another Orthanc", withdrawnAt: start, want: LookUp},
-		{name: "held by another Orthanc", withdrawnAt: start, seen: Observation{Place: Stopped}, want: GiveUp},
+		{name: "taken by another Orthanc", withdrawnAt: start, isMarked: true, want: LookUp},
+		{name: "read again", withdrawnAt: start, seen: Observation{IsStudyArriving: true}, want: Wait},
+		{name: "withdrawn without a mark", withdrawnAt: start, want: GiveUp},
+		{name: "held by another Orthanc", withdrawnAt: start, isMarked: true, seen: Observation{Place: Stopped}, want: GiveUp},
 	} {
 		var ledger Ledger
 		ledger.Await(study, "1", start)
-		ledger.Withdraw(c.withdrawnAt, study, "1")
+		ledger.Withdraw(c.withdrawnAt, study, "1", c.isMarked)
 		want := Counts{Requested: 1, Remaining: 1}
 		if c.want == GiveUp {
 			want = Counts{Requested: 1, Failed: 1}
