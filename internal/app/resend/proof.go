@@ -87,7 +87,11 @@ func (s *settlement) applyProofs(id string) {
 			continue
 		}
 		hash := uploads.to.Hash // The Url may have changed while the job was queued.
+		if o := s.job.order; o != nil {
+			s.backlog.noteStoredImage(hash, o.Study)
+		}
 		for _, it := range s.backlog.itemsOf(hash, id) {
+			s.backlog.noteStoredImage(hash, it.group.study)
 			if h := it.sending.half; h != nil {
 				h.stored = true
 			}

@@ -7,7 +7,7 @@ import (
 
 func TestHealth(t *testing.T) {
 	failed := &Upload{Failed: true}
-	slow := &Upload{Failed: true, Duration: SlowUpload}
+	slow := &Upload{Failed: true, Duration: SlowUpload, IsInterrupted: true}
 	for _, c := range []struct {
 		name          string
 		jobs          int
@@ -26,6 +26,7 @@ func TestHealth(t *testing.T) {
 		{"uploads that store a part", 20, &Upload{Failed: true, HasStored: true}, Failure{IsPartial: true}, false, false},
 		{"three slow failures", 3, slow, Failure{}, true, false},
 		{"four slow failures", 4, slow, Failure{}, true, true},
+		{"four slow refusals", 4, &Upload{Failed: true, Duration: SlowUpload}, Failure{IsRefused: true}, false, false},
 	} {
 		var archive Archive
 		for range c.jobs {
