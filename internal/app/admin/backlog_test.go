@@ -163,6 +163,25 @@ func TestResendAndDrop_NameTheQueueOfForward(t *testing.T) {
 	}
 }
 
+func TestDrop_SaysThatARunningUploadMayStillArrive(t *testing.T) {
+	for uploading, want := range []string{"", "1 study was already being uploaded, so its images may still arrive"} {
+		result := dropWithResult(t, resend.Selected{Studies: 1, Instances: 21, Uploading: uploading})
+		wantEqual(t, "the notes", strings.Join(result.Notes, ""), want)
+		wantEqual(t, "the summary has the note", strings.Contains(result.Summary, "may still arrive"), want != "")
+	}
+}
+
+// dropWithResult returns the response to a drop for which the backlog reports a selection.
+func dropWithResult(t *testing.T, selected resend.Selected) UnsentResult {
+	h := newTestHandler(t, func(c *Config) {
+		c.Backlog = &fakeBacklog{act: func(resend.Selection) (resend.Selected, error) { return selected, nil }}
+	})
+	var response struct{ Data UnsentResult }
+	body := serveRequest(t, h, http.MethodPost, routePrefix+"unsent/drop", `{"study": "a"}`, "Content-Type", "application/json").Body
+	must(t, json.Unmarshal(body.Bytes(), &response))
+	return response.Data
+}
+
 func TestBacklog_NeedsAttentionIfHeldLostOrOverdue(t *testing.T) {
 	aged := func(age time.Duration) resend.Counts {
 		return resend.Counts{Studies: 1, OldestAt: time.Now().Add(-age)}
