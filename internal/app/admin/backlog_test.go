@@ -171,6 +171,13 @@ func TestDrop_SaysThatARunningUploadMayStillArrive(t *testing.T) {
 	}
 }
 
+func TestDrop_CountsAStudyForTwoServersOnceInItsSummary(t *testing.T) {
+	names := []resend.StudyName{{Server: "pacs", Study: "a"}, {Server: "other", Study: "a"}}
+	result := dropWithResult(t, resend.Selected{Studies: 2, Instances: 42, Names: names})
+	wantEqual(t, "the summary", result.Summary, "dropped 1 study for 2 servers (42 images): a for pacs, a for other")
+	wantEqual(t, "the field studies", result.Studies, 2)
+}
+
 // dropWithResult returns the response to a drop for which the backlog reports a selection.
 func dropWithResult(t *testing.T, selected resend.Selected) UnsentResult {
 	h := newTestHandler(t, func(c *Config) {

@@ -61,6 +61,7 @@ type archiveHealth struct {
 	requestStreak failureStreak    // failures that affect all requests; any normal response ends the streak
 	uploadStreak  failureStreak    // failures that affect only uploads; only a stored upload ends the streak
 	failedUploads int              // consecutive uploads that were not stored
+	refusedStudy  string           // the last study that was refused in those uploads; see Tracker.RecordRefusal
 	noToken       *problem.Problem // set if the last request failed for lack of a usable token
 
 	hasResponded  bool      // the archive has responded normally at least once
@@ -109,6 +110,7 @@ func (h *archiveHealth) recordSuccess(upload bool) {
 	defer h.mu.Unlock()
 	if h.lastSuccessAt = time.Now(); upload {
 		h.uploadStreak, h.failedUploads, h.lastUploadAt = failureStreak{}, 0, h.lastSuccessAt
+		h.refusedStudy = ""
 	}
 }
 
@@ -144,6 +146,25 @@ func (h *archiveHealth) recordFailure(f *problem.Problem, upload bool) {
 	}
 }
 
+// excuseRefusal records a refusal and reports true, unless another study was refused before it. One study
+// alone shows no fault of the archive, however often it is sent. It counts as one failed upload, and its
+// refusal shows that an outage is over.
+func (h *archiveHealth) excuseRefusal(study string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	earlier := h.refusedStudy
+	h.refusedStudy = study
+	if earlier != "" && earlier != study {
+		return false
+	}
+	h.lastFailureAt = time.Now()
+	h.endOutageLocked()
+	if earlier == "" {
+		h.failedUploads++
+	}
+	return true
+}
+
 // AffectsOnlyUploads reports whether queries may work despite the failure of an upload. The archive may
 // be full, refuse such images, grant only read access, or hang during uploads.
 func AffectsOnlyUploads(f *problem.Problem) bool {
@@ -164,6 +185,10 @@ func IsOutage(p *problem.Problem) bool {
 func (h *archiveHealth) endOutage() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.endOutageLocked()
+}
+
+func (h *archiveHealth) endOutageLocked() {
 	if last := h.uploadStreak.last; last != nil && IsOutage(last) {
 		h.uploadStreak = failureStreak{}
 		h.failedUploads = 0

@@ -56,6 +56,19 @@ func (t *Tracker) RecordFailure(failure Failure, p *problem.Problem) Failure {
 	if upload := failure.Operation == dicomweb.OpStore; upload || p.Code != "" && (p.Code != problem.CodeScope || !t.health.hasStored()) {
 		t.health.recordFailure(p, upload)
 	}
+	return t.addFailure(failure, p)
+}
+
+// RecordRefusal is RecordFailure for an upload whose images the archive has refused for a reason about
+// the images. Study is any value that is the same when the study is sent again. It is never shown.
+func (t *Tracker) RecordRefusal(failure Failure, p *problem.Problem, study string) Failure {
+	if !t.health.excuseRefusal(study) {
+		t.health.recordFailure(p, true)
+	}
+	return t.addFailure(failure, p)
+}
+
+func (t *Tracker) addFailure(failure Failure, p *problem.Problem) Failure {
 	failure.Time = time.Now().UTC()
 	failure.Cause, failure.Advice = truncateText(p.Reason()), truncateText(p.AdviceLine())
 	failure.ErrorCode, failure.Side = p.Code, p.Side
