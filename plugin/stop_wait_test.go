@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -41,6 +42,34 @@ func TestEndCalls_WaitsForARunningCallAndNamesIt(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The engine's slow call is followed by the last writes of its journal, which a closed gate would refuse.
+func TestEndCalls_ClosesTheGateOnlyAfterTheEngineHasEnded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o, conf := newFakeOrthanc(), &config.Config{}
+		o.hang = make(chan struct{})
+		p := &plugin{host: o, log: newLogger(o, conf.LogLevel)}
+		p.createSenders(nil, conf)
+		p.resend.Start()
+		synctest.Wait()
+
+		var gate callGate
+		var hasReturned atomic.Bool
+		go func() {
+			p.EndCalls(&gate)
+			hasReturned.Store(true)
+		}()
+		time.Sleep(time.Hour)
+		if err := gate.Run(propertyCall, func() error { return nil }); err != nil || hasReturned.Load() {
+			t.Errorf("during the engine's call, a write returns %v, and the stop has ended: %v", err, hasReturned.Load())
+		}
+		close(o.hang)
+		time.Sleep(time.Minute)
+		if !hasReturned.Load() {
+			t.Error("the stop does not end")
+		}
+	})
 }
 
 func TestCallGate_RefusesOnlyTheNamedKinds(t *testing.T) {
