@@ -7,10 +7,12 @@ import (
 
 	"orthanc-oauth/internal/app/resend/orthanc"
 	"orthanc-oauth/internal/app/resend/upload"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // Forward repeats every order that a stop has left open, so the stop must finish those that a user has withheld.
 func TestStop_AWithheldStudyIsNotSentAfterTheRestart(t *testing.T) {
+	testenv.SkipIfShort(t)
 	const images = 3 * MaxOrderSize
 	for name, c := range map[string]struct{ cancels, wantHeld int }{
 		"one job is cancelled":    {1, images},
