@@ -96,9 +96,10 @@ const loginPage = "<!DOCTYPE html><html><head><title>Sign in</title></head><body
 func TestStates_SixViewsAgree(t *testing.T) {
 	t.Parallel()
 	const json, html = "application/dicom+json", "text/html"
-	rejectedInstance := func(reason int) string {
-		return fmt.Sprintf(`{"00081198": {"vr": "SQ", "Value": [{"00081155": {"vr": "UI", "Value": ["1.2.3"]}, "00081197": {"vr": "US", "Value": [%d]}}]}}`, reason)
+	rejectedImage := func(uid string, reason int) string {
+		return fmt.Sprintf(`{"00081198": {"vr": "SQ", "Value": [{"00081155": {"vr": "UI", "Value": [%q]}, "00081197": {"vr": "US", "Value": [%d]}}]}}`, uid, reason)
 	}
+	rejectedInstance := func(reason int) string { return rejectedImage("1.2.3", reason) }
 	tooLong := "<html><title>400 Request Header Or Cookie Too Large</title></html>"
 	for name, c := range map[string]struct {
 		want    admin.SendingState
@@ -207,10 +208,17 @@ func TestStates_SixViewsAgree(t *testing.T) {
 			s.setArchiveResponse(409, json, rejectedInstance(0x0122), false)
 			s.sendStudies(1)
 		}, "SOP class"},
-		"every study is refused": {admin.SendingStopped, func(s *transferScenario) {
+		"one study is refused again and again": {admin.SendingOK, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(409, json, rejectedInstance(0x0122), false)
 			s.sendStudies(3)
+		}, "SOP class"},
+		"every study is refused": {admin.SendingStopped, func(s *transferScenario) {
+			s.sendStudies(1)
+			for _, uid := range []string{"1.2.3", "1.2.4", "1.2.5"} {
+				s.setArchiveResponse(409, json, rejectedImage(uid, 0x0122), false)
+				s.sendStudies(1)
+			}
 		}, "SOP class"},
 		"it has the study already": {admin.SendingOK, func(s *transferScenario) {
 			s.sendStudies(1)
