@@ -13,7 +13,7 @@ func newClearCommand() *cobra.Command {
 		Short: "Discard the cached tokens of all archives",
 		Long: `Clear deletes the cached tokens of all servers, including on the instances that share them.
 The next transfer to each server requests a new token. After replacing a secret, check it with
-"orthanc-oauth test" first, because the token of the old secret is deleted too.
+"orthanc-oauth test SERVER" first, because the token of the old secret is deleted too.
 
 The output names the members and the addresses in Gossip.Peers that have not confirmed the delete.
 The instance completes the delete when it reaches them, unless it restarts before then.`,

@@ -8,7 +8,7 @@ func newInvalidateCommand() *cobra.Command {
 	return newServerActionCommand("invalidate", `Invalidate deletes the token of a server and requests a new one. Give the URLs of all your
 instances. If several of them share the token, it is replaced only once. The old token is
 deleted even if the request fails, and transfers then fail until the identity provider issues
-a new token. After replacing a secret, check it with "orthanc-oauth test" first.
+a new token. After replacing a secret, check it with "orthanc-oauth test SERVER" first.
 
 The output names the members and the addresses in Gossip.Peers that have not confirmed the delete.
 The instance completes the delete when it reaches them, unless it restarts before then.
