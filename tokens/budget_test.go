@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"orthanc-oauth/backend"
+	"orthanc-oauth/internal/testkit/testenv"
 	"orthanc-oauth/tokens/provider"
 )
 
@@ -44,6 +45,7 @@ func countHourlyTokenRequests(t *testing.T, budget Budget, hours int) int {
 }
 
 func TestBudget_StretchRenewsLateWithoutBlockingCallers(t *testing.T) {
+	testenv.SkipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		const hours = 200
 		plain := countHourlyTokenRequests(t, Budget{PerMonth: 1}, hours)

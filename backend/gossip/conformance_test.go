@@ -11,9 +11,11 @@ import (
 	"orthanc-oauth/backend/backendtest"
 	"orthanc-oauth/cluster"
 	"orthanc-oauth/internal/testkit/memnet"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 func TestBackendContract(t *testing.T) {
+	testenv.SkipIfShort(t)
 	harness := backendtest.Harness{Fleet: newConformanceFleet, Shared: true, Bubble: true}
 	backendtest.Run(t, harness)
 	backendtest.RunSet(t, harness)

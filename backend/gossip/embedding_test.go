@@ -16,6 +16,7 @@ import (
 	"orthanc-oauth/backend/gossip"
 	"orthanc-oauth/cluster"
 	"orthanc-oauth/internal/testkit/freeport"
+	"orthanc-oauth/internal/testkit/testenv"
 	"orthanc-oauth/tokens"
 	"orthanc-oauth/tokens/provider"
 )
@@ -30,6 +31,7 @@ var (
 
 // This test runs the program in docs/embedding.md.
 func TestEmbedding_ProgramSendsTheToken(t *testing.T) {
+	testenv.SkipIfShort(t)
 	stop, err := startExampleEnvironment()
 	defer stop()
 	var out strings.Builder

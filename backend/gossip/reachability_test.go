@@ -257,6 +257,7 @@ func TestFill_MembersThatJoinDuringAFlightAreTried(t *testing.T) {
 // Many nodes lead at once if many cannot reach the provider. If one of them stays undecided, the
 // others must not all stop waiting and acquire at the same time.
 func TestLead_LeadersThatSkipAnUndecidedOneStillWaitForEachOther(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for _, undecided := range []int{0, 2, 6} {
 		inFleet(t, 7, func(t *testing.T, f *testFleet) {
 			stale := f.mustFillAll(1, backend.Stamp{}).Stamp

@@ -69,6 +69,7 @@ func recoversInTime(o outage, length time.Duration) func(*testing.T, *fleet) {
 }
 
 func TestRecovery_FromEveryKindOfOutage(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for name, o := range outages {
 		t.Run(name, func(t *testing.T) { forEachBackend(t, fleetOptions{}, recoversInTime(o, 2*time.Minute)) })
 	}

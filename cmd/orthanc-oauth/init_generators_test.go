@@ -12,6 +12,7 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/wizard"
 	"orthanc-oauth/internal/secret"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // shippedGenerators keeps initGenerators from before TestMain replaces it with quickGenerators.
@@ -34,6 +35,7 @@ var quickGenerators = wizard.Generators{
 }
 
 func TestInit_ShipsWithStrongKeysAndHashes(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	hash, err := shippedGenerators.HashPassword(password)
 	if err != nil || !strings.HasPrefix(hash, "$2y$12$") {

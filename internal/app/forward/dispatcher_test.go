@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 func TestShared_OrthancsSendEachImageOnce(t *testing.T) {
@@ -102,6 +103,7 @@ var (
 )
 
 func TestRandomHistory_SkipsNoImage(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for seed := *firstSeedFlag; seed < *firstSeedFlag+uint64(*seedsFlag); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inSite(t, seed%4 != 0, func(s *site) { runHistory(s, rand.New(rand.NewPCG(seed, 0))) })
