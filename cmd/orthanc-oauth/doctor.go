@@ -122,6 +122,7 @@ func (o doctorOptions) diagnoseInstances(ctx context.Context, urls []string) ([]
 	}
 	results := apiclient.RequestEach(ctx, client, instances, func(ctx context.Context, c *apiclient.Client, url string) report.DoctorResult {
 		result := fetchDoctorReport(ctx, c, url)
+		result.IsAddressGiven = len(urls) > 0
 		if len(instances) > 1 && result.Error == "" {
 			result.Self = report.Identify(ctx, c, url)
 		}

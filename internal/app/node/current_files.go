@@ -97,7 +97,7 @@ func (n *Node) compareConfigFiles() doctor.Finding {
 	if err != nil {
 		return failed("the files cannot be loaded now, so the next start would fail: "+ErrorLine(err), reloadAdvice(err))
 	}
-	const notInUse = "the files have changes that are not in use and were not checked: "
+	const notInUse = "the files have changes that are not in use, so the other checks used the previous settings; changed: "
 	inUse := n.currentState().conf
 	switch change := inUse.Compare(conf); {
 	case len(change.Restart) > 0:

@@ -20,6 +20,9 @@ type DoctorResult struct {
 
 	Self doctor.Peer `json:"-"` // It is set only if several instances are asked; see Identify.
 
+	// IsAddressGiven says that the user has typed the address, and so needs it in other commands too.
+	IsAddressGiven bool `json:"-"`
+
 	Files map[string][]byte `json:"-"` // contents of the support bundle, by file name
 
 	// Warnings counts the warnings about a configuration that has not been started yet. Some of them
@@ -48,6 +51,9 @@ func MarksForLocale(getenv func(string) string) map[doctor.State]string {
 func failureLabel(result DoctorResult) string {
 	if result.IsRefused() {
 		return result.FailureLabel()
+	}
+	if strings.Contains(result.Error, apiclient.WrongProgram) {
+		return "wrong address"
 	}
 	return "no response"
 }

@@ -40,9 +40,9 @@ func withoutNamed(peers, named []doctor.Peer) []doctor.Peer {
 }
 
 // removeRepeatedPeers removes from the situations of the asked instances each notice about peers that
-// another part of the report covers.
-func removeRepeatedPeers(situations []*[]admin.Notice, asked []doctor.Peer) {
-	named := map[admin.NoticeKind][]doctor.Peer{}
+// another part of the report covers. The isolated instances say themselves why they are not connected.
+func removeRepeatedPeers(situations []*[]admin.Notice, asked, isolated []doctor.Peer) {
+	named := map[admin.NoticeKind][]doctor.Peer{admin.NoticePeerOffline: slices.Clone(isolated), admin.NoticePeerMissing: slices.Clone(isolated)}
 	for _, situation := range situations {
 		for _, n := range *situation {
 			if n.Kind == admin.NoticePeerOffline { // It says more than a notice about a missing peer.

@@ -42,6 +42,19 @@ func TestPrintStatus_ShowsEachProblemOnceAtTheInstanceThatHasIt(t *testing.T) {
 	}
 }
 
+func TestPrintStatus_DoesNotCallAnInstanceOfflineThatExplainsItsIsolation(t *testing.T) {
+	east := statusOf("east", admin.Notice{Level: admin.LevelOK, Text: "All is well."})
+	east.Status.Backend.State = "alone"
+	north := statusOf("north", admin.Notice{Kind: admin.NoticePeerOffline, Text: "east is offline.", Peers: []doctor.Peer{offlineEast}}, admin.Notice{Text: "A problem."})
+	var out strings.Builder
+	if err := PrintStatus(terminal.Screen{Writer: &out, Width: 80}, []StatusResult{east, north}); err != nil {
+		t.Fatal(err)
+	}
+	if _, rest, _ := strings.Cut(out.String(), "A problem."); strings.Contains(out.String(), "offline") || !strings.Contains(rest, "All is well.") {
+		t.Error(out.String())
+	}
+}
+
 func TestWithAddresses_GivesVerifyOneAddressAtATime(t *testing.T) {
 	urls := []string{"http://a:1", "http://b:1"}
 	for command, want := range map[string]string{

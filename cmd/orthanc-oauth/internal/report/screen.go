@@ -28,6 +28,7 @@ type notice struct {
 	listCommand string
 
 	isAboutPeers bool // The instances only report the problem.
+	isGoodNews   bool
 }
 
 func newReportScreen(w io.Writer, instanceCount int) *reportScreen {
@@ -65,9 +66,13 @@ func (s *reportScreen) addNotice(url, text, fix string) *notice {
 	return &s.pending[i]
 }
 
-// flushNotices adds the recorded notices to the page.
+// flushNotices adds the recorded notices to the page, the good news last.
 func (s *reportScreen) flushNotices() {
-	for _, n := range s.pending {
+	groups := groupBy(s.pending, func(n notice) bool { return n.isGoodNews })
+	if len(groups) > 0 && groups[0][0].isGoodNews {
+		slices.Reverse(groups)
+	}
+	for _, n := range slices.Concat(groups...) {
 		label := "On:  "
 		if n.isAboutPeers {
 			label = "Reported by: "
