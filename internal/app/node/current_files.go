@@ -28,7 +28,7 @@ func (n *Node) applyCurrentFiles(ctx context.Context, name string) (note string,
 	}
 	if err := n.watcher.pollNow(ctx, s.watches); err != nil {
 		return "", problem.CallerError(http.StatusConflict, string(config.InvalidValue), "nothing was tested: "+err.Error(),
-			"correct the file and test again; until then, the instance uses the file's previous content, so do not delete the old secret")
+			"wait a few seconds if the file has just changed, or else correct the file, and test again; until then, the instance uses the file's previous content, so do not delete the old secret")
 	}
 	const keepOldSecret = "; until then, the instance uses the previous settings, so do not delete the old secret"
 	switch conf, err := n.previewConfig(); {

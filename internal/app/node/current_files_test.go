@@ -20,15 +20,15 @@ func TestTestAndDoctor_CompareTheConfigurationFiles(t *testing.T) {
 		testStatus int
 		finding    string
 	}{
-		"own secret":        {set("pacs", "ClientSecretFile", secretFile(t, "another-secret-of-some-length")), http.StatusConflict, "not checked: server pacs"},
+		"own secret":        {set("pacs", "ClientSecretFile", secretFile(t, "another-secret-of-some-length")), http.StatusConflict, "changed: server pacs"},
 		"own error":         {set("pacs", "Url", 5), http.StatusConflict, "cannot be loaded"},
-		"removed":           {func(_, servers map[string]any) { delete(servers, "pacs") }, http.StatusConflict, "not checked: server pacs"},
+		"removed":           {func(_, servers map[string]any) { delete(servers, "pacs") }, http.StatusConflict, "changed: server pacs"},
 		"disabled":          {setInSection("Enabled", false), http.StatusConflict, "Enabled is false"},
 		"error in section":  {setInSection("Proxy", 5), http.StatusConflict, "cannot be loaded"},
-		"another server":    {set("other", "Scope", "other"), http.StatusOK, "not checked: server other"},
+		"another server":    {set("other", "Scope", "other"), http.StatusOK, "changed: server other"},
 		"error in another":  {set("other", "Url", 5), http.StatusOK, "cannot be loaded"},
-		"needs a restart":   {setInSection("RateLimitRequests", 999), http.StatusOK, "not checked: RateLimitRequests"},
-		"only Resend is on": {setInSection("Resend", true), http.StatusOK, "not checked: Resend"},
+		"needs a restart":   {setInSection("RateLimitRequests", 999), http.StatusOK, "changed: RateLimitRequests"},
+		"only Resend is on": {setInSection("Resend", true), http.StatusOK, "changed: Resend"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
