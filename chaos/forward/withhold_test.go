@@ -60,6 +60,7 @@ func TestLine_AWithheldStudyIsNotSent(t *testing.T) {
 		m.start()
 		w.members = append(w.members, m)
 	}
+	defer w.judge()
 	for len(w.decisions) < *decisionsFlag {
 		w.withholdStudy(len(w.decisions)%2 == 1)
 	}
@@ -72,7 +73,6 @@ func TestLine_AWithheldStudyIsNotSent(t *testing.T) {
 			t.Errorf("a study is still listed: %+v", entry)
 		}
 	}
-	w.judge()
 }
 
 func (w *withholding) anyMember() *member { return w.members[rand.IntN(len(w.members))] }
@@ -125,11 +125,13 @@ func (w *withholding) listImage(image idptest.Instance) string {
 	defer w.archive.SetMode(w.t, stow.Healthy)
 	study := store(w.t, w.anyMember().Orthanc, []idptest.Instance{image})[0].ParentStudy
 	await(w.t, time.Minute, func() error {
-		list, err := w.members[0].unsent()
-		if err == nil && !slices.ContainsFunc(list.Studies, func(s admin.UnsentStudy) bool { return s.Study == study }) {
-			err = errors.New("the study is not listed")
+		for _, m := range w.members { // If searches are slow, one Orthanc may take minutes to see the other's entry.
+			list, err := m.unsent()
+			if err != nil || slices.ContainsFunc(list.Studies, func(s admin.UnsentStudy) bool { return s.Study == study }) {
+				return err
+			}
 		}
-		return err
+		return errors.New("the study is not listed")
 	})
 	return study
 }
@@ -166,7 +168,7 @@ func (w *withholding) awaitIdle() {
 	}
 }
 
-// drop returns no name if the study is no longer listed.
+// drop returns no name if the chosen Orthanc does not list the study.
 func (w *withholding) drop(study string) (name string, at time.Time) {
 	m := w.anyMember()
 	var response struct{ Data admin.UnsentResult }
