@@ -163,11 +163,17 @@ func TestResendAndDrop_NameTheQueueOfForward(t *testing.T) {
 	}
 }
 
-func TestDrop_SaysThatARunningUploadMayStillArrive(t *testing.T) {
-	for uploading, want := range []string{"", "1 study was already being uploaded, so its images may still arrive"} {
-		result := dropWithResult(t, resend.Selected{Studies: 1, Instances: 21, Uploading: uploading})
+func TestDrop_SaysWhatMayStillArrive(t *testing.T) {
+	for want, selected := range map[string]resend.Selected{
+		"": {},
+		"1 study was already being uploaded, so its images may still arrive":                            {Uploading: 1},
+		"another Orthanc has a job for 1 study, whose images may still arrive if the upload has begun":  {SentElsewhere: 1},
+		"Forward will still send images of this study to other, because they are queued but not listed": {StillQueuedFor: []string{"other"}},
+	} {
+		selected.Studies = 1
+		result := dropWithResult(t, selected)
 		wantEqual(t, "the notes", strings.Join(result.Notes, ""), want)
-		wantEqual(t, "the summary has the note", strings.Contains(result.Summary, "may still arrive"), want != "")
+		wantEqual(t, "the summary has the note", strings.Contains(result.Summary, want), true)
 	}
 }
 

@@ -1,6 +1,7 @@
 package resend
 
 import (
+	"slices"
 	"testing"
 	"time"
 )
@@ -26,7 +27,9 @@ func TestDrop_CountsAStudyThatIsBeingUploaded(t *testing.T) {
 					sender.listFirstImage()
 					s.hang("")
 					c.send(sender)
-					if selected := decider.drop("a", c.images); selected.Uploading != c.uploading {
+					selected := decider.drop("a", c.images)
+					got := map[bool]int{true: selected.Uploading, false: selected.SentElsewhere}
+					if got[isOnSender] != c.uploading || got[!isOnSender] != 0 || selected.StillQueuedFor != nil {
 						s.Errorf("on the sender: %v; the drop returns %+v", isOnSender, selected)
 					}
 				})
@@ -43,6 +46,57 @@ func TestDrop_CountsTheRunningJobOfAUserButNoQueuedJob(t *testing.T) {
 		m.resend(Selection{Study: "b"}, 1)
 		if a, b := m.drop("a", 1), m.drop("b", 1); a.Uploading != 1 || b.Uploading != 0 {
 			m.Errorf("the drops return %+v and %+v", a, b)
+		}
+	})
+}
+
+func TestDrop_NamesTheServersForWhichTheStudyStaysQueued(t *testing.T) {
+	withForwarder(t, orthancOptions{}, func(m *member) {
+		m.listFirstImage()
+		m.receive("a.arriving")
+		m.wait(time.Second)
+		if selected := m.drop("a", 1); !slices.Equal(selected.StillQueuedFor, []string{"pacs"}) {
+			m.Errorf("with an image that is not due, the drop returns %+v", selected)
+		}
+	})
+	withForwarder(t, orthancOptions{}, func(m *member) {
+		other := Server{Name: "other", URL: otherURL, Forward: true}
+		m.listFirstImage()
+		m.configure(forwardedPacs, other)
+		m.occupyWorkers(2)
+		m.wait(2 * time.Second)
+		m.receive("a.later")
+		m.wait(dueTime)
+		if selected := m.drop("a", 2); !slices.Equal(selected.StillQueuedFor, []string{"other"}) {
+			m.Errorf("with a second archive, the drop returns %+v", selected)
+		}
+	})
+}
+
+func TestDrop_IsNotUndoneByAnEarlierJobOfAUserThatFails(t *testing.T) {
+	for selection, want := range map[Selection]string{{Study: "a"}: "cancelled a.1", {Server: "pacs"}: "waiting a.1"} {
+		withOrthanc(t, orthancOptions{manual: true}, func(m *member) {
+			m.fail("a")
+			release := m.hang("")
+			m.send("a")
+			_, _ = m.engine.Drop(m.Context(), selection)
+			m.setDown(true)
+			release()
+			m.wait(2 * time.Second)
+			m.wantBacklog(want)
+		})
+	}
+}
+
+func TestDrop_DuringAnUploadTellsAWaitingResend(t *testing.T) {
+	withOrthanc(t, orthancOptions{manual: true}, func(m *member) {
+		m.fail("a")
+		m.hang("")
+		m.resend(Selection{}, 1)
+		m.wait(time.Second)
+		m.drop("a", 1)
+		if p := m.awaitResend(); p.Failed != 1 || p.Error != errorDroppedUpload {
+			m.Errorf("the progress is %+v", p)
 		}
 	})
 }

@@ -111,6 +111,9 @@ func (l *Ledger) IsOpen(key Study, image string) (isOpen bool) {
 	return isOpen
 }
 
+// Awaits reports whether any image of a study is open.
+func (l *Ledger) Awaits(key Study) bool { return l.studies[key] != nil && len(l.studies[key].open) > 0 }
+
 // Confirm counts an open image as arrived. WasPresent says that the archive had it from another source.
 func (l *Ledger) Confirm(key Study, image string, wasPresent bool) {
 	if wasPresent {
