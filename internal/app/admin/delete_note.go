@@ -30,7 +30,7 @@ func DeleteNote(unconfirmed []backend.Unconfirmed, isCutOff bool, tokens string)
 		notes = append(notes, fmt.Sprintf("this instance cannot share tokens at the moment, so other instances may still use the old %s; %s", tokens, advice))
 	}
 	if len(lackingKey) > 0 {
-		notes = append(notes, fmt.Sprintf("the delete does not apply to %s, where a client secret or the servers differ; run the command there too", listPeers(lackingKey)))
+		notes = append(notes, fmt.Sprintf("the delete does not apply to %s, where a client secret or the servers differ; if the command has not succeeded there too, run it there", listPeers(lackingKey)))
 	}
 	return strings.Join(notes, "; ")
 }
