@@ -50,10 +50,16 @@ func TestScale_ClearSuspectsNobody(t *testing.T) {
 	const keys, maxNodes = 50, 100
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestFleet(t, min(maxNodes, slices.Max(parseNumbers(t, *nodesFlag))), keys)
-		defer f.close()
+		defer func() {
+			// Every node would otherwise hand each key over to every other, all in this process.
+			for _, n := range f.nodes {
+				_ = n.manager.Replace(nil)
+			}
+			f.close()
+		}()
 		f.waitUntilAll("see all", 5*time.Minute, func(n *fleetNode) bool { return len(n.member.Cluster.Members()) == len(f.nodes) })
 		time.Sleep(10 * time.Second)
-		for _, s := range f.nodes[0].sources { // One at a time needs the fewest connections, which are all in this process.
+		for _, s := range f.nodes[0].sources { // One at a time needs the fewest connections.
 			if _, err := s.Token(t.Context()); err != nil {
 				t.Fatal(err)
 			}
