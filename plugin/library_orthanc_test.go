@@ -286,6 +286,10 @@ func testIdle(t *testing.T, library string) {
 		if a, err := p.call(t, http.MethodPost, "/tools/reset", ""); err != nil || a.status != http.StatusOK {
 			t.Fatalf("reset: %d, %v", a.status, err)
 		}
+		eventually(t, func() error { // A query during the reset may never get a response; see pollTimeout.
+			_, err := p.registeredUser(t)
+			return err
+		})
 		eventually(t, func() error { return p.checkQuery(t) })
 		p.stopCleanly(t)
 	})
