@@ -1,7 +1,6 @@
 //go:build orthanc && cgo
 
 #include <string.h>
-#include <strings.h>
 #include "abi.h"
 #include "_cgo_export.h"
 
@@ -13,8 +12,6 @@ typedef OrthancPluginServerChunkedRequestReader reader;
 
 static uintptr_t handleOf(reader *r) { return (uintptr_t)r; }
 
-#define RELAY_ROOT "/oauth-dicom-web/servers/"
-
 /* Whether this thread of Orthanc's HTTP server is about to call the relay. A REST callback is not
    told whether an HTTP client or a script calls it, but only a client passes the request filter. */
 static __thread int fromNetwork;
@@ -22,11 +19,7 @@ static __thread int fromNetwork;
 /* Forms cannot be relayed: Orthanc splits a form into its parts, posts each part separately, and
    responds with 200 whatever the results were. */
 static int isForm(uint32_t count, const char *const *keys, const char *const *values) {
-  static const char form[] = "multipart/form-data";
-  for (uint32_t i = 0; i < count; i++) {
-    if (strcasecmp(keys[i], "content-type") == 0 && strncasecmp(values[i], form, strlen(form)) == 0) return 1;
-  }
-  return 0;
+  return oauthHasContentType("multipart/form-data", count, keys, values);
 }
 
 /* Returns 0 to refuse a request. If it returns 1, Orthanc still consults all other filters. */

@@ -1,17 +1,25 @@
-/* A test plugin that delays Orthanc's start. Loaded between this project's plugin and the DICOMweb
-   plugin, it makes the outcome of every race between the two deterministic. */
+/* A test plugin that delays Orthanc's start or stop. Loaded between this project's plugin and the
+   DICOMweb plugin, it makes the outcome of every race between the two deterministic. */
 #include <orthanc/OrthancCPlugin.h>
 #include <unistd.h>
 
 static OrthancPluginContext *orthanc;
 
-/* The start also waits while a file named "hold-start" is in the working directory. */
+static void waitWhileExists(const char *file) {
+  while (access(file, F_OK) == 0) usleep(10 * 1000);
+}
+
+/* The start and the stop wait while a file named "hold-start" or "hold-stop" is in the working directory. */
 static OrthancPluginErrorCode onChange(OrthancPluginChangeType change, OrthancPluginResourceType type,
                                        const char *id) {
-  if (change != OrthancPluginChangeType_OrthancStarted) return OrthancPluginErrorCode_Success;
-  OrthancPluginLogWarning(orthanc, "the slow plugin holds the start");
-  usleep(350 * 1000);
-  while (access("hold-start", F_OK) == 0) usleep(10 * 1000);
+  if (change == OrthancPluginChangeType_OrthancStarted) {
+    OrthancPluginLogWarning(orthanc, "the slow plugin holds the start");
+    usleep(350 * 1000);
+    waitWhileExists("hold-start");
+  } else if (change == OrthancPluginChangeType_OrthancStopped) {
+    OrthancPluginLogWarning(orthanc, "the slow plugin holds the stop");
+    waitWhileExists("hold-stop");
+  }
   return OrthancPluginErrorCode_Success;
 }
 
