@@ -7,11 +7,12 @@
 // the images that an archive lacks (verify_test.go). All three are measured with many studies
 // (setting_scale_test.go and scale_test.go). Studies of real size must cross a slow line with limits
 // (line_test.go) and pauses (line_pauses_test.go), and keep their jobs on a fast one (fast_network_test.go).
-// A study that is dropped or cancelled on that line must not be sent (withhold_test.go).
+// A study that is dropped or cancelled on that line must not be sent (withhold_test.go). A file that Orthanc has
+// too little memory to send must be held (memory_test.go).
 //
 //	make chaos SUITE=forward
 //	make chaos SUITE=line
 //	make figures SUITE=forward-load
 //
-// The suite needs DCMTK's storescu, a PostgreSQL server, nginx and nftables.
+// The suite needs DCMTK's storescu, a PostgreSQL server, nginx, nftables and the right to create a cgroup.
 package forward

@@ -24,6 +24,7 @@ orthanc:
   service: {}
   resources:
     requests: {cpu: 500m, memory: 1Gi}
+    # To send a file, Orthanc needs up to five times the file's size, for each running job.
     limits: {memory: 4Gi}
 
 sidecar:
