@@ -19,7 +19,9 @@ import (
 func publishSection(t *testing.T, benchmark string, s *reportSection) {
 	t.Helper()
 	software := append([]string{"Go " + versionPattern.FindString(runtime.Version())}, s.programs...)
-	method := fmt.Sprintf("Measured with `make figures SUITE=bench BENCH=%s` on %s (%s).\n\n", benchmark, report.Hardware(), strings.Join(software, ", "))
+	subject, err := report.Subject(*docsFlag)
+	must(t, err)
+	method := fmt.Sprintf("`make figures SUITE=bench BENCH=%s` measured %s (%s).\n\n", benchmark, subject, strings.Join(software, ", "))
 	must(t, report.Subsection(*docsFlag, "make bench", benchmark, s.formatBrief()+method))
 }
 

@@ -3,6 +3,7 @@ package report
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"regexp"
 	"runtime"
 	"strings"
@@ -22,4 +23,14 @@ func Hardware() string {
 		model = trademarkRemover.Replace(string(match[1]))
 	}
 	return fmt.Sprintf("%d cores of %s", runtime.NumCPU(), model)
+}
+
+// Subject says what has been measured, as in "version 1.2.3 on 2 cores of AMD EPYC". Docs is the folder of the
+// page, within the checkout that was built.
+func Subject(docs string) (string, error) {
+	version, err := os.ReadFile(filepath.Join(docs, "..", "VERSION"))
+	if err != nil {
+		return "", fmt.Errorf("read the measured version: %w", err)
+	}
+	return fmt.Sprintf("version %s on %s", strings.TrimSpace(string(version)), Hardware()), nil
 }

@@ -49,6 +49,7 @@ var tableRows = []struct {
 		return fmt.Sprint(*run.Aborts)
 	}},
 	{"Secrets found in logs and responses", func(run Run) string { return fmt.Sprint(run.Leaks) }},
+	{"Version of orthanc-oauth", func(run Run) string { return run.Versions["orthanc-oauth"] }},
 	{"Hardware", func(run Run) string { return run.Hardware }},
 	{"Orthanc version", func(run Run) string { return upstreamVersion(run.Versions["orthanc"]) }},
 }

@@ -30,7 +30,7 @@ func TestRedis(t *testing.T) {
 	}
 	t.Logf("\n%s", byClients)
 	if *docsFlag != "" && !t.Failed() {
-		if err := report.Section(*docsFlag, "make scale, Redis", byClients.formatBrief()+hardwareNote()); err != nil {
+		if err := report.Section(*docsFlag, "make scale, Redis", byClients.formatBrief()+subjectNote(t)); err != nil {
 			t.Fatal(err)
 		}
 	}

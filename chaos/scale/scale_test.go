@@ -39,7 +39,7 @@ func TestScale(t *testing.T) {
 	}
 	t.Logf("\n%s\n%s", bySize, byKeys)
 	if *docsFlag != "" && !t.Failed() {
-		if err := report.Section(*docsFlag, "make scale, gossip", bySize.formatBrief()+"\n"+byKeys.formatBrief("cold", "later")+hardwareNote()); err != nil {
+		if err := report.Section(*docsFlag, "make scale, gossip", bySize.formatBrief()+"\n"+byKeys.formatBrief("cold", "later")+subjectNote(t)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -92,8 +92,15 @@ func (f *testFleet) countTokenHolders() (count int) {
 	return count
 }
 
-// hardwareNote returns the line that follows the tables on the page.
-func hardwareNote() string { return "\nMeasured on " + report.Hardware() + ".\n" }
+// subjectNote returns the line that follows the tables on the page.
+func subjectNote(t *testing.T) string {
+	t.Helper()
+	subject, err := report.Subject(*docsFlag)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return "\nMeasured with " + subject + ".\n"
+}
 
 const memoryOfNode = "memory of a node, MiB"
 
