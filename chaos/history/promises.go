@@ -159,7 +159,8 @@ func (t *Trail) Deleted(reach Reach) (out []Breach) {
 			}
 			from := s.At - DeletedBound
 			knows := f.Who == s.who && f.At+Prompt < s.At
-			shouldKnow := f.At < from && reach.Together(f.Who, s.who, from, s.At) && reach.Calm(from, s.At)
+			isShared := f.At < from && (f.SharedUntil == 0 || s.At < f.SharedUntil)
+			shouldKnow := isShared && reach.Together(f.Who, s.who, from, s.At) && reach.Calm(from, s.At)
 			if knows || shouldKnow {
 				out = append(out, newBreach(s.At, "node %d (life %d) sends generation %d to %s; node %d knew at %v that all up to %d were deleted",
 					s.who.Node, s.who.Life, s.Stamp.Gen, s.server, f.Who.Node, f.At, f.Gen))

@@ -99,6 +99,8 @@ type Floor struct {
 	At  time.Duration
 	Who Holder
 	Gen uint64
+	// SharedUntil is zero, or when the node got another secret. A delete reaches a peer only with its secret.
+	SharedUntil time.Duration
 }
 
 // Forgot records a jump of a node's clock, after which the node considers the tokens that it held

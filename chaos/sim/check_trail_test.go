@@ -196,3 +196,12 @@ func (w *simWorld) countLostUploads() (n int) {
 	}
 	return n
 }
+
+// endSharingOfFloors records that an instance has got another secret, and so cannot complete its deletes.
+func (k *keyRecord) endSharingOfFloors(in *nodeInstance) {
+	for i, floor := range k.floors {
+		if floor.Who == in.holder() && floor.SharedUntil == 0 {
+			k.floors[i].SharedUntil = k.w.now()
+		}
+	}
+}

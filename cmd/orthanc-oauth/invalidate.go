@@ -11,7 +11,8 @@ deleted even if the request fails, and transfers then fail until the identity pr
 a new token. After replacing a secret, check it with "orthanc-oauth test SERVER" first.
 
 The output names the members and the addresses in Gossip.Peers that have not confirmed the delete.
-The instance completes the delete when it reaches them, unless it restarts before then.
+The instance completes the delete when it reaches them, unless it restarts or gets a new client
+secret before then.
 
 An instance that cannot reach Redis or its peers requests its own token. If Redis is down, repeat
 the command when Redis is back, because Redis still holds the old token. If you run the command
