@@ -25,7 +25,7 @@ func Hardware() string {
 	return fmt.Sprintf("%d cores of %s", runtime.NumCPU(), model)
 }
 
-// Subject says what has been measured, as in "version 1.2.3 on 2 cores of AMD EPYC". Docs is the folder of the
+// Subject names the measured build and machine, as in "version 1.2.3 on 2 cores of AMD EPYC". Docs is the folder of the
 // page, within the checkout that was built.
 func Subject(docs string) (string, error) {
 	version, err := os.ReadFile(filepath.Join(docs, "..", "VERSION"))
