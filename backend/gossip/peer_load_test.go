@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -93,6 +94,52 @@ func TestManyKeys_HungPeerIsSkippedWithinTwoSeconds(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The receiver of a push holds it while it fetches the entry. If the pushes of two nodes took all
+// connections between them, neither node could fetch anything.
+func TestManyKeys_PushesInBothDirectionsArrive(t *testing.T) {
+	inFleet(t, 2, func(t *testing.T, f *testFleet) {
+		f.net.SetLatency(time.Millisecond)
+		keys := serveManyKeys(50, f.nodes...)
+		time.Sleep(10 * time.Second)
+		var fills sync.WaitGroup
+		for _, n := range f.nodes {
+			ledKeys := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !n.gossip.leaderOrder(key)[0].Self })
+			fills.Go(func() { f.mustFillKeys(ledKeys, n) })
+		}
+		fills.Wait()
+		time.Sleep(minPeekTimeout)
+		for i, n := range f.nodes {
+			if held := len(n.gossip.store.Keys()); held != len(keys) {
+				t.Errorf("node %d holds %d of %d tokens", i, held, len(keys))
+			}
+		}
+	})
+}
+
+// A delete needs several rounds of requests. If each waited behind the requests for 200 tokens, the
+// command clear would time out.
+func TestManyKeys_DeleteDoesNotWaitBehindRequestsForTokens(t *testing.T) {
+	testenv.SkipIfShort(t)
+	inFleet(t, 2, func(t *testing.T, f *testFleet) {
+		f.idp.configure(func(p *fakeProvider) { p.latency = 5 * time.Second })
+		keys := serveManyKeys(201, f.nodes...)
+		time.Sleep(10 * time.Second)
+		var fills sync.WaitGroup
+		defer fills.Wait()
+		fills.Go(func() { f.mustFillKeys(keys[1:], f.nodes[0]) })
+		time.Sleep(2 * time.Second)
+
+		began := time.Now()
+		if _, err := f.nodes[0].gossip.Delete(t.Context(), keys[0]); err != nil {
+			t.Fatal(err)
+		}
+		if took, limit := time.Since(began), maxFloorRounds*pollInterval; took > limit {
+			t.Errorf("the delete took %v, want at most %v", took, limit)
+		}
+		f.wantNoSuspects()
+	})
 }
 
 // A clear gives every key a generation. A node that knows one must still find the other leaders.
