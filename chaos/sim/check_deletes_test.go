@@ -29,6 +29,26 @@ func (w *simWorld) recordDeleteSuccess(in *nodeInstance, startedAt time.Duration
 	}
 }
 
+// recordDropOfEarlierSecrets records that an operator begins to delete the token of key k. An instance
+// that has only tokens of earlier secrets drops them at once, before the delete has a floor.
+func (w *simWorld) recordDropOfEarlierSecrets(in *nodeInstance, k int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	hasEarlier := false
+	for g := range in.gens {
+		if g.key != k {
+			continue
+		}
+		if in.hasSecretOf(g) {
+			return
+		}
+		hasEarlier = true
+	}
+	if hasEarlier {
+		w.records[k].forgotten = append(w.records[k].forgotten, history.Forgot{At: w.now(), Who: in.holder()})
+	}
+}
+
 // covers reports whether the delete promises the end of a token. A provider may repeat any token. A
 // token that was requested just before the delete may count as its running acquisition.
 func (d reportedDelete) covers(g *tokenGrant) bool {
@@ -91,6 +111,9 @@ const (
 func (w *simWorld) clearTokens(in *nodeInstance) {
 	ctx, cancel := context.WithTimeout(in.ctx, clearTimeout)
 	defer cancel()
+	for k := range in.clients {
+		w.recordDropOfEarlierSecrets(in, k)
+	}
 	startedAt := w.now()
 	err := in.manager.Clear(ctx)
 	w.events.add(in.String(), "has cleared the cache: %v", err)

@@ -101,6 +101,26 @@ var deleteScenarios = []tokenScenario{
 	deleteAfterNewSecret("new secret: invalidate deletes the token of the old one", deleteByInvalidate),
 	deleteAfterNewSecret("new secret: clear deletes the token of the old one", deleteByClear),
 	{
+		name: "new secret: a delete that waits for a hung peer has already ended the token of the old one", o: healthyFleet(4), grants: 2,
+		play: func(w *simWorld) {
+			time.Sleep(5 * time.Second)
+			w.withFault("new-secret", false, 10*time.Second, func() func() {
+				accept := w.replaceSecret(0, time.Second, true)
+				w.withFault("pause", false, time.Second, func() func() {
+					w.nodes[2].addPause(1)
+					deleter := w.nodes[1].runningInstance()
+					w.deleteInBackground(deleter, 0, false)
+					time.Sleep(time.Millisecond)
+					deleter.queryFirstServer(0)
+					return func() { w.nodes[2].addPause(-1) }
+				})
+				return accept
+			})
+			time.Sleep(90 * time.Second)
+		},
+		expect: expectRecovery(60 * time.Second), summary: summarizeServers,
+	},
+	{
 		name: "all seeds restart before a delete: the other node's token does not come back",
 		o:    healthyFleet(3).modified(func(o *fleetOptions) { o.seedPeers = 2 }),
 		play: func(w *simWorld) {

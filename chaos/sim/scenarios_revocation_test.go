@@ -36,6 +36,7 @@ func expectSuccessWithin(which func(w *simWorld) *fakeArchive, at, wait time.Dur
 func (w *simWorld) invalidateToken(in *nodeInstance, k int) {
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
+	w.recordDropOfEarlierSecrets(in, k)
 	_, _, err := in.clients[k][0].source.Invalidate(ctx)
 	w.events.add(in.String(), "has invalidated the token of key %d: %v", k, err)
 }
