@@ -17,10 +17,17 @@ import (
 // but it occupies the gossip port until Diagnose returns. For isPortHeldByInstance, see Config.
 func Diagnose(ctx context.Context, conf *config.Config, log *slog.Logger, isPortHeldByInstance func(port int) bool) (report doctor.Report, err error) {
 	err = withStandalone(Config{Config: conf, Log: log, IsPortHeldByInstance: isPortHeldByInstance}, func(n *Node) error {
-		report, err = n.doctor.Diagnose(ctx)
+		report, err = n.diagnoseWhenReady(ctx)
 		return err
 	})
 	return report, err
+}
+
+// diagnoseWhenReady first waits for the derivation of the keys, which can outlast the time limit of a
+// check. Trying again would not help, because each temporary node derives them anew.
+func (n *Node) diagnoseWhenReady(ctx context.Context) (doctor.Report, error) {
+	_ = n.tokens.Ready(ctx) // The checks report a failure.
+	return n.doctor.Diagnose(ctx)
 }
 
 // AcquireToken requests a token for a server without a running instance, using the configured

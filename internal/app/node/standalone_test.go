@@ -4,7 +4,9 @@ import (
 	"log/slog"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/testkit/redistest"
@@ -47,6 +49,32 @@ func TestStandalone_NeitherUsesNorDisturbsTheFleetsTokenInRedis(t *testing.T) {
 	}
 	if n := server.Do("EVAL", "return #redis.call('keys', '*:backoff')", "0"); n != "0" {
 		t.Errorf("Redis has %s backoffs", n)
+	}
+}
+
+func TestStandalone_DerivesTheKeysBeforeTheTimedChecks(t *testing.T) {
+	t.Parallel()
+	log := slog.New(slog.DiscardHandler)
+	section := newTestEnv(t).configSection(secretFile(t, oldSecret), gossipSettings("alone"))
+	n, err := newNode(t, parseSection(t, section), log)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var isDerived, wasDerived atomic.Bool
+	n.clients.deriveRoot = func(secret []byte, tokenEndpoint, clientID string) []byte {
+		time.Sleep(100 * time.Millisecond) // a slow processor
+		isDerived.Store(true)
+		return deriveQuickly(secret, tokenEndpoint, clientID)
+	}
+	n.doctor = doctor.New(log, func() []doctor.Check {
+		wasDerived.Store(isDerived.Load())
+		return nil
+	})
+	if err := n.Start(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := n.diagnoseWhenReady(t.Context()); err != nil || !wasDerived.Load() {
+		t.Errorf("the keys were derived before the checks: %v; error: %v", wasDerived.Load(), err)
 	}
 }
 
