@@ -171,7 +171,7 @@ type firstQueries struct {
 // startAndQuery starts sidecars together, and sends each of them one query for every client.
 func (e *benchEnv) startAndQuery(t *testing.T, configs []proctest.SidecarConfig, programs []string) *firstQueries {
 	t.Helper()
-	// Without SHA instructions, a processor needs ten seconds for each key under the limit.
+	// Without SHA instructions, a processor can need ten seconds for each key under the limit.
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
 	var all errgroup.Group
