@@ -26,7 +26,7 @@ func Diagnose(ctx context.Context, conf *config.Config, log *slog.Logger, isPort
 // diagnoseWhenReady first waits for the derivation of the keys, which can outlast the time limit of a
 // check. Trying again would not help, because each temporary node derives them anew.
 func (n *Node) diagnoseWhenReady(ctx context.Context) (doctor.Report, error) {
-	_ = n.tokens.Ready(ctx) // The checks report a failure.
+	_ = n.tokens.Ready(ctx) // If a key cannot be derived, the check of its token says so.
 	return n.doctor.Diagnose(ctx)
 }
 
