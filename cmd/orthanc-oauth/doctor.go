@@ -61,8 +61,8 @@ With Redis, give the addresses of all instances to check token sharing. Doctor t
 if instances have the same credentials but keep different tokens.
 
 With --pre, doctor checks a configuration that is not in use yet. It runs a temporary
-instance for up to 15 s, which requests tokens but does not join the fleet. Run it on
-the instance's machine, as administrator or as Orthanc's user.
+instance, which requests tokens but does not join the fleet. That takes up to 15 s, or longer
+with many clients. Run it on the instance's machine, as administrator or as Orthanc's user.
 It tests the files in the same way as "orthanc-oauth check FILE". Its tokens are separate ones,
 so if the identity provider allows only one token per client, running instances must replace theirs.
 
