@@ -83,6 +83,9 @@ func TestLarge_AStopStoresTheJournalAndWaitsForTheDatabase(t *testing.T) {
 	for name, isKilled := range map[string]bool{"until it responds": false, "until Orthanc is killed": true} {
 		t.Run(name, func(t *testing.T) {
 			s := newPostgresSite(t, 0)
+			// The DICOMweb plugin fills that cache in its change callback. If the lock blocks it there, Orthanc
+			// cannot report its stop to any plugin.
+			s.hasNoMetadataCache = true
 			m := s.startMember("first", 0)
 			held := s.holdImage(m)
 			interrupted := s.storeStudy(m, 1)

@@ -49,7 +49,9 @@ type site struct {
 	database *proctest.Postgres       // If it is nil, each Orthanc uses SQLite.
 	servers  map[string]*stow.Archive // by the name of the server
 	settings map[string]any
-	others   []string // the file names of further plugins
+	// hasNoMetadataCache keeps the DICOMweb plugin from reading each series when it becomes stable.
+	hasNoMetadataCache bool
+	others             []string // the file names of further plugins
 
 	forwardsTo string // This server has Forward.
 }
@@ -138,7 +140,10 @@ func (s *site) startMember(identifier string, port int) *member {
 		Plugins: []string{tools.DicomWeb, s.plugin},
 		Settings: map[string]any{
 			"DatabaseServerIdentifier": identifier, "SyncStorageArea": false,
-			"DicomWeb": map[string]any{"OAuth": map[string]any{"Resend": true, "Servers": servers}},
+			"DicomWeb": map[string]any{
+				"EnableMetadataCache": !s.hasNoMetadataCache,
+				"OAuth":               map[string]any{"Resend": true, "Servers": servers},
+			},
 		},
 	}
 	if s.database != nil {
