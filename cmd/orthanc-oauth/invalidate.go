@@ -9,8 +9,10 @@ func newInvalidateCommand() *cobra.Command {
 instances. If several of them share the token, it is replaced only once. The old token is
 deleted even if the request fails, and transfers then fail until the identity provider issues
 a new token. After replacing a secret, check it with "orthanc-oauth test SERVER" first.
-If an instance has restarted or reloaded since then, also run "orthanc-oauth clear", because
-invalidate may no longer find the token of the old secret.
+Other servers that share the token lose it too.
+
+If the token of a replaced secret has leaked, also run "orthanc-oauth clear". Invalidate can miss
+that token, because an instance forgets the old secret when it restarts or the server is changed.
 
 The output names the members and the addresses in Gossip.Peers that have not confirmed the delete.
 The instance completes the delete when it reaches them, unless it restarts or gets a new client
