@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"time"
 )
 
 const (
@@ -44,6 +45,9 @@ func ClearEnvironment() {
 	}
 	_ = os.Setenv(clearedEnv, "1")
 	_ = os.Setenv("TZ", "UTC")
+	if runtime.GOOS == "windows" {
+		time.Local = time.UTC // Go ignores TZ on Windows.
+	}
 	resetFileDefaults()
 }
 
