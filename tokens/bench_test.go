@@ -149,7 +149,7 @@ func BenchmarkSeal(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	v := someValue
+	v := somePayload()
 	v.token = string(bytes.Repeat([]byte("x"), 2048))
 	someStamp := stampOf(s, v)
 	b.ReportAllocs()

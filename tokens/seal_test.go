@@ -21,9 +21,12 @@ func sealerOf(t *testing.T, c Credential) tokenSealer {
 	return s
 }
 
-var someValue = tokenPayload{
-	token: "tok", scheme: "Bearer", lifetime: time.Hour, jitter: 1500 * time.Millisecond,
-	issuedAt: time.Unix(1_790_000_000, 0), assumed: true, repeated: true, usage: "told",
+// somePayload is a function, because TestMain sets the time zone after variables are initialized.
+func somePayload() tokenPayload {
+	return tokenPayload{
+		token: "tok", scheme: "Bearer", lifetime: time.Hour, jitter: 1500 * time.Millisecond,
+		issuedAt: time.Unix(1_790_000_000, 0), assumed: true, repeated: true, usage: "told",
+	}
 }
 
 // stampOf returns the stamp (version) for sealing v in generation 7.
@@ -33,16 +36,16 @@ func stampOf(s tokenSealer, v tokenPayload) backend.Stamp {
 
 func TestSeal_OpensToWhatWasSealed(t *testing.T) {
 	s := sealerOf(t, testCredential("s"))
-	someStamp := stampOf(s, someValue)
-	got, err := s.open(backend.Entry{Stamp: someStamp, Value: s.seal(someStamp, someValue)})
-	if err != nil || got != someValue {
+	someStamp := stampOf(s, somePayload())
+	got, err := s.open(backend.Entry{Stamp: someStamp, Value: s.seal(someStamp, somePayload())})
+	if err != nil || got != somePayload() {
 		t.Errorf("got %+v, %v", got, err)
 	}
 }
 
 func TestSeal_HidesTheToken(t *testing.T) {
 	s := sealerOf(t, testCredential("s"))
-	v := someValue
+	v := somePayload()
 	v.token = strings.Repeat("canary", 10)
 	someStamp := stampOf(s, v)
 	if bytes.Contains(s.seal(someStamp, v), []byte("canary")) {
@@ -55,8 +58,8 @@ func TestSeal_HidesTheToken(t *testing.T) {
 
 func TestSeal_AuthenticatesEveryByteTheKeyAndTheStamp(t *testing.T) {
 	s := sealerOf(t, testCredential("s"))
-	someStamp := stampOf(s, someValue)
-	value := s.seal(someStamp, someValue)
+	someStamp := stampOf(s, somePayload())
+	value := s.seal(someStamp, somePayload())
 	for i := range value {
 		rejected := bytes.Clone(value)
 		rejected[i] ^= 1
@@ -89,7 +92,7 @@ func TestSeal_AuthenticatesEveryByteTheKeyAndTheStamp(t *testing.T) {
 func TestOpen_RefusesAMismatchedTokenID(t *testing.T) {
 	s := sealerOf(t, testCredential("s"))
 	stamp := backend.Stamp{Gen: 7, ID: backend.ID{9}}
-	if _, err := s.open(backend.Entry{Stamp: stamp, Value: s.seal(stamp, someValue)}); !errors.Is(err, errForeign) {
+	if _, err := s.open(backend.Entry{Stamp: stamp, Value: s.seal(stamp, somePayload())}); !errors.Is(err, errForeign) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -155,7 +158,7 @@ func TestServerID_DependsOnOriginAndCredential(t *testing.T) {
 func TestOpen_RefusesImpossibleLifetimes(t *testing.T) {
 	s := sealerOf(t, testCredential("s"))
 	for _, life := range []time.Duration{0, -time.Second, 25 * time.Hour} {
-		v := someValue
+		v := somePayload()
 		v.lifetime = life
 		someStamp := stampOf(s, v)
 		if _, err := s.open(backend.Entry{Stamp: someStamp, Value: s.seal(someStamp, v)}); !errors.Is(err, errForeign) {
@@ -174,7 +177,7 @@ func TestIsTooOld(t *testing.T) {
 		{time.Hour + replaySlack, false},
 		{time.Hour + replaySlack + time.Second, true},
 	} {
-		if got := someValue.isTooOld(someValue.issuedAt.Add(c.after)); got != c.want {
+		if got := somePayload().isTooOld(somePayload().issuedAt.Add(c.after)); got != c.want {
 			t.Errorf("%v after issue: %v", c.after, got)
 		}
 	}
@@ -185,10 +188,10 @@ func FuzzOpen(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	someStamp := stampOf(s, someValue)
-	f.Add(s.seal(someStamp, someValue), true)
+	someStamp := stampOf(s, somePayload())
+	f.Add(s.seal(someStamp, somePayload()), true)
 	f.Add([]byte{sealVersion}, false)
-	f.Add(someValue.encode(), true)
+	f.Add(somePayload().encode(), true)
 	f.Fuzz(func(t *testing.T, b []byte, asPlain bool) {
 		if asPlain { // a payload that a node of another version may have sealed
 			v, err := decodePayload(b)
@@ -197,7 +200,7 @@ func FuzzOpen(f *testing.F) {
 			}
 			return
 		}
-		if v, err := s.open(backend.Entry{Stamp: someStamp, Value: b}); err == nil && v != someValue {
+		if v, err := s.open(backend.Entry{Stamp: someStamp, Value: b}); err == nil && v != somePayload() {
 			t.Fatal("opened what was never sealed")
 		}
 	})
@@ -252,7 +255,7 @@ func TestKey_IsTheSameEverywhere(t *testing.T) {
 		t.Errorf("key %s, %v", k, err)
 	}
 	value, _ := hex.DecodeString(goldenValue)
-	if id := sealerOf(t, c).tokenID(someValue.token).String(); id != goldenID {
+	if id := sealerOf(t, c).tokenID(somePayload().token).String(); id != goldenID {
 		t.Errorf("id %s", id)
 	}
 	if server := sealerOf(t, c).serverIDOf("https://pacs.example:443").String(); server != goldenServer {
@@ -261,8 +264,8 @@ func TestKey_IsTheSameEverywhere(t *testing.T) {
 	if mac := hex.EncodeToString(sealerOf(t, c).computeMAC("member", "0123456789abcdef")); mac != goldenMAC {
 		t.Errorf("mac %s", mac)
 	}
-	v, err := sealerOf(t, c).open(backend.Entry{Stamp: stampOf(sealerOf(t, c), someValue), Value: value})
-	if err != nil || v != someValue {
+	v, err := sealerOf(t, c).open(backend.Entry{Stamp: stampOf(sealerOf(t, c), somePayload()), Value: value})
+	if err != nil || v != somePayload() {
 		t.Errorf("value opens to %+v, %v", v, err)
 	}
 }
