@@ -115,7 +115,7 @@ var revocationScenarios = []tokenScenario{
 	},
 	{
 		name: "an isolated leader comes back with a newer but revoked token: it is replaced at once", o: healthyFleet(6), grants: 5,
-		play: revokedTokenWins, expect: expectRecovery(35 * time.Second), summary: summarizeServers,
+		play: revokedTokenWins, summary: summarizeServers,
 	},
 	{
 		name: "the token is revoked during its renewal: the renewed token is used", o: healthyFleet(6).withLifetime(time.Minute), grants: 2,
@@ -243,7 +243,12 @@ func loseConfirmation(w *simWorld) {
 // revokedTokenWins isolates the leader and lets it get one generation ahead, with a replacement
 // that it never sends. The other nodes then acquire a token, which revokes that replacement. The
 // partition heals at 30 s. Only server x is used.
+//
+// The leader's cooldown lasts until 50 s, and the others can end it only when the leader is a member
+// again. That usually takes milliseconds, but can take until their next join round.
 func revokedTokenWins(w *simWorld) {
+	const rejoinedBy = 45 * time.Second
+	const recoveryAfterRejoin = 2 * time.Second
 	time.Sleep(10 * time.Second)
 	all := w.leaderOrder(0)
 	use := func(users []*nodeInstance, until time.Duration) {
@@ -266,5 +271,13 @@ func revokedTokenWins(w *simWorld) {
 		use(all[1:], 30*time.Second)
 		return undo
 	})
+	missesMembers := func(in *nodeInstance) bool { return len(in.cluster.Members()) < len(all) }
+	for slices.ContainsFunc(all, missesMembers) && w.now() < rejoinedBy {
+		use(all, w.now()+time.Second)
+	}
+	recoveredBy := w.now() + recoveryAfterRejoin
 	use(all, time.Minute)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	expectRecovery(recoveredBy)(w)
 }
