@@ -19,7 +19,6 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 
 	"orthanc-oauth/internal/testkit/memnet"
-	"orthanc-oauth/internal/testkit/waitfor"
 )
 
 // This file has the helpers with which tests break the connection to a provider. All but
@@ -170,28 +169,6 @@ func tlsTarget(h http.HandlerFunc) func(*testing.T) testTarget {
 func tlsEndpoint(t *testing.T, h http.HandlerFunc, change func(*tls.Config)) testTarget {
 	t.Helper()
 	return serveTLS(t, httptest.NewUnstartedServer(nil), h, change)
-}
-
-// lingeringListener accepts connections that close without a reset. Closing a socket with unread data
-// resets it, and Windows then discards what the client has not read yet, such as a TLS alert.
-type lingeringListener struct{ net.Listener }
-
-func (l lingeringListener) Accept() (net.Conn, error) {
-	conn, err := l.Listener.Accept()
-	if err != nil {
-		return nil, err
-	}
-	return lingeringConn{conn.(*net.TCPConn)}, nil
-}
-
-type lingeringConn struct{ *net.TCPConn }
-
-// Close waits until the client has closed its side too.
-func (c lingeringConn) Close() error {
-	c.CloseWrite()
-	c.SetReadDeadline(time.Now().Add(waitfor.HangTimeout))
-	io.Copy(io.Discard, c.TCPConn)
-	return c.TCPConn.Close()
 }
 
 // simulatedEndpoint is like tlsEndpoint, but works inside a synctest bubble.

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"orthanc-oauth/internal/testkit/noreset"
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
@@ -20,6 +21,7 @@ import (
 func tlsServer(t *testing.T, h http.Handler, change func(*tls.Config)) *httptest.Server {
 	t.Helper()
 	s := httptest.NewUnstartedServer(h)
+	s.Listener = noreset.OnWindows(s.Listener)
 	s.Config.ErrorLog = log.New(io.Discard, "", 0)
 	s.TLS = &tls.Config{MinVersion: tls.VersionTLS12}
 	change(s.TLS)
@@ -69,7 +71,7 @@ func TestTLS_AlertsAreNET003WithAMatchingHint(t *testing.T) {
 // URL.
 func startConnectProxy(t *testing.T, to string) (proxy string) {
 	t.Helper()
-	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		far, err := new(net.Dialer).DialContext(req.Context(), "tcp", to)
 		if err != nil || req.Method != http.MethodConnect {
 			w.WriteHeader(http.StatusBadGateway)
@@ -88,6 +90,8 @@ func startConnectProxy(t *testing.T, to string) (proxy string) {
 		}()
 		io.Copy(near, far)
 	}))
+	s.Listener = noreset.OnWindows(s.Listener)
+	s.Start()
 	t.Cleanup(s.Close)
 	return s.URL
 }

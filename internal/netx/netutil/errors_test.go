@@ -16,6 +16,7 @@ import (
 
 	"orthanc-oauth/internal/netx/netutil"
 	"orthanc-oauth/internal/testkit/freeport"
+	"orthanc-oauth/internal/testkit/noreset"
 )
 
 // tlsFailure returns the error of a request to a local TLS server. The request would succeed unless
@@ -23,6 +24,7 @@ import (
 func tlsFailure(t *testing.T, change func(client, server *tls.Config)) error {
 	t.Helper()
 	s := httptest.NewUnstartedServer(http.NotFoundHandler())
+	s.Listener = noreset.OnWindows(s.Listener)
 	s.Config.ErrorLog = log.New(io.Discard, "", 0)
 	s.TLS = &tls.Config{MinVersion: tls.VersionTLS12}
 	client := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: "example.com"}
