@@ -68,7 +68,10 @@ func TestCrash_OfALeaderBeforeASilentProvider(t *testing.T) {
 	o := healthyFleet(5).modified(func(o *fleetOptions) { o.latency = time.Second })
 	var silentSince time.Duration
 	w := simulate(t, o, func(w *simWorld) {
-		time.Sleep(o.latency / 2)
+		// The first token request waits for the membership to settle, which takes a random time.
+		for w.currentGrant(0) == nil && w.now() < convergeWithin {
+			time.Sleep(o.latency / 10)
+		}
 		first := w.leader()
 		silentSince = w.now()
 		w.withFault("idp-silent", true, 5*time.Second, func() func() {
