@@ -10,9 +10,10 @@ import (
 	"net"
 	"runtime"
 	"time"
-
-	"orthanc-oauth/internal/testkit/waitfor"
 )
+
+// closeTimeout limits the wait for a client that never closes its side.
+const closeTimeout = time.Minute
 
 // OnWindows wraps a TCP listener so that its connections close without a reset. On other systems, it
 // returns the listener itself.
@@ -39,7 +40,7 @@ type lingeringConn struct{ *net.TCPConn }
 // Close waits until the client has closed its side too.
 func (c lingeringConn) Close() error {
 	_ = c.CloseWrite()
-	_ = c.SetReadDeadline(time.Now().Add(waitfor.HangTimeout))
+	_ = c.SetReadDeadline(time.Now().Add(closeTimeout))
 	_, _ = io.Copy(io.Discard, c.TCPConn)
 	return c.TCPConn.Close()
 }
