@@ -116,8 +116,13 @@ func closeNode(t *testing.T, n *Node) {
 // startNode starts a node with the given configuration section, and returns it and its log.
 func startNode(t *testing.T, section map[string]any) (*Node, *logtest.Buffer) {
 	t.Helper()
+	return startConfiguredNode(t, parseSection(t, section))
+}
+
+func startConfiguredNode(t *testing.T, conf *config.Config) (*Node, *logtest.Buffer) {
+	t.Helper()
 	logs := new(logtest.Buffer)
-	n, err := newNode(t, parseSection(t, section), slog.New(slog.NewTextHandler(logs, nil)))
+	n, err := newNode(t, conf, slog.New(slog.NewTextHandler(logs, nil)))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -80,9 +80,14 @@ func TestRedis_URLOfTheOldDocuments(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t, "requirepass canary-redis")
 	w := newTestEnv(t)
-	n, logs := startNode(t, w.configSection(secretFile(t, oldSecret), map[string]any{
+	conf := parseSection(t, w.configSection(secretFile(t, oldSecret), map[string]any{
 		"CacheType": "redis", "RedisUrl": "redis://:canary-redis@" + s.Addr + "/3",
 	}))
+	// A URL cannot state the timeouts that the other tests configure.
+	conf.Redis.DialTimeout = redisTimeoutMillis * time.Millisecond
+	conf.Redis.ReadTimeout = redisTimeoutMillis * time.Millisecond
+	conf.Redis.TimeoutIsSet = true
+	n, logs := startConfiguredNode(t, conf)
 	mustQuery(t, n)
 	if st := n.status(t.Context()); st.Backend.State != "ok" {
 		t.Errorf("status %+v; log:\n%s", st.Backend, logs)
