@@ -45,6 +45,14 @@ func IsOpening(err error) bool {
 	return refused && r.Opening
 }
 
+// withFailedConnection returns a copy of r that names the cause for which its probe has failed.
+func (r *Refusal) withFailedConnection(cause error) *Refusal {
+	failed := *r
+	failed.Opening = false
+	failed.Err = cause
+	return &failed
+}
+
 // maxProbeInterval is the longest time between two probes of an unreachable provider.
 const maxProbeInterval = 30 * time.Second
 
@@ -171,12 +179,11 @@ func (w *Ways) probeOnce(ctx context.Context, key string, failure *Refusal, prob
 		w.compareAndSwapFailure(key, failure, nil)
 		return nil
 	}
-	updated := *failure
-	updated.Opening, updated.Err = false, err
-	if !w.compareAndSwapFailure(key, failure, &updated) {
+	updated := failure.withFailedConnection(err)
+	if !w.compareAndSwapFailure(key, failure, updated) {
 		return nil
 	}
-	return &updated
+	return updated
 }
 
 // compareAndSwapFailure replaces the recorded failure of key with next, if it is still the given failure,

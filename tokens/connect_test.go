@@ -1,6 +1,7 @@
 package tokens
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -49,6 +50,30 @@ func TestSlowProvider_SlowConnectionOrResponseStillYieldsAToken(t *testing.T) {
 				}
 				if took := time.Since(began); took > c.connectTime+c.took+2*time.Second || p.requestCount() != 1 {
 					t.Errorf("token after %v, %d requests", took, p.requestCount())
+				}
+			})
+		})
+	}
+}
+
+func TestSlowProvider_ConnectionThatFailsLateReportsItsCause(t *testing.T) {
+	for name, newBackend := range map[string]func(*testing.T) backend.Backend{
+		"memory": func(*testing.T) backend.Backend { return backend.NewMemory(nil) },
+		"gossip": func(t *testing.T) backend.Backend { return newGossipFleet(t)() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cause := &provider.Error{Code: provider.CodeTLS, Reach: provider.Unreachable, Hint: "trust the CA", Err: errors.New("unknown authority")}
+				p := newFakeProvider(time.Hour)
+				p.connectTime = slowConnectThreshold + time.Second
+				p.connectErr = cause
+				m := mustOpen(t, Config{Backend: newBackend(t)}, namedServer("archive", 1, p))
+				for call := range 10 { // Some of the calls fall into a backoff.
+					_, err := m.Sources()[0].Token(t.Context())
+					if !errors.Is(err, cause) || newError("archive", err).Hint != cause.Hint {
+						t.Fatalf("call %d: got %v, want the cause and its hint", call, err)
+					}
+					time.Sleep(time.Duration(call) * time.Second)
 				}
 			})
 		})

@@ -30,6 +30,7 @@ type fakeProvider struct {
 	respond     func(n int) (provider.Response, error)
 	latency     time.Duration
 	connectTime time.Duration // how long Probe takes
+	connectErr  error         // what Probe then returns
 
 	mu    sync.Mutex
 	calls []time.Time
@@ -53,7 +54,7 @@ func (p *fakeProvider) Probe(ctx context.Context) error {
 	if p.connectTime > 0 && !taskgroup.Sleep(ctx, p.connectTime) {
 		return ctx.Err()
 	}
-	return nil
+	return p.connectErr
 }
 
 func (p *fakeProvider) requestCount() int {
