@@ -50,6 +50,10 @@ func (r *Refusal) withFailedConnection(cause error) *Refusal {
 	failed := *r
 	failed.Opening = false
 	failed.Err = cause
+	if coded, ok := errors.AsType[*Refusal](cause); ok {
+		failed.Code = coded.Code
+		failed.Err = coded.Err
+	}
 	return &failed
 }
 

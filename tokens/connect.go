@@ -72,8 +72,17 @@ func (c *activeCredential) preconnect(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-timer.C:
-		return waitingError{*attempt.stage.Load(), slowConnectThreshold}.toRefusal(backend.Refusal{Reach: backend.Unreachable, Probe: c.probeProvider, Opening: true})
+		return waitingError{*attempt.stage.Load(), slowConnectThreshold}.toRefusal(backend.Refusal{Reach: backend.Unreachable, Probe: c.awaitSlowConnection, Opening: true})
 	}
+}
+
+// awaitSlowConnection is probeProvider after a slow attempt. Its error has the code of the failure,
+// which replaces that of the timeout.
+func (c *activeCredential) awaitSlowConnection(ctx context.Context) error {
+	if err := c.probeProvider(ctx); err != nil {
+		return toRefusal(err, nil)
+	}
+	return nil
 }
 
 // joinOrStartConnect returns the usable connection attempt, or starts a new one.

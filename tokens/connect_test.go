@@ -70,8 +70,8 @@ func TestSlowProvider_ConnectionThatFailsLateReportsItsCause(t *testing.T) {
 				m := mustOpen(t, Config{Backend: newBackend(t)}, namedServer("archive", 1, p))
 				for call := range 10 { // Some of the calls fall into a backoff.
 					_, err := m.Sources()[0].Token(t.Context())
-					if !errors.Is(err, cause) || newError("archive", err).Hint != cause.Hint {
-						t.Fatalf("call %d: got %v, want the cause and its hint", call, err)
+					if e := newError("archive", err); !errors.Is(err, cause) || e.Code != cause.Code || e.Hint != cause.Hint {
+						t.Fatalf("call %d: got %s (%v), want the cause with its code and hint", call, e.Code, err)
 					}
 					time.Sleep(time.Duration(call) * time.Second)
 				}
