@@ -32,12 +32,16 @@ type virtualLink struct {
 	tls       *tls.Config
 	roundTrip time.Duration
 	hung      atomic.Bool
+	refusing  atomic.Bool  // new connections fail at once
 	open      atomic.Int32 // number of connections
 	breaks    atomic.Int32 // number of calls of breakConns
 	pings     atomic.Int32 // number of pings on other connections than subscriptions
 }
 
 func (l *virtualLink) dial(context.Context, string, string) (net.Conn, error) {
+	if l.refusing.Load() {
+		return nil, net.ErrClosed
+	}
 	time.Sleep(l.roundTrip)
 	client, server := net.Pipe()
 	go l.relay(server)
@@ -172,6 +176,8 @@ func withDistantFleet(t *testing.T, roundTrip time.Duration, opts redis.Options,
 		time.Sleep(2 * time.Second)
 		defer func() {
 			// Close would wait for a mutex while a subscription connects, and that stops virtual time.
+			// With a short timeout, a subscription keeps connecting, so its attempts must take no time.
+			f.link.refusing.Store(true)
 			f.link.hung.Store(false)
 			time.Sleep(time.Minute)
 		}()
