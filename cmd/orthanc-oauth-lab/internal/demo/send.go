@@ -15,7 +15,10 @@ const sendPause = 200 * time.Millisecond
 
 // sendAfterRollOver is how long sends continue after the token has rolled over, so that a late
 // second token request would be noticed.
-const sendAfterRollOver = time.Second
+//
+// It also ages the token for the next step, which allows one rejection per instance: package tokens
+// sends a rejected token once more if it is less than 2 s old.
+const sendAfterRollOver = 2 * time.Second
 
 // maxDuration records the longest of many durations. It is safe for concurrent use.
 type maxDuration struct {
