@@ -7,8 +7,12 @@
 
 /* Orthanc ends Lua before it reports its stop to the plugins, and closes its ports only after they
    have returned. Our stop can wait for minutes, and no script would see the images that Orthanc
-   acknowledges meanwhile. The filters in this file refuse those images, so that their senders try
-   again, as they would at a closed port. */
+   acknowledges meanwhile. The filters in this file refuse those images, so that their senders can
+   try again.
+
+   The filters are registered only if Orthanc has such a script, because some senders never repeat a
+   refused image. An image that was stored and skipped can be found later, unlike one that was never
+   stored. Forward and forward.lua skip none, because they catch up after the start. */
 
 /* A filter's error makes Orthanc respond with DICOM status A700 or HTTP status 500. The result 0
    must not be used: Orthanc would discard an instance and report success, or respond with 403, which

@@ -9,6 +9,17 @@ static void waitWhileExists(const char *file) {
   while (access(file, F_OK) == 0) usleep(10 * 1000);
 }
 
+/* This callback follows the second one of this project's plugin, so that plugin has stopped by then. The
+   end of the stop waits while a file named "hold-end" is in the working directory. */
+static OrthancPluginErrorCode onChangeLast(OrthancPluginChangeType change, OrthancPluginResourceType type,
+                                           const char *id) {
+  if (change == OrthancPluginChangeType_OrthancStopped) {
+    OrthancPluginLogWarning(orthanc, "the slow plugin holds the end");
+    waitWhileExists("hold-end");
+  }
+  return OrthancPluginErrorCode_Success;
+}
+
 /* The start and the stop wait while a file named "hold-start" or "hold-stop" is in the working directory. */
 static OrthancPluginErrorCode onChange(OrthancPluginChangeType change, OrthancPluginResourceType type,
                                        const char *id) {
@@ -16,6 +27,7 @@ static OrthancPluginErrorCode onChange(OrthancPluginChangeType change, OrthancPl
     OrthancPluginLogWarning(orthanc, "the slow plugin holds the start");
     usleep(350 * 1000);
     waitWhileExists("hold-start");
+    OrthancPluginRegisterOnChangeCallback(orthanc, onChangeLast);
   } else if (change == OrthancPluginChangeType_OrthancStopped) {
     OrthancPluginLogWarning(orthanc, "the slow plugin holds the stop");
     waitWhileExists("hold-stop");
