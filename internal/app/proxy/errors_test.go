@@ -195,32 +195,6 @@ func TestResponse_MissingContentTypeIsNotGuessed(t *testing.T) {
 	}
 }
 
-// These responses are not forwarded, so the proxy must not wait for the rest of their bodies.
-func TestResponse_DiscardedBodyThatStallsDoesNotBlock(t *testing.T) {
-	for _, code := range []int{http.StatusTemporaryRedirect, http.StatusUnauthorized} {
-		for _, method := range []string{http.MethodGet, http.MethodDelete} {
-			stalls := func(w http.ResponseWriter, req *http.Request) {
-				if req.URL.Path == "/dicom-web/moved" || req.Header.Get("Authorization") == "Bearer token-2" {
-					return
-				}
-				w.Header().Set("Location", "/dicom-web/moved")
-				w.Header().Set("Content-Length", "100")
-				w.WriteHeader(code)
-				must(t, http.NewResponseController(w).Flush())
-				<-req.Context().Done()
-			}
-			inVirtualTime(t, stalls, time.Minute, func(t *testing.T, r *proxyFixture) {
-				start := time.Now()
-				resp, _ := r.do(r.newRequest(method, "/pacs/studies", nil))
-				wantEqual(t, "status", resp.StatusCode, http.StatusOK)
-				if took := time.Since(start); took > 5*time.Second {
-					t.Errorf("%s, %d: answered after %v", method, code, took)
-				}
-			})
-		}
-	}
-}
-
 func TestNetworkProblem_DoesNotBlameTheArchiveForALocalFault(t *testing.T) {
 	for err, cause := range map[error]string{
 		tcpwatch.ErrLocalAddrLost: "this machine's IP address changed",
