@@ -7,10 +7,13 @@
 #
 # Every secret is made at the first `up`, into the
 # volume "secrets"; the passwords that stand in config/ are values for a demo.
+#
+# Only one service builds each image, because concurrent builds of one tag can fail.
+# The other services with that image depend on it. No registry has these images.
 
 x-orthanc: &orthanc
   image: orthanc-oauth/orthanc:${ORTHANC_TAG:-dev}
-  build: {context: .., dockerfile: chaos/images/orthanc/Dockerfile, args: {VERSION: "${ORTHANC_TAG:-dev}", BUILD: "${ORTHANC_BUILD:-build}"}}
+  pull_policy: never
   command: ["--verbose", "/etc/orthanc-oauth/orthanc.json"]
   restart: "no"
   healthcheck: {interval: "${HEALTH_INTERVAL:-5s}"}
@@ -19,6 +22,7 @@ x-orthanc: &orthanc
     idp: {condition: service_healthy}
 
 x-debian: &debian
+  pull_policy: never
   restart: "no"
   depends_on:
     setup: {condition: service_completed_successfully}
@@ -26,8 +30,9 @@ x-debian: &debian
 x-redis: &redis
   <<: *debian
   image: orthanc-oauth/redis:debian
-  build: {context: .., dockerfile: chaos/images/debian/Dockerfile, args: {PACKAGE: redis-server}}
   profiles: [redis]
+  depends_on:
+    redis-primary: {condition: service_started}
   volumes: ["secrets:/run/oauth:ro"]
   command:
     - sh
@@ -75,8 +80,9 @@ x-sentinel: &sentinel
   healthcheck: {test: ["CMD", "redis-cli", "-p", "26379", "ping"], interval: "${HEALTH_INTERVAL:-5s}", timeout: 3s, retries: 5}
 
 services:
-  # Ends at once: makes the secrets.
+  # Ends at once: makes the secrets. It also builds the image of all Orthancs.
   setup:
+    pull_policy: never
     image: orthanc-oauth/orthanc:${ORTHANC_TAG:-dev}
     build: {context: .., dockerfile: chaos/images/orthanc/Dockerfile, args: {VERSION: "${ORTHANC_TAG:-dev}", BUILD: "${ORTHANC_BUILD:-build}"}}
     user: "0"
@@ -112,6 +118,7 @@ services:
     networks: {fleet: {aliases: [remote]}}
 
   balancer:
+    pull_policy: never
     image: orthanc-oauth/nginx:debian
     build: {context: .., dockerfile: chaos/images/debian/Dockerfile, args: {PACKAGE: nginx-light curl}}
     command: ["nginx", "-c", "/etc/orthanc-oauth/nginx.conf", "-g", "daemon off;"]
@@ -121,6 +128,7 @@ services:
     networks: {fleet: {aliases: [balancer]}}
 
   prometheus:
+    pull_policy: never
     image: orthanc-oauth/prometheus:debian
     build: {context: .., dockerfile: chaos/images/debian/Dockerfile, args: {PACKAGE: prometheus curl}}
     command: ["prometheus", "--config.file=/etc/orthanc-oauth/prometheus.yml", "--storage.tsdb.path=/tmp/prometheus"]
@@ -191,6 +199,9 @@ services:
   # a restart would bring the old roles back.
   redis-primary:
     <<: *redis
+    build: {context: .., dockerfile: chaos/images/debian/Dockerfile, args: {PACKAGE: redis-server}}
+    depends_on:
+      setup: {condition: service_completed_successfully}
     environment: {NAME: redis-primary}
     networks: {fleet: {aliases: [redis-primary]}}
   redis-replica:
@@ -203,6 +214,7 @@ services:
 
   # A node of the fleet for clients that are no Orthanc.
   sidecar: &sidecar
+    pull_policy: never
     image: orthanc-oauth/sidecar:dev
     build: {context: .., dockerfile: chaos/images/sidecar/Dockerfile}
     restart: "no"
@@ -216,6 +228,7 @@ services:
   # Somebody else's container on the same network: another key, the same names.
   stranger:
     <<: *sidecar
+    image: orthanc-oauth/stranger:dev
     profiles: [stranger]
     environment: {GOSSIP_KEY: stranger.key}
     networks: {fleet: {aliases: [stranger]}}
