@@ -14,7 +14,7 @@ func TestBuilds_InTheGoImageUseTheToolchainOfGoMod(t *testing.T) {
 	checkout := os.DirFS(moduleRoot(t))
 	for pattern, setting := range map[string]*regexp.Regexp{
 		"deploy/image/*/Dockerfile": regexp.MustCompile(`(?s)AS build\n.*\nARG TOOLCHAIN=auto\nENV GOTOOLCHAIN=\$\{TOOLCHAIN\}\n.*/compile `),
-		".github/workflows/*.yml":   regexp.MustCompile(`docker run .*--env GOTOOLCHAIN=auto .* golang:`),
+		".github/workflows/*.yml":   regexp.MustCompile(`docker run .*--env GOTOOLCHAIN=auto (?s:.*) golang:`),
 	} {
 		files, err := fs.Glob(checkout, pattern)
 		if err != nil || len(files) == 0 {
