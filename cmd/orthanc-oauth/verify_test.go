@@ -30,6 +30,7 @@ func TestVerify_RejectsAWrongCommandLine(t *testing.T) {
 		"archive --label a --label b": "exactly one label",
 		"archive --timeout 0s":        "--timeout",
 		"archive --user alice":        "--password-file",
+		"archive --token-header key":  "--token-file",
 	} {
 		got := runCommand(t, "", append([]string{"verify"}, strings.Fields(args)...)...)
 		if got.code != exitUsage || !strings.Contains(got.errOut, want) {

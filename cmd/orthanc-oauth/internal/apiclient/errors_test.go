@@ -3,6 +3,8 @@ package apiclient
 import (
 	"io"
 	"net"
+	"net/http"
+	"net/url"
 	"strings"
 	"testing"
 )
@@ -21,7 +23,7 @@ func TestInstanceClient_MentionsRemoteAccessOnlyForRemoteHosts(t *testing.T) {
 	t.Parallel()
 	for host, names := range map[string]bool{"127.0.0.1": false, "localhost": false, "orthanc-1": true, "10.0.0.1": true} {
 		c := &Client{authFailureText: "refused"}
-		if got := c.newAuthError(host).Error(); strings.Contains(got, "RemoteAccessAllowed") != names || !strings.HasPrefix(got, "refused") {
+		if got := c.newAuthError(&http.Request{URL: &url.URL{Host: host}}, http.StatusUnauthorized).Error(); strings.Contains(got, "RemoteAccessAllowed") != names || !strings.HasPrefix(got, "refused") {
 			t.Errorf("%s: %s", host, got)
 		}
 	}

@@ -24,6 +24,7 @@ type Options struct {
 	user          string
 	passwordFile  string
 	TokenFile     string
+	tokenHeader   string
 	CAFile        string
 	Timeout       time.Duration
 	JSON          bool
@@ -60,15 +61,12 @@ func NewReportCommand[T Result](cmd *cobra.Command, timeout time.Duration, exitC
 
 // AddConnectionFlags adds the flags for credentials, CA file and timeout.
 func (o *Options) AddConnectionFlags(cmd *cobra.Command) {
+	o.addLoginFlags(cmd, "the admin token of a sidecar, or a token or API key for Orthanc")
 	f := cmd.Flags()
-	f.StringVar(&o.user, "user", "", "Orthanc user to log in as")
-	f.StringVar(&o.passwordFile, "password-file", "", "file that contains the password of the Orthanc user")
-	f.StringVar(&o.TokenFile, "token-file", "", "file that contains the admin token of a sidecar")
 	f.StringVar(&o.CAFile, "ca-file", "", "PEM file of the CA that signed the instances' certificates")
 	f.DurationVar(&o.Timeout, "timeout", DefaultTimeout, "how long to wait for an instance")
 	o.AddSidecarFlag(cmd)
-	terminal.MarkFlagsRequireEachOther(cmd, "user", "password-file")
-	terminal.MarkFlagsExcludeEachOther(cmd, "user", "token-file")
+	terminal.MarkFlagsExcludeEachOther(cmd, "sidecar", "token-header")
 }
 
 // parseInstanceURL normalizes an address from the command line. The scheme defaults to http.

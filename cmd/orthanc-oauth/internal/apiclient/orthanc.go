@@ -11,7 +11,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/netx/netutil"
 )
 
@@ -21,11 +20,8 @@ const maxOrthancIdleTime = 500 * time.Millisecond
 
 // AddOrthancFlags adds the flags of a command that calls Orthanc's own API, and never a sidecar.
 func (o *Options) AddOrthancFlags(cmd *cobra.Command) {
-	f := cmd.Flags()
-	f.StringVar(&o.user, "user", "", "Orthanc user to log in as")
-	f.StringVar(&o.passwordFile, "password-file", "", "file that contains the password of the Orthanc user")
-	f.StringVar(&o.CAFile, "ca-file", "", "PEM file of the CA that signed Orthanc's certificate")
-	terminal.MarkFlagsRequireEachOther(cmd, "user", "password-file")
+	o.addLoginFlags(cmd, "a token or API key for Orthanc")
+	cmd.Flags().StringVar(&o.CAFile, "ca-file", "", "PEM file of the CA that signed Orthanc's certificate")
 }
 
 // OrthancURL returns the address in args, which is optional, or else Orthanc's default address.
@@ -43,8 +39,8 @@ func (o Options) NewOrthancClient() (*Client, error) {
 		return nil, err
 	}
 	c.notRunningHint = "check that Orthanc is running and that this is its HTTP port"
-	if o.user == "" {
-		c.authFailureText = "a login is required; add --user and --password-file, and give Orthanc's address even if it uses a sidecar"
+	if o.user == "" && o.TokenFile == "" {
+		c.authFailureText = "a login is required; add --user and --password-file, and give Orthanc's address even if it uses a sidecar; " + tokenAdvice
 	}
 	if transport, ok := c.HTTP.Transport.(netutil.FallbackTransport); ok {
 		reuseConnections(transport.Transport)

@@ -26,6 +26,11 @@ func MarkFlagsRequireEachOther(cmd *cobra.Command, first, second string) {
 	annotateFlag(cmd, second, requiresAnnotation, first)
 }
 
+// MarkFlagRequires makes it a usage error to set a flag without another one.
+func MarkFlagRequires(cmd *cobra.Command, name, required string) {
+	annotateFlag(cmd, name, requiresAnnotation, required)
+}
+
 // MarkFlagsExcludeEachOther makes it a usage error to set both of two flags.
 func MarkFlagsExcludeEachOther(cmd *cobra.Command, first, second string) {
 	annotateFlag(cmd, first, excludesAnnotation, second)

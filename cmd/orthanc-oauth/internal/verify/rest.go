@@ -24,7 +24,8 @@ var (
 	// errMalformed replaces the errors of the JSON decoder, which can quote patient data.
 	errMalformed = errors.New("the response is incomplete or not in the expected format")
 	errDenied    = errors.New("verify needs GET on /system, /tools/now, /plugins/dicom-web, /studies and the routes below it, and /dicom-web/servers, and POST on /dicom-web/servers/NAME/get, " +
-		"which only queries; allow these for the user in Orthanc's Lua filter, or in ExtraPermissions of its authorization plugin")
+		"which only queries; allow these for the user in Orthanc's Lua filter, or in ExtraPermissions of its authorization plugin; " +
+		"that plugin may also need a token or an API key, so check --token-file and --token-header (see " + apiclient.LoginPage + ")")
 )
 
 // statusError is a response with a status other than 200. The body is left out, because it can
