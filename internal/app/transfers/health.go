@@ -38,6 +38,10 @@ type ArchiveStatus struct {
 	// NeedsUpload says that only a successful upload can show that the archive works again.
 	NeedsUpload bool `json:"-"`
 
+	// GetsEmptyUploads says that the caller keeps sending uploads without images. That is no fault of the
+	// archive, so it does not affect State.
+	GetsEmptyUploads bool `json:"-"`
+
 	// Problem is the value that the fields above describe. It is set if the archive fails, but not
 	// in a status that was decoded from JSON.
 	Problem *problem.Problem `json:"-"`

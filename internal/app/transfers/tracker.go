@@ -109,6 +109,7 @@ func (t *Tracker) Record() Record {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	r := Record{Archive: h.statusLocked(), NoToken: h.noToken, LastSuccessAt: h.lastSuccessAt, LastUploadAt: h.lastUploadAt, Uploads: *f.uploads.advanceTo(time.Now())}
+	r.Archive.GetsEmptyUploads = f.failedUploads.hasRepeatedEmptyUploads()
 	r.LastFailureAt = h.lastFailureAt
 	r.LastFailure = copyOf(f.last)
 	r.LastFailedUpload = copyOf(f.failedUploads.newest())
