@@ -11,7 +11,7 @@ import (
 // These are the names of this product's settings that Orthanc or a plugin also uses in an object.
 var (
 	orthancRootKeys     = slices.Concat(rootKeys, []string{"Name"})
-	dicomWebSectionKeys = []string{"Servers", "Host", "Ssl"}
+	dicomWebSectionKeys = []string{"Servers", "Host", "Ssl", "Port"} // Sites often add Port, which has no effect, next to Host.
 	// remoteKeys are those of a DICOMweb server, a peer or a modality. Sites often add a Name of their own.
 	remoteKeys = []string{
 		"Name", "Url", "Host", "Port", "Username", "Password", "HttpHeaders", "Timeout", "CertificateFile", "CertificateKeyFile", "CertificateKeyPassword",

@@ -21,9 +21,9 @@ func TestParse_WarnsAboutOurSettingsInOrthancsObjects(t *testing.T) {
 		`"OrthancPeers": {"a": {"Forward": true}}`:          "OrthancPeers.a.Forward: is ignored in OrthancPeers" + intoServer,
 		`"DicomModalities": {"a": {"Forward": true}}`:       "DicomModalities.a.Forward: is ignored in DicomModalities" + intoServer,
 
-		`"Name": "PACS", "Scope": {"OfAnotherPlugin": 1}, "PostgreSQL": {"Host": "db"}`:              "",
-		`"DicomWeb": {"Enable": true, "Host": "pacs", "Ssl": true, "Servers": {"a": ["http://a/"]}}`: "",
-		`"DicomModalities": {"a": {"AET": "A", "Host": "a", "Port": 104, "Timeout": 5}}`:             "",
+		`"Name": "PACS", "Scope": {"OfAnotherPlugin": 1}, "PostgreSQL": {"Host": "db"}`:                            "",
+		`"DicomWeb": {"Enable": true, "Host": "pacs", "Port": 8042, "Ssl": true, "Servers": {"a": ["http://a/"]}}`: "",
+		`"DicomModalities": {"a": {"AET": "A", "Host": "a", "Port": 104, "Timeout": 5}}`:                           "",
 		`"DicomWeb": {"Servers": {"a": {"URL": "http://a/", "Username": "u", "Password": "p", "HttpHeaders": {}, "Timeout": 5, "HasDelete": true,
 			"ChunkedTransfers": true, "HasWadoRsUniversalTransferSyntax": true, "CertificateFile": "c", "CertificateKeyFile": "k", "CertificateKeyPassword": "p"}}}`: "",
 	} {
