@@ -15,6 +15,7 @@ type configDocument struct {
 	root               map[string]any  // nil if the file holds only the section
 	serversByName      bool            // whether Servers was written as an object keyed by name
 	googleAccountNames map[string]bool // the servers that come from the section of Orthanc's Google Cloud plugin
+	hasSidecarLogins   bool            // see Config.HasSidecarLogins
 }
 
 // The section may be at either of two paths in orthanc.json: nested in the DICOMweb plugin's
