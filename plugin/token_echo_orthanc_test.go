@@ -124,15 +124,22 @@ func (l resendLab) collectRoutes(outputs map[string]string) {
 	}
 }
 
+// commandPath returns the program orthanc-oauth, and builds it unless the environment names it.
+func commandPath(t *testing.T) string {
+	t.Helper()
+	binary := cmp.Or(os.Getenv("ORTHANC_OAUTH_BINARY"), filepath.Join(t.TempDir(), "orthanc-oauth"))
+	if _, err := os.Stat(binary); err != nil {
+		if err := fleettest.BuildBinary(t.Context(), binary); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return binary
+}
+
 // collectCommands adds the output of each command that reports on an instance to outputs.
 func (l resendLab) collectCommands(outputs map[string]string) {
 	l.t.Helper()
-	binary := cmp.Or(os.Getenv("ORTHANC_OAUTH_BINARY"), filepath.Join(l.t.TempDir(), "orthanc-oauth"))
-	if _, err := os.Stat(binary); err != nil {
-		if err := fleettest.BuildBinary(l.t.Context(), binary); err != nil {
-			l.t.Fatal(err)
-		}
-	}
+	binary := commandPath(l.t)
 	commands := []string{"failures", "status", "servers", "members", "keys", "unsent", "doctor", "token 400", "test 400", "test 401", "test 302", "invalidate 403"}
 	for _, command := range commands {
 		for _, line := range []string{command, command + " --json"} {

@@ -27,9 +27,9 @@ output is a pipe or a file, it also prints the effective configuration there, wi
 filled in and secrets hidden.
 
 ` + whoShouldRun + ` Check reads
-the secret files and Orthanc's Lua scripts, and tests whether the paths in Plugins exist and
-whether another program uses the gossip port. It does not run the scripts or load the plugins, so
-it does not notice a syntax error in a script, or that a required plugin is missing.
+the secret files and Orthanc's Lua scripts, and tests whether another program uses the gossip
+port. If the configuration has Plugins, check warns about paths that do not exist, and if none
+leads to this plugin or to the DICOMweb plugin. It does not run the scripts or load the plugins.
 It sends nothing over the network, so it cannot tell whether a secret is right; use
 "orthanc-oauth doctor --pre FILE" for that. It replaces ${VAR} with the value from this shell's
 environment, which may differ from ` + environmentOwner + `.

@@ -7,6 +7,11 @@ import (
 	"testing"
 )
 
+const (
+	oauthLibrary    = "libOrthancDicomWebOAuth.so"
+	dicomWebLibrary = "libOrthancDicomWeb.so"
+)
+
 func TestCheck_PrintsTheConfigurationAtATerminalOnlyWithWide(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "orthanc.json")
@@ -57,7 +62,9 @@ func TestCheck_WarnsAboutAPluginThatDoesNotExist(t *testing.T) {
 	} {
 		folder := t.TempDir()
 		writePrivateFile(t, filepath.Join(folder, "site.so"), "a library")
-		writePrivateFile(t, filepath.Join(folder, "orthanc.json"), `{"Plugins": ["`+path+`"], `+strings.TrimPrefix(goodFile, "{"))
+		writePrivateFile(t, filepath.Join(folder, oauthLibrary), "a library")
+		writePrivateFile(t, filepath.Join(folder, dicomWebLibrary), "a library")
+		writePrivateFile(t, filepath.Join(folder, "orthanc.json"), `{"Plugins": [".", "`+path+`"], `+strings.TrimPrefix(goodFile, "{"))
 		got := runCommand(t, "", "check", folder)
 		if got.code != exitOK || strings.Contains(got.errOut, "warning: Plugins") != (effect != "") || !strings.Contains(got.errOut, effect) {
 			t.Errorf("%s: code %d: %s", path, got.code, got.errOut)
@@ -80,7 +87,9 @@ func TestDoctorPre_EndsWithTheWarnings(t *testing.T) {
 	e := newInitEnv(t)
 	e.wantSuccess(e.runInit(initSecret, e.genericArgs()...))
 	wantTexts(t, runCommand(t, "", "doctor", "--pre", e.dir), exitOK, "No problems found.")
-	e.writeFile("orthanc.json", `{"LuaScripts": ["missing.lua"], "Plugins": ["missing.so"]}`)
+	e.writeFile(oauthLibrary, "a library")
+	e.writeFile(dicomWebLibrary, "a library")
+	e.writeFile("orthanc.json", `{"LuaScripts": ["missing.lua"], "Plugins": [".", "missing.so"]}`)
 	for _, width := range []int{0, 100} {
 		got := runAtWidth(t, width, "doctor", "--pre", e.dir)
 		wantTexts(t, got, exitOK, "without this script", "does not exist", "the configuration has 2 warnings")

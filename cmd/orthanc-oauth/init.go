@@ -37,6 +37,10 @@ configuration file and lists what to set up at the identity provider. Then it re
 token, uses it to search the archive for a study that does not exist, and prints the result
 and the next steps.
 
+If the plugin's file is in Orthanc's default folder or next to an orthanc.json, init also
+reads the other *.json files there. It tests with Orthanc's settings, such as HttpProxy, but
+does not copy them.
+
 To add another archive, run init again with a new --name. To correct an archive, run init
 with its name and --update. If init has to ask for anything, it offers the present values, and
 asks before it removes a setting. A script must pass all of the archive's values; init then

@@ -96,3 +96,21 @@ func TestInitForward_RecommendsWorkersUnlessOrthancHasEnough(t *testing.T) {
 		}
 	}
 }
+
+func TestInit_SaysToRemoveAResubmittingScript(t *testing.T) {
+	t.Parallel()
+	e := newInitEnv(t)
+	for _, step := range []struct {
+		args []string
+		want bool
+	}{
+		{e.genericArgs(), false},
+		{e.genericArgs("--update", "--resend"), !machine.IsWindows}, // There, the only step is to copy the files.
+		{[]string{"--update", "--forward"}, true},
+		{[]string{"--update", "--forward=false"}, false},
+	} {
+		if got := e.runInit(initSecret, step.args...); got.code != exitOK || strings.Contains(got.out, "resubmits failed jobs") != step.want {
+			t.Errorf("%v: %+v", step.args, got)
+		}
+	}
+}

@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -49,33 +48,6 @@ func (d *configDraft) planForExistingFile() error {
 	d.existing = &file
 	if !d.cmd.Flag("sidecar").Changed && !d.isReadByOrthanc() && file.Sidecar().UsersFile != "" {
 		d.Sidecar = true // only a sidecar uses this file
-	}
-	return nil
-}
-
-// isReadByOrthanc reports whether the output file is part of an Orthanc's configuration folder, so
-// that a mistake in it would keep Orthanc from starting.
-func (d *configDraft) isReadByOrthanc() bool {
-	folder := filepath.Dir(d.output)
-	return strings.EqualFold(filepath.Ext(d.output), ".json") && (folder == OrthancFolder || machine.FileExists(filepath.Join(folder, "orthanc.json")))
-}
-
-// rejectSectionInOtherFile fails if another file in Orthanc's folder already has the section.
-// Orthanc does not start with two of them.
-func (d *configDraft) rejectSectionInOtherFile() error {
-	if !d.isReadByOrthanc() {
-		return nil
-	}
-	folder := filepath.Dir(d.output)
-	entries, _ := os.ReadDir(folder) // the caller reports an unusable folder
-	for _, entry := range entries {
-		name := filepath.Join(folder, entry.Name())
-		if name == d.output || !strings.EqualFold(filepath.Ext(name), ".json") {
-			continue
-		}
-		if file, err := configfile.Read(name); err == nil && file.HasOrthancSection() {
-			return fmt.Errorf("%s already has settings for orthanc-oauth, and Orthanc does not start if two files have them; to add the server to that file, run init with --output %s and without --force", name, terminal.ShellArg(name, "file"))
-		}
 	}
 	return nil
 }
@@ -145,6 +117,7 @@ func (d *configDraft) writeConfig() error {
 		return err
 	}
 	d.conf = conf
+	d.confText = text
 	if d.existing == nil {
 		if d.Sidecar {
 			if text, err = d.newSidecarText(); err != nil {
@@ -164,8 +137,10 @@ func (d *configDraft) writeConfig() error {
 		return fmt.Errorf("cannot write the configuration: %w", err)
 	}
 	d.replace = true
-	d.written, err = setup.ParseConfigFile(text)
-	return err
+	if d.written, err = setup.ParseConfigFile(text); err != nil {
+		return err
+	}
+	return d.applyOrthancSettings()
 }
 
 // newSidecarText returns the text of a new configuration file for a sidecar, and validates it.
@@ -218,6 +193,7 @@ func (d *configDraft) existingTextWithServer() (string, error) {
 	case conf == nil:
 	case slices.ContainsFunc(conf.Servers, func(s config.Server) bool { return s.Name == d.Server }):
 		d.conf = conf // the test then uses the file's other settings too, such as a proxy
+		d.confText = edited.Text()
 	default:
 		d.warnServerIsDisabled()
 	}

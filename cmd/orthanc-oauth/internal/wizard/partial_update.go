@@ -128,7 +128,8 @@ func (d *configDraft) writeEdit(edited setup.ConfigFile) (err error) {
 		return fmt.Errorf("cannot write the configuration: %w", err)
 	}
 	d.written = edited
-	return nil
+	d.confText = edited.Text()
+	return d.applyOrthancSettings()
 }
 
 // partialUpdateSteps returns the steps that put a partial update to use.
@@ -139,7 +140,7 @@ func (d *configDraft) partialUpdateSteps() []setup.Step {
 	case d.Sidecar:
 		return slices.Concat(d.sidecarFleetSteps(), d.sidecarStartSteps())
 	}
-	return slices.Concat(d.workerSteps(), d.deploymentSteps())
+	return slices.Concat(d.scriptSteps(), d.workerSteps(), d.pluginSteps(), d.deploymentSteps())
 }
 
 // printPartialUpdate prints what has changed, and the next steps.
