@@ -9,8 +9,8 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// The budget is the rate limit of token requests for one key on one node (protocol.md, Refusals and backoff). Whatever goes wrong in the calling layers, a provider sees no more requests
-// than this.
+// The budget is the rate limit of token requests for one key on one node. Whatever goes wrong in
+// the calling layers, a provider sees no more requests than this.
 const (
 	budgetInterval = 5 * time.Second
 	budgetBurst    = 3

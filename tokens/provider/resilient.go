@@ -250,6 +250,9 @@ func (r *Resilient) withLastFailureAsCause(denied *Error) *Error {
 	return &e
 }
 
+// maxAttempts returns how many requests one acquisition may send, which is at most three. A request
+// is repeated only if the provider says that it did nothing and may succeed later. Once the provider
+// is known to be down and callers have no usable token, an acquisition is a single request.
 func (r *Resilient) maxAttempts() int {
 	if n := r.cfg.RetryMaxAttempts; n > 0 {
 		return min(n, 1+maxRetries)
