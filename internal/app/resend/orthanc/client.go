@@ -1,5 +1,6 @@
-// Package orthanc calls the Orthanc that has loaded the plugin. It wraps the routes for jobs,
-// instances and labels that package resend needs.
+// Package orthanc calls the Orthanc that has loaded the plugin. It wraps the routes for jobs, instances, labels and
+// metadata, and finds out what that Orthanc can do. It also defines the lease on a study and how long it lasts
+// (LeaseDuration), because both resending and forwarding use it.
 package orthanc
 
 import (

@@ -22,7 +22,7 @@ func TestFill(t *testing.T) {
 		{"until only one image is allowed", Size{Images: 1}, twins, []int{0}},
 		{"unknown UIDs are not equal", Size{Bytes: 5}, []File{{5, ""}, {5, ""}}, []int{0}},
 	} {
-		if got := c.limit.Fill(c.files); !slices.Equal(got, c.want) {
+		if got := c.limit.fill(c.files); !slices.Equal(got, c.want) {
 			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
 		}
 	}

@@ -1,4 +1,4 @@
-package core
+package runloop
 
 import (
 	"context"
@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// JournalPause is the least time between two writes of the journal, so that a burst of jobs
+	// journalPause is the least time between two writes of the journal, so that a burst of jobs
 	// shares its writes. A crash can lose the jobs of this last moment.
-	JournalPause = 50 * time.Millisecond
+	journalPause = 50 * time.Millisecond
 	// ErrorPause is the time after which a failed step is tried again.
 	ErrorPause = 5 * time.Second
 )
@@ -25,14 +25,15 @@ func (r *Runtime) WriteJournal(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-r.journal.Changed():
+		case <-r.Journal.Changed():
 		case <-heartbeat.C:
 		}
-		err, pause := r.RunActivity("save the list of unsent studies", func() error { return IgnoreClosedJournal(r.FlushJournal()) }), JournalPause
+		pause := journalPause
+		err := r.RunActivity("save the list of unsent studies", func() error { return IgnoreClosedJournal(r.FlushJournal()) })
 		if err != nil {
 			pause = ErrorPause
 			if !failing {
-				r.log.Warn("the list of unsent studies in Orthanc's database may be incomplete; after a restart, check that recent studies reached the archive", "error", err)
+				r.Log.Warn("the list of unsent studies in Orthanc's database may be incomplete; after a restart, check that recent studies reached the archive", "error", err)
 			}
 		}
 		failing = err != nil
@@ -44,10 +45,10 @@ func (r *Runtime) WriteJournal(ctx context.Context) {
 func (r *Runtime) FlushJournal() error {
 	caps := r.Capabilities()
 	if caps.ReadOnly {
-		r.journal.DiscardChanges()
+		r.Journal.DiscardChanges()
 		return nil
 	}
-	return r.journal.Flush(caps.SharedDatabase)
+	return r.Journal.Flush(caps.SharedDatabase)
 }
 
 // IgnoreClosedJournal hides the error of a write that came too late for a stop. It is no fault of the database.

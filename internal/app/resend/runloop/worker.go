@@ -1,4 +1,4 @@
-package core
+package runloop
 
 import (
 	"context"
@@ -63,7 +63,7 @@ func (w *Worker) runStep(ctx context.Context, step *Step) {
 	if err != nil {
 		step.dueAt = time.Now().Add(ErrorPause)
 		if !step.failing && ctx.Err() == nil {
-			w.rt.log.Warn("cannot update the list of unsent studies; retrying automatically; if this repeats, check Orthanc's database", "error", err)
+			w.rt.Log.Warn("cannot update the list of unsent studies; retrying automatically; if this repeats, check Orthanc's database", "error", err)
 		}
 	} else if budget.Err() != nil {
 		w.rt.WakeWorker()
@@ -79,7 +79,10 @@ func (w *Worker) AwaitRounds(ctx context.Context, timeout time.Duration, done fu
 	for first := true; ; first = false {
 		var isDone bool
 		var round chan struct{}
-		w.rt.WithLock(func() { isDone, round = !first && done(), w.nextRound })
+		w.rt.WithLock(func() {
+			isDone = !first && done()
+			round = w.nextRound
+		})
 		if isDone {
 			return true
 		}
@@ -90,7 +93,7 @@ func (w *Worker) AwaitRounds(ctx context.Context, timeout time.Duration, done fu
 		case <-round:
 		case <-ctx.Done():
 			return false
-		case <-w.rt.tasks.Context().Done():
+		case <-w.rt.Tasks.Context().Done():
 			return false
 		}
 	}

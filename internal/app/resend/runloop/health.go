@@ -1,4 +1,4 @@
-package core
+package runloop
 
 import (
 	"cmp"
@@ -6,12 +6,12 @@ import (
 )
 
 const (
-	// FaultAfter is how long an activity must keep failing before operators are told. A restart of the
+	// faultAfter is how long an activity must keep failing before operators are told. A restart of the
 	// database is shorter.
-	FaultAfter = time.Minute
-	// RecoveredAfter is how long an activity must go without a failure. One success is not enough,
+	faultAfter = time.Minute
+	// recoveredAfter is how long an activity must go without a failure. One success is not enough,
 	// because a round may end before it comes to the job that always fails.
-	RecoveredAfter = 3 * ErrorPause
+	recoveredAfter = 3 * ErrorPause
 )
 
 // Fault describes a part of the engine's work that keeps failing or panicking.
@@ -30,12 +30,13 @@ type failureStreak struct {
 // RunActivity runs one round of a recurring activity, recovers from its panic, and notes the result.
 func (r *Runtime) RunActivity(activity string, task func() error) error {
 	err := r.RunRecovering(activity, task)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	now, streak := time.Now(), r.failureStreaks[activity]
+	r.Lock()
+	defer r.Unlock()
+	now := time.Now()
+	streak := r.failureStreaks[activity]
 	if err != nil {
 		r.failureStreaks[activity] = failureStreak{Fault{activity, cmp.Or(streak.Since, now), err.Error()}, now}
-	} else if now.Sub(streak.lastAt) >= RecoveredAfter {
+	} else if now.Sub(streak.lastAt) >= recoveredAfter {
 		delete(r.failureStreaks, activity)
 	}
 	return err
@@ -45,7 +46,7 @@ func (r *Runtime) RunActivity(activity string, task func() error) error {
 // cause is usually the same.
 func (r *Runtime) FaultLocked() (oldest *Fault) {
 	for _, streak := range r.failureStreaks {
-		hasLasted := streak.lastAt.Sub(streak.Since) >= FaultAfter
+		hasLasted := streak.lastAt.Sub(streak.Since) >= faultAfter
 		if hasLasted && (oldest == nil || cmp.Or(streak.Since.Compare(oldest.Since), cmp.Compare(streak.Activity, oldest.Activity)) < 0) {
 			oldest = &streak.Fault
 		}
