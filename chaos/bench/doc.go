@@ -3,9 +3,9 @@
 // candidates of a comparison run the same workload in turn, so that other load on the machine
 // affects all of them. The result is the ratio within each round.
 //
-// The first command below writes all tables to docs/figures.md, and the second only those of the
-// named benchmarks. The third runs one short round of most comparisons and writes nothing. Each
-// fails only on counts and allocations, never on a time.
+// The first command below writes all tables to docs/figures.md and chaos/figures.md, and the second
+// only those of the named benchmarks. The third runs one short round of most comparisons and writes
+// nothing. Each fails only on counts and allocations, never on a time.
 //
 //	make figures SUITE=bench
 //	make figures SUITE=bench BENCH='queries|transfers'

@@ -5,8 +5,10 @@ package bench
 import (
 	"fmt"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 
@@ -14,15 +16,22 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
+// contributorBenchmarks measure single mechanisms, so their results go into chaos/figures.md.
+var contributorBenchmarks = []string{"cached", "peer", "start"}
+
 // publishSection writes the results of one benchmark into figures.md in the folder that -bench.docs
 // names. The sections of the other benchmarks stay as they are.
 func publishSection(t *testing.T, benchmark string, s *reportSection) {
 	t.Helper()
 	software := append([]string{"Go " + versionPattern.FindString(runtime.Version())}, s.programs...)
-	subject, err := report.Subject(*docsFlag)
+	subject, err := report.UnusualSubject(*docsFlag)
 	must(t, err)
-	method := fmt.Sprintf("`make figures SUITE=bench BENCH=%s` measured %s (%s).\n\n", benchmark, subject, strings.Join(software, ", "))
-	must(t, report.Subsection(*docsFlag, "make bench", benchmark, s.formatBrief()+method))
+	method := fmt.Sprintf("Measured by `BENCH=%s`%s (%s).\n\n", benchmark, subject, strings.Join(software, ", "))
+	folder := *docsFlag
+	if slices.Contains(contributorBenchmarks, benchmark) {
+		folder = filepath.Join(folder, "..", "chaos")
+	}
+	must(t, report.Subsection(folder, "make bench", benchmark, s.formatBrief()+method))
 }
 
 var versionPattern = regexp.MustCompile(`\d+\.[\d.]*\d`)

@@ -110,10 +110,10 @@ func benchRecovery(t *testing.T) *reportSection {
 	section := &reportSection{
 		title: "Recovery after an outage of the identity provider", wide: true, programs: []string{redisVersion(t)},
 		columns: []string{colMedianRecovery, colLongestRecovery, colOutageRequests},
+		details: []string{colMedianRecovery},
 		about: fmt.Sprintf("The wait is the time from the end of an outage to the first successful query. "+
 			"The provider responds with 503, or refuses connections and so sees no requests. "+
-			"Each outage affects %s, which have expired before it begins; the median and the maximum are over these tokens. "+
-			"With so few samples, a median can differ by more than a second between runs. "+
+			"Each outage affects %s, which have expired before it begins; the maximum is over these tokens. "+
 			"For each token, the fleet gets one query per second, and its sidecars take turns in receiving it. "+
 			"Gossip and Redis fleets have %d sidecars, and the memory backend has one. "+
 			"x/oauth2 is a single program that requests the token once a second.",

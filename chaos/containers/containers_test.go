@@ -55,17 +55,16 @@ func TestContainers_KeepTheirPromisesUnderFaults(t *testing.T) {
 
 // suiteRunner holds the state of one run.
 type suiteRunner struct {
-	t                *testing.T
-	w                *testWorld
-	seed             uint64
-	began            time.Time
-	injector         *faultInjector
-	load             *loadGenerator
-	rng              *rand.Rand
-	deck             *storm.Deck[faultKind]
-	convergenceTimes []time.Duration // how long the fleet took to converge after each storm
-	ledger           *history.Book   // nil until the run is evaluated
-	failures         []string        // reasons why the test fails
+	t        *testing.T
+	w        *testWorld
+	seed     uint64
+	began    time.Time
+	injector *faultInjector
+	load     *loadGenerator
+	rng      *rand.Rand
+	deck     *storm.Deck[faultKind]
+	ledger   *history.Book // nil until the run is evaluated
+	failures []string      // reasons why the test fails
 
 	quietFrom, quietTo time.Duration
 }
@@ -180,7 +179,6 @@ func (r *suiteRunner) awaitConvergence(ctx context.Context) {
 	if err != nil || took > history.ConvergeBound {
 		r.addFailure("%v after the last fault of a storm (at %v) the fleet has not converged: %v", took.Round(time.Millisecond), began.Round(time.Millisecond), err)
 	}
-	r.convergenceTimes = append(r.convergenceTimes, took)
 	r.t.Logf("%v: %d faults so far, converged after %v", r.w.timeline.Now().Round(time.Second), len(r.injector.Faults()), took.Round(time.Millisecond))
 	storm.Pause(ctx, max(history.FaultTail-took, 0)+idleTime)
 }

@@ -72,9 +72,6 @@ func (r *suiteRunner) evaluateRun(ctx context.Context) {
 			run.MostExtra = max(run.MostExtra, n)
 		}
 	}
-	for _, wait := range r.convergenceTimes {
-		run.Converged = max(run.Converged, wait.Seconds())
-	}
 	run.Kinds = r.summarizeKinds(all, ledger)
 	r.checkPromises(run, ledger, counts.Gate, extras)
 	r.checkPrometheus(ctx)

@@ -2,6 +2,7 @@ package report
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -24,7 +25,26 @@ func (r Report) renderMarkdown() string {
 		}
 		out.WriteString("\n")
 	}
-	return out.String()
+	return out.String() + "\n" + r.describeSubjects()
+}
+
+// describeSubjects says which versions and which machine were measured. It names the backends only
+// if their runs differ in that.
+func (r Report) describeSubjects() string {
+	var subjects, sentences []string
+	for _, backend := range Backends {
+		run, ok := r.Runs[backend]
+		if !ok {
+			continue
+		}
+		subject := fmt.Sprintf("version %s and Orthanc %s on %s", run.Versions["orthanc-oauth"], upstreamVersion(run.Versions["orthanc"]), run.Hardware)
+		subjects = append(subjects, subject)
+		sentences = append(sentences, fmt.Sprintf("`%s` was measured with %s.", backend, subject))
+	}
+	if distinct := slices.Compact(subjects); len(distinct) == 1 {
+		return "Measured with " + distinct[0] + ".\n"
+	}
+	return strings.Join(sentences, " ") + "\n"
 }
 
 // tableRows defines the label and the cells of each row of the table.
@@ -41,7 +61,6 @@ var tableRows = []struct {
 	{"Longest delay of a transfer (s)", func(run Run) string { return fmt.Sprintf("%.2f", run.Stall().Seconds) }},
 	{"Longest delay of a transfer without OAuth (s)", func(run Run) string { return fmt.Sprintf("%.2f", run.ControlStall().Seconds) }},
 	{"Longest delay in getting a token (s)", func(run Run) string { return fmt.Sprintf("%.2f", run.Tokens.Stall.Seconds) }},
-	{"Longest recovery of the fleet (s)", func(run Run) string { return fmt.Sprintf("%.1f", run.Converged) }},
 	{"Orthanc crashes during shutdown", func(run Run) string {
 		if run.Aborts == nil {
 			return "not counted"
@@ -49,9 +68,6 @@ var tableRows = []struct {
 		return fmt.Sprint(*run.Aborts)
 	}},
 	{"Secrets found in logs and responses", func(run Run) string { return fmt.Sprint(run.Leaks) }},
-	{"Version of orthanc-oauth", func(run Run) string { return run.Versions["orthanc-oauth"] }},
-	{"Hardware", func(run Run) string { return run.Hardware }},
-	{"Orthanc version", func(run Run) string { return upstreamVersion(run.Versions["orthanc"]) }},
 }
 
 // upstreamVersion strips the Debian suffix from a package version.

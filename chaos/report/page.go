@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// Page is the name of the file, in the documentation folder, that has a section for each suite.
+// Page is the name of the file, in the documentation folder, that has a section for each suite. A
+// file with the same name in the folder chaos has the figures that only contributors need.
 const Page = "figures.md"
 
 // Section replaces a suite's section of the page with text. The section lies between two marker

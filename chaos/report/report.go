@@ -36,12 +36,11 @@ type Run struct {
 	Tokens    Tally            `json:"tokens"`    // results of POST .../token at each node
 	Excused   map[string]int   `json:"excused"`   // failed transfers that the faults explain, by reason
 
-	Quiet        Quiet   `json:"quiet"`
-	Requests     int     `json:"token_requests"`
-	Acquisitions int     `json:"acquisitions"`
-	Extra        int     `json:"extra_acquisitions"`
-	MostExtra    int     `json:"most_extra_per_fault_and_component"`
-	Converged    float64 `json:"longest_until_converged_s"`
+	Quiet        Quiet `json:"quiet"`
+	Requests     int   `json:"token_requests"`
+	Acquisitions int   `json:"acquisitions"`
+	Extra        int   `json:"extra_acquisitions"`
+	MostExtra    int   `json:"most_extra_per_fault_and_component"`
 
 	// Aborts is how often Orthanc aborted when it was told to stop, or nil if that was not counted.
 	Aborts *int `json:"orthanc_aborts_at_stop,omitempty"`

@@ -1,6 +1,7 @@
 package report
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -11,7 +12,8 @@ import (
 // exampleRun returns a run with failures caused by the product and by a fault.
 func exampleRun(backend string) Run {
 	return Run{
-		Backend: backend, Seed: 7, Started: time.Unix(0, 0), Duration: 400, Lifetime: 45, Versions: map[string]string{"orthanc": "1.10.1+dfsg-2+deb12u1"},
+		Backend: backend, Seed: 7, Started: time.Unix(0, 0), Duration: 400, Lifetime: 45,
+		Versions: map[string]string{"orthanc-oauth": "1.2.3", "orthanc": "1.10.1+dfsg-2+deb12u1"}, Hardware: "2 cores",
 		Faults: 4, Extra: 1, MostExtra: 1, Acquisitions: 3, Requests: 5,
 		Transfers: map[string]Tally{"stow": {Count: 10, Failed: 3, Ours: 1, Median: 0.5, Stall: Stall{Seconds: 1.25, At: 60, During: "kill <node>"}}},
 		Controls:  map[string]Tally{"stow": {Count: 9, Failed: 2, Median: 0.4, Stall: Stall{Seconds: 0.75}}},
@@ -31,10 +33,48 @@ func TestReport_PutsTheBackendsSideBySide(t *testing.T) {
 		"| Unnecessary tokens per fault | 0.25 | not run | 0.25 |",
 		"| Longest delay of a transfer (s) | 1.25 | not run | 1.25 |",
 		"| Longest delay of a transfer without OAuth (s) | 0.75 | not run | 0.75 |",
-		"| Orthanc version | 1.10.1 | not run | 1.10.1 |",
+		"\nMeasured with version 1.2.3 and Orthanc 1.10.1 on 2 cores.\n",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("%q is missing in:\n%s", want, text)
+		}
+	}
+}
+
+func TestReport_NamesTheBackendsIfTheirSubjectsDiffer(t *testing.T) {
+	newer := exampleRun("redis")
+	newer.Versions["orthanc-oauth"] = "1.3.0"
+	text := Report{Runs: map[string]Run{"gossip": exampleRun("gossip"), "redis": newer}}.renderMarkdown()
+	for _, want := range []string{"`gossip` was measured with version 1.2.3 ", "`redis` was measured with version 1.3.0 "} {
+		if !strings.Contains(text, want) {
+			t.Errorf("%q is missing in:\n%s", want, text)
+		}
+	}
+}
+
+func TestUnusualSubject_NamesWhatThePageDoesNot(t *testing.T) {
+	page := readPage(t, figuresPath)
+	usual := usualSubjectPattern.FindStringSubmatch(page)
+	if usual == nil {
+		t.Fatalf("%s does not name the usual version and machine", Page)
+	}
+	for _, c := range []struct{ version, hardware, want string }{
+		{"9.9.9", Hardware(), ""},
+		{"1.2.3", Hardware(), " with version 9.9.9"},
+		{"9.9.9", "another machine", " on " + Hardware()},
+	} {
+		checkout := t.TempDir()
+		docs := filepath.Join(checkout, "docs")
+		text := strings.NewReplacer(usual[1], c.version, usual[2], c.hardware).Replace(page)
+		if err := errors.Join(
+			os.Mkdir(docs, 0o700),
+			os.WriteFile(filepath.Join(docs, Page), []byte(text), 0o600),
+			os.WriteFile(filepath.Join(checkout, "VERSION"), []byte("9.9.9\n"), 0o600),
+		); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := UnusualSubject(docs); err != nil || got != c.want {
+			t.Errorf("the page names %s on %s: got %q, %v; want %q", c.version, c.hardware, got, err, c.want)
 		}
 	}
 }

@@ -92,14 +92,18 @@ func (f *testFleet) countTokenHolders() (count int) {
 	return count
 }
 
-// subjectNote returns the line that follows the tables on the page.
+// subjectNote returns the line that follows the tables if the top of the page names another version
+// or machine.
 func subjectNote(t *testing.T) string {
 	t.Helper()
-	subject, err := report.Subject(*docsFlag)
+	subject, err := report.UnusualSubject(*docsFlag)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return "\nMeasured with " + subject + ".\n"
+	if subject == "" {
+		return ""
+	}
+	return "\nMeasured" + subject + ".\n"
 }
 
 const memoryOfNode = "memory of a node, MiB"
