@@ -27,8 +27,12 @@ func (n *Node) applyCurrentFiles(ctx context.Context, name string) (note string,
 		return "", nil //nolint:nilerr // The test itself reports an unknown server.
 	}
 	if err := n.watcher.pollNow(ctx, s.watches); err != nil {
+		advice := "wait a few seconds if the file has just changed, or else correct the file, and test again"
+		if errors.Is(err, errStillApplying) {
+			advice = "test again in a few seconds"
+		}
 		return "", problem.CallerError(http.StatusConflict, string(config.InvalidValue), "nothing was tested: "+err.Error(),
-			"wait a few seconds if the file has just changed, or else correct the file, and test again; until then, the instance uses the file's previous content, so do not delete the old secret")
+			advice+"; until then, the instance uses the file's previous content, so do not delete the old secret")
 	}
 	const keepOldSecret = "; until then, the instance uses the previous settings, so do not delete the old secret"
 	switch conf, err := n.previewConfig(); {
@@ -140,6 +144,12 @@ func (n *Node) diagnoseWithCurrentFiles(ctx context.Context) (doctor.Report, err
 func (n *Node) checkStaleFiles(context.Context) (findings []doctor.Finding) {
 	for _, reason := range n.watcher.unusableFiles() {
 		findings = append(findings, doctor.Finding{Name: "secret file", State: doctor.StateFailed, Observed: reason, Fix: "correct the file, and keep the old secret valid until then"})
+	}
+	if n.watcher.isApplying.Load() && len(findings) == 0 { // Every poll applies an unusable file again.
+		return []doctor.Finding{{
+			Name: "secret file", State: doctor.StateFailed, Fix: "run the check again in a few seconds",
+			Observed: "the previous content of a file may have been checked: " + errStillApplying.Error(),
+		}}
 	}
 	for _, file := range n.currentState().conf.RequiredFiles {
 		if n.files.IsChanging(file) {

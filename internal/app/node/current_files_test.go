@@ -1,6 +1,8 @@
 package node
 
 import (
+	"context"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -65,5 +67,36 @@ func TestTest_ReportsWhetherItHasRequestedTheToken(t *testing.T) {
 		if result, err := n.Test(t.Context(), "pacs"); err != nil || result.TokenCached != wantsCached {
 			t.Errorf("got %+v, %v; want cached: %v", result, err, wantsCached)
 		}
+	}
+}
+
+func TestTestAndDoctor_DoNotBlameAFileWhileItsKeysAreDerived(t *testing.T) {
+	t.Parallel()
+	file := secretFile(t, oldSecret)
+	n, err := newNode(t, parseSection(t, newTestEnv(t).configSection(file, gossipSettings("a"))), slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	deriving, finish := make(chan struct{}), make(chan struct{})
+	defer close(finish)
+	n.clients.deriveRoot = func(secret []byte, tokenEndpoint, clientID string) []byte {
+		if string(secret) != oldSecret {
+			close(deriving)
+			<-finish
+		}
+		return deriveQuickly(secret, tokenEndpoint, clientID)
+	}
+	if err := n.Start(); err != nil {
+		t.Fatal(err)
+	}
+	writeFile(t, file, "another-secret-of-some-length")
+	<-deriving
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, failure := n.applyCurrentFiles(ctx, "pacs"); failure == nil || !strings.Contains(failure.Message, "still applying") || strings.Contains(failure.AdviceLine(), "correct the file") {
+		t.Errorf("the test says %+v", failure)
+	}
+	if findings := n.checkStaleFiles(ctx); len(findings) != 1 || !strings.Contains(findings[0].Observed, "still applying") {
+		t.Errorf("the doctor says %+v", findings)
 	}
 }

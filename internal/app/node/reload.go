@@ -54,6 +54,8 @@ func (n *Node) Reload(ctx context.Context) (config.Change, error) {
 	defer n.doctor.ForgetReport() // The report also shows a reload that has failed.
 	oldWarnings := n.currentState().conf.Warnings
 	n.files.WaitUntilStable(ctx) // include secret files that changed together with the configuration
+	n.watcher.isApplying.Store(true)
+	defer n.watcher.isApplying.Store(false)
 	change, err := n.applyConfigFiles()
 	if err != nil {
 		hint := "correct the error and reload; run orthanc-oauth check FILE before the next restart, because an invalid configuration prevents the start"

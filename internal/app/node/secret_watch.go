@@ -24,7 +24,10 @@ const secretPollInterval = 2500 * time.Millisecond
 // default timeouts of the commands test and doctor.
 const pollNowTimeout = 5 * time.Second
 
-var errFilesNotSettled = errors.New("a secret file is still being written, or its file system does not respond")
+var (
+	errFilesNotSettled = errors.New("a secret file is still being written, or its file system does not respond")
+	errStillApplying   = errors.New("the instance is still applying changed files, which takes longer with many clients or on a busy machine")
+)
 
 // fileWatch is a set of files and the function to call when one of them changes.
 type fileWatch struct {
@@ -46,6 +49,10 @@ type secretWatcher struct {
 	onChange func() // called after a change has been applied, or has been found unusable
 
 	unusable atomic.Pointer[[]string] // changed files that the last poll could not apply, with reasons
+
+	// isApplying is set while a poll or a reload applies files that it has read. Deriving the keys of new
+	// secrets can take longer than pollNowTimeout.
+	isApplying atomic.Bool
 
 	serverWatches []*fileWatch     // watches of the current servers
 	polls         *taskgroup.Group // separate from Node.tasks, for which Close waits fully
@@ -116,7 +123,7 @@ func (s *secretWatcher) pollNow(ctx context.Context, watches []*fileWatch) error
 	select {
 	case s.changeLock <- struct{}{}:
 	case <-ctx.Done():
-		return errFilesNotSettled
+		return s.explainDelay()
 	}
 	result := make(chan error, 1)
 	started := s.polls.Go("look at secret files", func(ctx context.Context) {
@@ -132,8 +139,16 @@ func (s *secretWatcher) pollNow(ctx context.Context, watches []*fileWatch) error
 	case err := <-result:
 		return err
 	case <-ctx.Done():
-		return errFilesNotSettled
+		return s.explainDelay()
 	}
+}
+
+// explainDelay returns the reason why a poll has not finished in time.
+func (s *secretWatcher) explainDelay() error {
+	if s.isApplying.Load() {
+		return errStillApplying
+	}
+	return errFilesNotSettled
 }
 
 // findStale returns an error for the first watch whose files differ from what is in use. The caller
@@ -192,6 +207,8 @@ func (s *secretWatcher) unusableFiles() []string {
 
 // applyChange calls w.apply and logs the result. A failure is logged once per state of the files.
 func (s *secretWatcher) applyChange(w *fileWatch, sum [sha256.Size]byte) {
+	s.isApplying.Store(true)
+	defer s.isApplying.Store(false)
 	isNewState := sum != w.sum || w.applyErr == nil
 	w.sum, w.applyErr = sum, w.apply()
 	if isNewState || w.applyErr == nil {
