@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -148,15 +149,21 @@ func TestScreens_PrintNoControlCharacters(t *testing.T) {
 	}
 }
 
-func TestHelp_FitsTheTerminalApartFromExamples(t *testing.T) {
+func TestHelp_Fits80ColumnsAtATerminalAndInAPipe(t *testing.T) {
 	t.Parallel()
+	unbreakableURL := regexp.MustCompile(`(?m)^ +--url \S+ .$`)
+	words := func(text string) string {
+		return unwrapped(strings.NewReplacer("\\\n", "", "`\n", "", "# ", "").Replace(text))
+	}
 	for commands := []*cobra.Command{rootCommand()}; len(commands) > 0; commands = append(commands[1:], commands[0].Commands()...) {
 		args := append(strings.Fields(commands[0].CommandPath())[1:], "--help")
-		fitted, piped := runAtWidth(t, 80, args...).out, runCommand(t, "", args...).out
-		if strings.Join(strings.Fields(fitted), " ") != strings.Join(strings.Fields(piped), " ") {
+		fitted := runAtWidth(t, 80, args...).out
+		if words(fitted) != words(runAtWidth(t, 1000, args...).out) {
 			t.Errorf("%v: wrapping has changed the words\n%s", args, fitted)
 		}
-		wantToFit(t, strings.Replace(fitted, commands[0].Example, "", 1), 80)
+		for _, help := range []string{fitted, runCommand(t, "", args...).out} {
+			wantToFit(t, unbreakableURL.ReplaceAllString(help, ""), 80)
+		}
 	}
 }
 
