@@ -360,3 +360,32 @@ func TestPage_Picture(t *testing.T) {
 	b.loadPage(at, viewport{width: 1180, height: 632})
 	b.saveScreenshot("page")
 }
+
+func TestPage_ShowsTheSourceAndTheLeaderOfEachToken(t *testing.T) {
+	s := healthyScene()
+	s.cluster.Members[2].Name = "orthanc-1"
+	for _, view := range []viewport{desktop, phone} {
+		b := openTab(t)
+		origin, at := serveScene(t, s)
+		b.loadPage(at, view)
+		text := b.visible("#servers")
+		for _, want := range []string{"From the identity provider", "From a peer", "Leader: this instance", "Leader: orthanc-2", "Leader: orthanc-1 (10.20.0.13:7946)", "Tokens can be shared"} {
+			if !strings.Contains(text, want) {
+				t.Errorf("no %q in %q", want, text)
+			}
+		}
+		b.wantNoOverflow()
+		b.wantNoErrors(origin)
+	}
+}
+
+func TestPage_ClaimsNoSharingWhileRedisIsDown(t *testing.T) {
+	b, s := openTab(t), healthyScene()
+	s.cluster = admin.ClusterStatus{}
+	s.status.Backend = admin.BackendStatus{Name: "redis", State: "unreachable"}
+	_, at := serveScene(t, s)
+	b.loadPage(at, desktop)
+	if text := b.visible("#servers"); strings.Contains(text, "shared") || strings.Contains(text, "Leader") || !strings.Contains(text, "Token sharing has a problem") {
+		t.Error(text)
+	}
+}

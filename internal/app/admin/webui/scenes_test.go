@@ -116,6 +116,10 @@ func healthyScene() *nodeScene {
 	}
 	s.servers[0].Source, s.servers[0].TokenUsage.PerMonth = "idp", 1000
 	s.cluster = fleetOf(3)
+	for i, server := range s.servers {
+		leader := s.cluster.Members[i%3]
+		s.cluster.Leaders = append(s.cluster.Leaders, admin.LeaderStatus{Server: server.Name, Leader: leader.Name, ID: leader.ID})
+	}
 	s.failures = []transfers.Failure{{
 		Time: time.Now().Add(-26 * time.Hour), Server: "research", Operation: "STOW", RequestID: "5e90b7c2214fd8ab", Side: "archive",
 		Cause:  "the upload is larger than the archive, or a proxy in front of it, accepts (STOW returned HTTP 413)",

@@ -27,7 +27,7 @@ function showAll({now, version, status, servers, cluster, failures, unsent}) {
   showHeader(status, version);
   showBanner(collectNotices(status, servers, fleet));
   showUnsent(status, servers, unsent, failures);
-  showServers(servers, status);
+  showServers(servers, status, cluster);
   showFleet(fleet);
   showFailures(failures, status);
 }

@@ -5,7 +5,7 @@ const findingStates = new Map([['wrong', {level: 'bad', label: 'Problem'}], ['no
 
 function showFindings(list, findings) {
   updateRows(list, 'finding', findings, (_, i) => i, (row, finding) => {
-    const {level, label} = findingStates.get(finding.state) || findingStates.get('note');
+    const {level, label} = finding.off ? {level: 'idle', label: 'Off'} : findingStates.get(finding.state) || findingStates.get('note');
     row.dataset.level = level;
     fillRow(row, {
       state: label, name: finding.name, group: finding.group === finding.name ? '' : finding.group,
