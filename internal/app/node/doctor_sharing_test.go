@@ -99,7 +99,7 @@ func TestCompletePeerFinding_OnlyNotesAFailureInTheOtherIPFamily(t *testing.T) {
 	t.Parallel()
 	for isRedundant, want := range map[bool]doctor.State{true: doctor.StateNote, false: doctor.StateFailed} {
 		probe := &cluster.Look{Peer: "fleet", Addr: netip.MustParseAddrPort("[fd00::1]:7946"), Err: errors.New("no route"), Redundant: isRedundant}
-		if got := completePeerFinding(peerFinding(probe, true), probe, nil); got.State != want {
+		if got := completePeerFinding(peerFinding(probe, true), probe, admin.ClusterStatus{}); got.State != want {
 			t.Errorf("redundant: %v, finding: %+v", isRedundant, got)
 		}
 	}

@@ -35,9 +35,9 @@ func offlineMembers(st cluster.Status, now time.Time) (offline []admin.OfflineMe
 }
 
 // missingPeers converts the peers that do not respond, and leaves out those that are known to be offline.
-func missingPeers(looks []*cluster.Look, offline []admin.OfflineMember) (missing []admin.MissingPeer) {
+func missingPeers(looks []*cluster.Look, view admin.ClusterStatus) (missing []admin.MissingPeer) {
 	for _, look := range looks {
-		if _, isOffline := findOfflineMember(look, offline); isOffline {
+		if _, isOffline := findOfflineMember(look, view); isOffline {
 			continue
 		}
 		peer := admin.MissingPeer{Peer: look.Peer, Address: addressOf(look), Advice: look.Advice}
@@ -51,10 +51,12 @@ func missingPeers(looks []*cluster.Look, offline []admin.OfflineMember) (missing
 
 // findOfflineMember returns the instance that was last seen at a peer's address. The name of a stopped
 // container has no address, so the host name is compared then.
-func findOfflineMember(look *cluster.Look, offline []admin.OfflineMember) (_ admin.OfflineMember, found bool) {
-	for _, m := range offline {
+func findOfflineMember(look *cluster.Look, view admin.ClusterStatus) (_ admin.OfflineMember, found bool) {
+	address := view.MemberAddress(addressOf(look))
+	for _, m := range view.Offline {
 		isSameHost := look.Peer == m.Name || strings.HasPrefix(look.Peer, m.Name+".") || strings.HasPrefix(look.Peer, m.Name+":")
-		if m.Address == addressOf(look) || !look.Addr.IsValid() && isSameHost {
+		if m.Address == address || !look.Addr.IsValid() && isSameHost {
+			m.Name = view.UniqueName(m.Name, m.Address)
 			return m, true
 		}
 	}

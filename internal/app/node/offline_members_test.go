@@ -1,6 +1,7 @@
 package node
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -64,8 +65,33 @@ func TestMissingPeers_LeavesOutOfflineMembers(t *testing.T) {
 		{Peer: "fleet", Addr: netip.MustParseAddrPort("10.0.0.2:7946")},
 		{Peer: "east.example.com:7946"},
 		{Peer: "eastern"},
-	}, offline)
+	}, admin.ClusterStatus{Offline: offline})
 	if want := []admin.MissingPeer{{Peer: "fleet", Address: "10.0.0.2:7946"}, {Peer: "eastern"}}; !slices.Equal(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+func TestDoctor_CountsAPeerOnLocalhostOnce(t *testing.T) {
+	t.Parallel()
+	look := func(address string) *cluster.Look {
+		return &cluster.Look{Peer: "localhost:7948", Addr: netip.MustParseAddrPort(address), Err: errors.New("refused")}
+	}
+	probes := []*cluster.Look{look("[::1]:7948"), look("127.0.0.1:7948")}
+	own := netip.MustParseAddr("192.0.2.20")
+	if !repeatsFailure(probes[0], probes, own) || repeatsFailure(probes[1], probes, own) || repeatsFailure(probes[0], probes[:1], own) {
+		t.Error("want exactly one failure for each name")
+	}
+	for offlineAddress, isSame := range map[string]bool{"192.0.2.20:7948": true, "127.0.0.1:7948": true, "192.0.2.20:7947": false, "192.0.2.21:7948": false} {
+		view := admin.ClusterStatus{
+			Members: []admin.MemberStatus{{Name: "north", Address: "192.0.2.20:7946", Self: true}},
+			Offline: []admin.OfflineMember{{Name: "east", Address: offlineAddress}},
+		}
+		peer := completePeerFinding(peerFinding(probes[1], true), probes[1], view).Peers[0]
+		if (peer.Name == "east") != isSame || (len(missingPeers(probes[1:], view)) == 0) != isSame {
+			t.Errorf("east was at %s, and the finding is about %+v", offlineAddress, peer)
+		}
+		if !isSame && peer.Address != "192.0.2.20:7948" { // Another instance may know the member at that address.
+			t.Errorf("the finding is about %+v", peer)
+		}
 	}
 }

@@ -265,3 +265,19 @@ func queryAllServers(t *testing.T, fleet []*Node) map[string]uint64 {
 	}
 	return requests
 }
+
+func TestDoctor_NotesATokenThatTheBackendCannotShare(t *testing.T) {
+	t.Parallel()
+	env := newTestEnv(t)
+	n, _ := startNode(t, env.configSection(secretFile(t, oldSecret), gossipSettings("a")))
+	if findings := n.checkUnsharedServers(t.Context()); len(findings) > 0 {
+		t.Errorf("with a client secret: %+v", findings)
+	}
+	server := n.currentState().servers[0]
+	server.mu.Lock()
+	server.sharing = sharingPolicy{description: "not shared: set EncryptionKey"}
+	server.mu.Unlock()
+	if findings := n.checkUnsharedServers(t.Context()); len(findings) != 1 || findings[0].Observed != "pacs: not shared: set EncryptionKey" {
+		t.Errorf("got %+v", findings)
+	}
+}
