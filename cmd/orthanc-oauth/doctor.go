@@ -53,12 +53,13 @@ A refused secret changes the instance's status, but a failed query or an unavail
 provider does not. With gossip, doctor compares whether the instances forward to none, some or
 all of their servers, but not to which servers.
 
-A terminal shows one line for each group of checks that passes, then the notes, then the
+A terminal shows one line for each group of checks that passes or is turned off, then the notes, then the
 problems with their fixes. The last line is the verdict for all addresses. With --wide, and
 in a pipe, you get every check. A note does not change the exit status.
 
-With Redis, give the addresses of all instances to check token sharing. Doctor then warns
-if instances have the same credentials but keep different tokens.
+To check token sharing, give the addresses of all instances. The verdict then names those
+that use the same archive and token endpoint as the others, but cannot share their tokens,
+for example because CacheBackend is memory. With Redis, doctor also compares the tokens.
 
 With --pre, doctor checks a configuration that is not in use yet. It runs a temporary
 instance, which requests tokens but does not join the fleet. That takes up to 15 s, or longer
@@ -124,7 +125,8 @@ func (o doctorOptions) diagnoseInstances(ctx context.Context, urls []string) ([]
 		result := fetchDoctorReport(ctx, c, url)
 		result.IsAddressGiven = len(urls) > 0
 		if len(instances) > 1 && result.Error == "" {
-			result.Self = report.Identify(ctx, c, url)
+			result.Instance = report.FetchStatusOfMember(ctx, c, url)
+			result.Self = result.Instance.Self
 		}
 		if o.bundle != "" {
 			result.Files = fetchBundleFiles(ctx, c, url)

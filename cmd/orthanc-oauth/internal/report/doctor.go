@@ -20,6 +20,8 @@ type DoctorResult struct {
 
 	Self doctor.Peer `json:"-"` // It is set only if several instances are asked; see Identify.
 
+	Instance StatusResult `json:"-"` // It is set only if several instances are asked.
+
 	// IsAddressGiven says that the user has typed the address, and so needs it in other commands too.
 	IsAddressGiven bool `json:"-"`
 
@@ -28,21 +30,29 @@ type DoctorResult struct {
 	// Warnings counts the warnings about a configuration that has not been started yet. Some of them
 	// mean that Orthanc will not start.
 	Warnings int `json:"-"`
-
-	isFleetSplit bool // some of the checked instances keep separate tokens; see WarnAboutSeparateTokens
 }
 
 // Succeeded implements apiclient.Result.
 func (r DoctorResult) Succeeded() bool { return r.Error == "" && r.OK }
 
+// stateOff selects the mark of a finding with IsOff, which must not look like a feature that works.
+const stateOff doctor.State = "off"
+
+func displayedState(f doctor.Finding) doctor.State {
+	if f.IsOff && f.State == doctor.StateOK {
+		return stateOff
+	}
+	return f.State
+}
+
 // ASCIIMarks mark the findings if the terminal cannot show Unicode.
-var ASCIIMarks = map[doctor.State]string{doctor.StateOK: "ok", doctor.StateNote: "note", doctor.StateFailed: "WRONG"}
+var ASCIIMarks = map[doctor.State]string{doctor.StateOK: "ok", doctor.StateNote: "note", doctor.StateFailed: "WRONG", stateOff: "--"}
 
 // MarksForLocale returns Unicode marks for a UTF-8 locale, and ASCIIMarks otherwise.
 func MarksForLocale(getenv func(string) string) map[doctor.State]string {
 	locale := strings.ToLower(cmp.Or(getenv("LC_ALL"), getenv("LC_CTYPE"), getenv("LANG")))
 	if strings.Contains(locale, "utf-8") || strings.Contains(locale, "utf8") {
-		return map[doctor.State]string{doctor.StateOK: "✓", doctor.StateNote: "·", doctor.StateFailed: "✗"}
+		return map[doctor.State]string{doctor.StateOK: "✓", doctor.StateNote: "·", doctor.StateFailed: "✗", stateOff: "-"}
 	}
 	return ASCIIMarks
 }
@@ -74,8 +84,8 @@ func PrintDoctor(w io.Writer, results []DoctorResult, marks map[doctor.State]str
 		}
 		for _, g := range result.Groups {
 			fmt.Fprintf(t, "\n%s\n", sanitize.Line(g.Name))
-			for _, f := range g.Findings {
-				fmt.Fprintf(t, "  %s\t%s\t%s\n", marks[f.State], sanitize.Line(f.Name), sanitize.Line(f.Observed))
+			for _, f := range completeOlderFindings(g, nil) {
+				fmt.Fprintf(t, "  %s\t%s\t%s\n", marks[displayedState(f)], sanitize.Line(f.Name), sanitize.Line(f.Observed))
 				if fix := summary.fixOf(sharedFinding{Finding: f, urls: []string{result.URL}}); fix != "" {
 					fmt.Fprintf(t, "  \t\tfix: %s\n", sanitize.Line(fix))
 				}

@@ -9,13 +9,17 @@ import (
 )
 
 // Version 1.5.0 and older name their peers only in the texts of their findings. Without this file, a
-// rolling upgrade would blame an older instance for a peer that is down.
+// rolling upgrade would blame an older instance for a peer that is down. Version 1.6.0 and older do not
+// mark the features that are turned off.
 
-// completeOlderFindings returns the findings of a group with the links that a newer instance would have set.
+// completeOlderFindings returns the findings of a group with the fields that a newer instance would have set.
 func completeOlderFindings(g doctor.Group, asked []doctor.Peer) []doctor.Finding {
 	findings := slices.Clone(g.Findings)
 	failedProbe := ""
 	for i, f := range findings {
+		if strings.HasSuffix(f.Observed, "(CacheBackend is memory)") || strings.HasPrefix(f.Observed, "Forward is off for ") {
+			findings[i].IsOff = true
+		}
 		firstWord, rest, _ := strings.Cut(f.Observed, " ")
 		if len(f.Peers) > 0 {
 			continue

@@ -7,13 +7,17 @@ import (
 	"orthanc-oauth/internal/app/doctor"
 )
 
-// WarnAboutSeparateTokens adds a note to the reports of instances that have the same credentials but
-// keep different tokens in Redis. No check fails, because they may belong to separate sites.
+const unlessSeparateSites = "; if the instances belong to separate sites, no action is needed"
+
+// WarnAboutSeparateTokens adds a note to the reports of instances that cannot share tokens with the others, or
+// that have the same credentials but keep different tokens in Redis. No check fails, because they may belong
+// to separate sites.
 //
 // A renewal between two reports makes their tokens differ too. If tokens differ, the function
 // therefore calls fetchAgain for a second set of reports, in the same order, and compares only the
 // tokens that have stayed. Of two instances that share, one has the other's token by then.
 func WarnAboutSeparateTokens(results []DoctorResult, fetchAgain func() []DoctorResult) {
+	noteSharingObstacles(results)
 	tokens := make([][]doctor.SharedToken, len(results))
 	for i, result := range results {
 		tokens[i] = slices.Clone(result.sharedTokens())
@@ -27,11 +31,46 @@ func WarnAboutSeparateTokens(results []DoctorResult, fetchAgain func() []DoctorR
 	}
 	notes := separateTokenNotes(results, tokens)
 	for i := range results {
-		results[i].isFleetSplit = len(notes) > 0
 		if note, found := notes[i]; found {
 			results[i].AddFindings(doctor.GroupSharing, []doctor.Finding{note})
 		}
 	}
+}
+
+func sharingObstaclesOf(results []DoctorResult) []sharingObstacle {
+	var instances []StatusResult
+	for _, result := range results {
+		instances = append(instances, result.Instance)
+	}
+	return findSharingObstacles(instances)
+}
+
+func noteSharingObstacles(results []DoctorResult) {
+	for _, obstacle := range sharingObstaclesOf(results) {
+		note := doctor.Finding{
+			Name: doctor.FindingNotShared, State: doctor.StateNote,
+			Observed: "not shared with the other instances, because " + obstacle.cause, Fix: obstacle.fix + unlessSeparateSites,
+		}
+		for _, result := range results {
+			if slices.Contains(obstacle.urls, result.URL) {
+				result.AddFindings(doctor.GroupSharing, []doctor.Finding{note})
+			}
+		}
+	}
+}
+
+// describeSeparation returns a clause for each reason why the asked instances do not share their tokens.
+func (s doctorSummary) describeSeparation() (clauses []string) {
+	for _, obstacle := range sharingObstaclesOf(s.results) {
+		clauses = append(clauses, obstacle.clause(s.listNames(obstacle.urls)))
+	}
+	hasNote := slices.ContainsFunc(s.notes, func(note sharedFinding) bool {
+		return note.group == doctor.GroupSharing && note.Name == doctor.FindingNotShared
+	})
+	if hasNote && len(clauses) == 0 && len(s.results) > 1 {
+		return []string{"some of the instances do not share their tokens"}
+	}
+	return clauses
 }
 
 func (r DoctorResult) sharedTokens() []doctor.SharedToken {
@@ -58,10 +97,10 @@ func separateTokenNotes(results []DoctorResult, tokens [][]doctor.SharedToken) m
 		}
 		if len(servers) > 0 {
 			notes[i] = doctor.Finding{
-				Name: "tokens", State: doctor.StateNote,
+				Name: doctor.FindingNotShared, State: doctor.StateNote,
 				Observed: "not shared with " + admin.AbbreviateNames(instances) + ": the credentials for " + admin.AbbreviateNames(servers) + " are the same, but the tokens differ",
-				Fix: "use the same Redis server, Redis.DB and Redis.Prefix on these instances, and check that the address of Redis does not lead to several independent servers; " +
-					"if the instances belong to separate sites, no action is needed",
+				Fix: "use the same Redis server, Redis.DB and Redis.Prefix on these instances, and check that the address of Redis does not lead to several independent servers" +
+					unlessSeparateSites,
 			}
 		}
 	}

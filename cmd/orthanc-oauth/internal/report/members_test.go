@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/admin"
 )
 
@@ -14,6 +15,19 @@ func TestWatch_CountsNoMembersWithRedisAtATerminal(t *testing.T) {
 		view := watchView{width: width, lastResponseAt: map[string]time.Time{}}
 		if screen := view.render(instances); strings.Contains(screen, "MEMBERS") != showsMembers {
 			t.Errorf("at width %d:\n%s", width, screen)
+		}
+	}
+}
+
+func TestPrintMembers_JoinsTheErrorsOfSeveralPeers(t *testing.T) {
+	view := MembersResult{ClusterStatus: &admin.ClusterStatus{Enabled: true, LastJoinError: "a refuses\nb refuses"}}
+	for _, width := range []int{0, 80} {
+		var out strings.Builder
+		if err := PrintMembers(terminal.Screen{Writer: &out, Width: width}, []MembersResult{view}); err != nil {
+			t.Fatal(err)
+		}
+		if !strings.Contains(unwrapped(out.String()), "a refuses; b refuses") {
+			t.Errorf("at %d columns:\n%s", width, &out)
 		}
 	}
 }

@@ -15,7 +15,11 @@ import (
 // Identify returns the name and the ID by which the other members know an instance. The result is empty
 // without gossip, and if the instance does not respond.
 func Identify(ctx context.Context, c *apiclient.Client, url string) doctor.Peer {
-	if view := FetchMembers(ctx, c, url); view.Succeeded() {
+	return FetchMembers(ctx, c, url).self()
+}
+
+func (view MembersResult) self() doctor.Peer {
+	if view.Succeeded() {
 		for _, m := range view.Members {
 			if m.Self {
 				return doctor.Peer{Name: m.Name, ID: m.ID, Address: m.Address}

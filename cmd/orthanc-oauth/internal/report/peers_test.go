@@ -50,7 +50,7 @@ func TestPrintStatus_DoesNotCallAnInstanceOfflineThatExplainsItsIsolation(t *tes
 	if err := PrintStatus(terminal.Screen{Writer: &out, Width: 80}, []StatusResult{east, north}); err != nil {
 		t.Fatal(err)
 	}
-	if _, rest, _ := strings.Cut(out.String(), "A problem."); strings.Contains(out.String(), "offline") || !strings.Contains(rest, "All is well.") {
+	if _, rest, _ := strings.Cut(out.String(), "All is well."); strings.Contains(out.String(), "offline") || !strings.Contains(rest, "A problem.") {
 		t.Error(out.String())
 	}
 }

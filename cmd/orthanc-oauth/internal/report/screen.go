@@ -73,15 +73,12 @@ func (s *reportScreen) flushNotices() {
 		slices.Reverse(groups)
 	}
 	for _, n := range slices.Concat(groups...) {
-		label := "On:  "
-		if n.isAboutPeers {
-			label = "Reported by: "
-		} else if s.hasSeveralInstances {
+		if s.hasSeveralInstances && !n.isAboutPeers {
 			n.text = addAddresses(n.text, nil, n.instances)
 			n.fix = addAddresses(n.fix, nil, n.instances)
 		}
 		s.AddParagraph(n.text)
-		s.AddDetail(label, s.instanceCell(strings.Join(n.instances, ", ")))
+		s.AddDetail(n.instancesLabel(), s.instanceCell(strings.Join(n.instances, ", ")))
 		s.addFix(n.fix)
 		for _, command := range n.commands {
 			s.addCommandFor(command, n.instances)
@@ -92,6 +89,35 @@ func (s *reportScreen) flushNotices() {
 		}
 	}
 	s.pending = nil
+}
+
+// flushGoodNews adds the recorded good news and some further sentences to the page, as one block. News that
+// all instances have in common does not name them.
+func (s *reportScreen) flushGoodNews(instanceCount int, more []string) {
+	isPlainGoodNews := func(n notice) bool { return n.isGoodNews && n.fix == "" && n.listCommand == "" }
+	if len(more) > 0 || slices.ContainsFunc(s.pending, isPlainGoodNews) {
+		s.StartBlock()
+	}
+	for _, n := range s.pending {
+		if !isPlainGoodNews(n) {
+			continue
+		}
+		s.AddLine(n.text)
+		if len(n.instances) < instanceCount {
+			s.AddDetail(n.instancesLabel(), strings.Join(n.instances, ", "))
+		}
+	}
+	for _, sentence := range more {
+		s.AddLine(sentence)
+	}
+	s.pending = slices.DeleteFunc(s.pending, isPlainGoodNews)
+}
+
+func (n notice) instancesLabel() string {
+	if n.isAboutPeers {
+		return "Reported by: "
+	}
+	return "On:  "
 }
 
 // addCommandFor adds a command that reaches the instances at urls.

@@ -86,11 +86,17 @@ func (p *Page) StartBlock() {
 	}
 }
 
-// Print writes the page. If columns were left out, it says how to see them.
-func (p *Page) Print() error {
+// AddOmittedColumns says how to see the columns that have been left out so far, if there are any.
+func (p *Page) AddOmittedColumns() {
 	if len(p.omitted) > 0 {
 		p.AddParagraph("Add --wide to see " + strings.Join(p.omitted, ", ") + ".")
 	}
+	p.omitted = nil
+}
+
+// Print writes the page. If columns were left out, it says how to see them.
+func (p *Page) Print() error {
+	p.AddOmittedColumns()
 	_, err := io.WriteString(p.out, strings.Join(p.lines, "\n")+"\n")
 	return err
 }
