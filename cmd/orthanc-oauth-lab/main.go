@@ -1,5 +1,5 @@
-// Command orthanc-oauth-lab runs the demo and the scripted identity provider that tests use. It is
-// a development tool and is not installed in hospitals.
+// Command orthanc-oauth-lab runs the demo, the playground and the scripted identity provider that tests
+// use. It is a development tool and is not installed in hospitals.
 package main
 
 import (
@@ -25,11 +25,11 @@ func main() {
 	defer stop()
 	root := &cobra.Command{
 		Use:           "orthanc-oauth-lab",
-		Short:         "Run the demo, or a scripted identity provider for tests",
+		Short:         "Run the demo, the playground, or a scripted identity provider for tests",
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
-	root.AddCommand(newDemoCommand(), newIdPCommand())
+	root.AddCommand(newDemoCommand(), newPlaygroundCommand(), newIdPCommand())
 	if err := root.ExecuteContext(ctx); err != nil {
 		root.PrintErrf("error: %v\n", err)
 		os.Exit(1) //nolint:gocritic // the signals need no restoring any more
@@ -84,6 +84,37 @@ Exit code: 0 if every step had the expected result, otherwise 1.`,
 	f.StringVar(&opts.Binary, "binary", "", "path of the orthanc-oauth binary for the sidecars (default: use the one in this program's folder, or build it)")
 	f.BoolVar(&opts.JSON, "json", false, "print one JSON object per line")
 	f.BoolVar(&opts.Keep, "keep", false, "keep the temporary folder with the logs and configurations")
+	return cmd
+}
+
+func newPlaygroundCommand() *cobra.Command {
+	var opts demo.PlaygroundOptions
+	cmd := &cobra.Command{
+		Use:   "playground",
+		Short: "Run a fleet of three Orthancs to try things on",
+		Long: `The playground starts three Orthancs, an archive and an identity provider on
+this machine, and prints commands to try. It reports every request to the
+identity provider. On Ctrl-C, it stops all its processes and deletes its
+temporary files. It uses neither the configuration nor the data of an installed
+Orthanc.
+
+Start it with "make playground", which installs and builds what it needs.`,
+		Example: `  make playground
+  make playground BACKEND=redis`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+			if opts.Plugin, err = filepath.Abs(opts.Plugin); err != nil { // Each Orthanc has a different working directory.
+				return err
+			}
+			opts.Out = cmd.OutOrStdout()
+			return demo.RunPlayground(cmd.Context(), opts)
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&opts.Backend, "backend", "gossip", "gossip, redis or memory")
+	f.StringVar(&opts.Config, "config", "deploy/playground/orthanc.json", "the Orthancs' configuration")
+	f.StringVar(&opts.Plugin, "plugin", "build/libOrthancDicomWebOAuth.so", "path of the plugin")
+	f.StringVar(&opts.Command, "binary", "build/orthanc-oauth", "path of orthanc-oauth in the printed commands")
 	return cmd
 }
 

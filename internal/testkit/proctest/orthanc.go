@@ -66,11 +66,18 @@ func (f *Fleet) StartOrthanc(ctx context.Context, cfg OrthancConfig) (*Orthanc, 
 	if err != nil {
 		return nil, err
 	}
+	cfg.Port = port
+	return f.StartOrthancFromFile(ctx, cfg, file)
+}
+
+// StartOrthancFromFile is like StartOrthanc for a configuration file that exists. Port must be the HTTP port
+// in that file. Plugins and Settings are not used.
+func (f *Fleet) StartOrthancFromFile(ctx context.Context, cfg OrthancConfig, file string) (*Orthanc, error) {
 	p, err := f.Start(Spec{Name: cfg.Name, Path: cfg.Tools.Orthanc, Args: append(slices.Clone(cfg.Args), file), Env: cfg.Env})
 	if err != nil {
 		return nil, err
 	}
-	o := &Orthanc{Process: p, Client: f.newClient(port)}
+	o := &Orthanc{Process: p, Client: f.newClient(cfg.Port)}
 	o.User, o.Password = cfg.User, cfg.Password
 	if err := o.awaitReady(ctx, p, "/system"); err != nil {
 		return o, err

@@ -6,4 +6,6 @@
 // The demo runs either real Orthancs with the plugin or, if Orthanc is not installed, sidecars and
 // a small DICOMweb server. Every step checks the behaviour that it shows, and the numbers of token
 // requests are those that the identity provider has counted.
+//
+// The playground starts a fleet of real Orthancs too, but keeps it running and leaves the steps to the user.
 package demo

@@ -52,6 +52,13 @@ func (p *progressPrinter) printf(who, format string, args ...any) {
 	p.printEvent(progressEvent{Who: who, Text: fmt.Sprintf(format, args...)})
 }
 
+// printText prints text as it is. It is not for the JSON output.
+func (p *progressPrinter) printText(text string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	_, _ = io.WriteString(p.out, text)
+}
+
 // printEvent is like printf, for an event that may also carry data for the JSON output.
 func (p *progressPrinter) printEvent(e progressEvent) {
 	p.mu.Lock()

@@ -122,8 +122,8 @@ func (c clusterStatus) leader() string {
 }
 
 // checkSeesAllLiveMembers returns an error if c, the cluster status of m, lacks a live member.
-func (dr *demoRun) checkSeesAllLiveMembers(m *fleetMember, c clusterStatus) error {
-	for _, other := range dr.liveMembers() {
+func checkSeesAllLiveMembers(m *fleetMember, c clusterStatus, live []*fleetMember) error {
+	for _, other := range live {
 		if !slices.Contains(c.aliveNames(), other.name) {
 			return fmt.Errorf("%s does not see %s", m.name, other.name)
 		}
@@ -139,7 +139,7 @@ func (dr *demoRun) awaitJoin(ctx context.Context, m *fleetMember) error {
 		if err != nil {
 			return err
 		}
-		return dr.checkSeesAllLiveMembers(m, c)
+		return checkSeesAllLiveMembers(m, c, dr.liveMembers())
 	})
 	if err == nil {
 		dr.printf(m.name, "joined the fleet")
@@ -151,7 +151,7 @@ func (dr *demoRun) awaitJoin(ctx context.Context, m *fleetMember) error {
 func (dr *demoRun) awaitConvergence(ctx context.Context) error {
 	var leader string
 	err := proctest.Eventually(ctx, waitTimeout, func(ctx context.Context) (err error) {
-		leader, err = dr.agreedLeader(ctx)
+		leader, err = agreedLeader(ctx, dr.liveMembers())
 		return err
 	})
 	if err == nil {
@@ -163,13 +163,13 @@ func (dr *demoRun) awaitConvergence(ctx context.Context) error {
 // agreedLeader queries every live member, and returns the leader if all agree. Members can disagree
 // for a moment although they all see each other. A member considers a peer as the leader only after
 // it has received that peer's credential proof for the server.
-func (dr *demoRun) agreedLeader(ctx context.Context) (leader string, err error) {
-	for i, m := range dr.liveMembers() {
+func agreedLeader(ctx context.Context, live []*fleetMember) (leader string, err error) {
+	for i, m := range live {
 		c, err := m.fetchCluster(ctx)
 		if err != nil {
 			return "", err
 		}
-		if err := dr.checkSeesAllLiveMembers(m, c); err != nil {
+		if err := checkSeesAllLiveMembers(m, c, live); err != nil {
 			return "", err
 		}
 		if i == 0 {
