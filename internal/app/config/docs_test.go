@@ -86,7 +86,11 @@ func keyTable(p *schemaProperty, keys []string, in keyScope, limit func(key stri
 	text := tableRow(head...) + "|" + strings.Repeat("---|", len(head)) + "\n"
 	for _, key := range keys {
 		child := p.Properties[key]
-		cells := []string{"`" + key + "`", valueText(child, limit(key)), defaultText(child), descriptionText(child), aliasText(key, in)}
+		description := descriptionText(child)
+		if in == inServer && child.Type == "object" && sectionSchema.Properties[key] != nil {
+			description = "Overrides the keys that it contains for this server. The other keys come from the section's `" + key + "`."
+		}
+		cells := []string{"`" + key + "`", valueText(child, limit(key)), defaultText(child), description, aliasText(key, in)}
 		text += tableRow(cells[:len(head)]...)
 	}
 	return text
