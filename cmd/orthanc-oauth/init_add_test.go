@@ -212,7 +212,7 @@ func TestInit_WarnsAboutOlderVersionsOnlyInAFleet(t *testing.T) {
 		{n.genericArgs("--update", date, "--peers", "a,b"), true},
 		{[]string{"--update", date}, true},
 	} {
-		if got := n.runInit(initSecret, step.args...); got.code != exitOK || strings.Contains(got.out, "older versions") != step.warns {
+		if got := n.runInit(initSecret, step.args...); got.code != exitOK || strings.Contains(got.out, "version 1.0.0") != step.warns {
 			t.Errorf("%v: %s%s", step.args, got.out, got.errOut)
 		}
 	}

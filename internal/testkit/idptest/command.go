@@ -75,11 +75,11 @@ func parseFlags(args []string, stderr io.Writer) (commandFlags, error) {
 	f.StringVar(&flags.idp, "listen", "127.0.0.1:0", "address of the token endpoint")
 	f.StringVar(&flags.gate, "gate", "127.0.0.1:0", "address of the bearer gate")
 	f.StringVar(&flags.other, "other", "", "address of another server's gate for the same tokens, with a script of its own; empty: none")
-	f.StringVar(&flags.open, "open", "", "address of a way past the gate, for comparison: what is behind it without a check of tokens; empty: none")
+	f.StringVar(&flags.open, "open", "", "address at which the archive accepts requests without a token, for comparison; empty: none")
 	f.StringVar(&flags.control, "control", "127.0.0.1:0", "address of the control route; keep it on loopback")
 	f.StringVar(&flags.upstream, "upstream", "", "DICOMweb server behind the gate, user information included; empty: a small one of its own")
 	f.DurationVar(&flags.lifetime, "lifetime", time.Hour, "how long a token lives")
-	f.BoolVar(&flags.single, "single", false, "keep one live token of each client: a grant ends those before")
+	f.BoolVar(&flags.single, "single", false, "revoke a client's earlier tokens when it gets a new one")
 	f.BoolVar(&flags.jwt, "jwt", false, "issue tokens that look like JWTs")
 	f.BoolVar(&flags.tls, "tls", false, "serve the token endpoint over TLS with a certificate of its own authority")
 	f.BoolVar(&flags.expired, "expired", false, "with -tls: a certificate that has expired")
@@ -87,7 +87,7 @@ func parseFlags(args []string, stderr io.Writer) (commandFlags, error) {
 	f.StringVar(&flags.caKeyFile, "ca-key-file", "", "with -ca-file: keep the authority's key here, and go on with the authority that both files hold")
 	f.StringVar(&flags.hosts, "hosts", "", "with -tls: names of the certificate, with commas between them; empty: loopback")
 	f.StringVar(&flags.probe, "probe", "", "only get this URL, and fail unless that succeeds: a health check for images without a shell")
-	f.BoolVar(&flags.discard, "discard", false, "keep no instance (see TargetConfig.Discard)")
+	f.BoolVar(&flags.discard, "discard", false, "confirm uploads without storing their images")
 	f.Func("client", "id:secret of a client; may be given several times (default demo:demo-secret)", func(v string) error {
 		id, secret, ok := strings.Cut(v, ":")
 		if !ok || id == "" || secret == "" {
