@@ -19,9 +19,8 @@
 //	bench       suite    the speed in docs/figures.md, compared with alternatives
 //	containers  suite    many overlapping faults, on Orthancs under docker-compose
 //	foreign     suite    third-party identity providers and proxies
-//	forward     suite    the setting Forward, forward.lua and verify, on real Orthancs
+//	forward     suite    the setting Forward, forward.lua, verify and long outages, on real Orthancs
 //	hostile     suite    attacks on the gossip port
-//	outages     suite    long outages of the archive, the provider or the network
 //	processes   suite    many overlapping faults, on real processes in network namespaces
 //	recovery    suite    how soon a fleet has a token again after an outage of the provider
 //	resend      suite    that resending neither loses nor misdirects images, on real Orthancs
@@ -35,6 +34,7 @@
 //	report      library  writes results into docs/figures.md
 //	storm       library  schedules the faults of a run
 //	stow        library  an archive that misbehaves on command and records what it receives
+//	testsite    library  a provider, archives, and Orthancs that can be restarted
 //	config      files    the configurations of docker-compose.yml
 //	images      files    its Dockerfiles
 package chaos

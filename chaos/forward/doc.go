@@ -10,7 +10,12 @@
 // A study that is dropped or cancelled on that line must not be sent (withhold_test.go). A file that Orthanc has
 // too little memory to send must be held (memory_test.go).
 //
+// With Resend instead of Forward, a user sends studies while the archive or the provider refuses connections,
+// or while all packets to both are dropped. Orthanc is restarted with open jobs. Each study must arrive exactly
+// once, within ten minutes of the outage's end (long_outage_test.go).
+//
 //	make chaos SUITE=forward
+//	make chaos SUITE=outages
 //	make chaos SUITE=line
 //	make figures SUITE=forward-load
 //

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"orthanc-oauth/chaos/stow"
+	"orthanc-oauth/chaos/testsite"
 	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/testkit/fleettest"
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
@@ -19,24 +19,24 @@ func TestSetting_AReplacedOrthancHandsOverItsQueue(t *testing.T) {
 	for name, startsFirst := range map[string]bool{"the new one starts first": true, "the old one stops first": false} {
 		t.Run(name, func(t *testing.T) {
 			s := newSite(t)
-			archive := s.addCountingArchive(server, true)
-			database := fleettest.StartPostgres(t, s.fleet)
-			old := s.newMember("old", map[string]any{"StableAge": 3600}).useDatabase(database)
-			replacement := s.newMember("new", nil).useDatabase(database)
-			old.start()
+			archive := s.AddServer(server, true)
+			s.StartDatabase()
+			old := s.newMember("old", map[string]any{"StableAge": 3600})
+			replacement := s.newMember("new", nil)
+			old.Start()
 			images := studies(8, 2)
-			store(t, old.Orthanc, images)
+			store(t, old, images)
 			time.Sleep(time.Second) // A start sends the images of its own second.
 			if startsFirst {
-				replacement.start()
+				replacement.Start()
 			}
-			old.terminate()
+			old.Terminate()
 			if !startsFirst {
-				replacement.start()
+				replacement.Start()
 			}
-			await(t, time.Minute, func() error { return archive.CheckHas(uidsOf(images)) })
+			testsite.Await(t, time.Minute, func() error { return archive.CheckHas(testsite.UIDs(images)) })
 			replacement.awaitQueued(server, 0)
-			old.start()
+			old.Start()
 			old.awaitQueued(server, 0)
 			if duplicates := archive.CountDuplicates(); duplicates > 0 {
 				t.Errorf("%d duplicates", duplicates)
@@ -46,25 +46,24 @@ func TestSetting_AReplacedOrthancHandsOverItsQueue(t *testing.T) {
 }
 
 func (s *site) startWithScript(script string) *member {
-	file, err := s.fleet.WriteFile("route.lua", []byte(script))
-	must(s.t, err)
+	file := s.WriteFile("route.lua", script)
 	m := s.newMember("orthanc", map[string]any{"LuaScripts": []string{file}, "StableAge": 3})
-	m.start()
+	m.Start()
 	return m
 }
 
 func TestSetting_AStudyThatAScriptDeletesWhenStableArrivesOrIsLost(t *testing.T) {
 	s := newSite(t)
-	archive := s.addCountingArchive(server, true)
+	archive := s.AddServer(server, true)
 	m := s.startWithScript("function OnStableStudy(id) RestApiDelete('/studies/' .. id) end")
 	uids := map[string][]string{}
 	for number := range 24 {
 		images := proctest.SyntheticStudy(number, 3)
-		uids[store(t, m.Orthanc, images)[0].ParentStudy] = uidsOf(images)
+		uids[store(t, m, images)[0].ParentStudy] = testsite.UIDs(images)
 		time.Sleep(370 * time.Millisecond) // The studies become stable at all phases of the plugin's rounds.
 	}
-	await(t, time.Minute, func() error {
-		list, err := m.unsent()
+	testsite.Await(t, time.Minute, func() error {
+		list, err := m.Unsent()
 		for _, entry := range list.Studies {
 			if entry.State == resend.StateLost {
 				delete(uids, entry.Study)
@@ -80,20 +79,20 @@ func TestSetting_AStudyThatAScriptDeletesWhenStableArrivesOrIsLost(t *testing.T)
 }
 
 func (m *member) deleteStudy(id string) {
-	request, err := http.NewRequestWithContext(m.site.t.Context(), http.MethodDelete, m.Base+"/studies/"+id, nil)
-	must(m.site.t, err)
+	request, err := http.NewRequestWithContext(m.site.T.Context(), http.MethodDelete, m.Base+"/studies/"+id, nil)
+	must(m.site.T, err)
 	response, err := m.HTTP.Do(request)
-	must(m.site.t, err)
-	must(m.site.t, response.Body.Close())
+	must(m.site.T, err)
+	must(m.site.T, response.Body.Close())
 }
 
 // forwardStudy stores a study, waits until it has arrived and is marked, and returns its id.
 func (m *member) forwardStudy(archive *stow.Archive, number, size int) string {
-	m.site.t.Helper()
+	m.site.T.Helper()
 	images := proctest.SyntheticStudy(number, size)
-	study := store(m.site.t, m.Orthanc, images)[0].ParentStudy
-	await(m.site.t, time.Minute, func() error { return archive.CheckHas(uidsOf(images)) })
-	await(m.site.t, time.Minute, func() error { return m.Get(m.site.t.Context(), "/studies/"+study+"/metadata/7948", new(any)) })
+	study := store(m.site.T, m, images)[0].ParentStudy
+	testsite.Await(m.site.T, time.Minute, func() error { return archive.CheckHas(testsite.UIDs(images)) })
+	testsite.Await(m.site.T, time.Minute, func() error { return m.Get(m.site.T.Context(), "/studies/"+study+"/metadata/7948", new(any)) })
 	return study
 }
 
@@ -101,7 +100,7 @@ func TestSetting_DeletingTheNewestStudyCausesNoAlarm(t *testing.T) {
 	for name, orthancs := range map[string]int{"SQLite": 1, "PostgreSQL": 2} {
 		t.Run(name, func(t *testing.T) {
 			s := newSite(t)
-			archive := s.addCountingArchive(server, true)
+			archive := s.AddServer(server, true)
 			m := s.startMembers(orthancs)[0]
 			m.forwardStudy(archive, 1, 2)
 			newest := m.forwardStudy(archive, 2, 10)
@@ -113,8 +112,8 @@ func TestSetting_DeletingTheNewestStudyCausesNoAlarm(t *testing.T) {
 			if after.Last < before.Last || after.Last >= before.Last+1000 {
 				t.Errorf("an empty page has %d in Last, want the newest Seq that was written, at least %d", after.Last, before.Last)
 			}
-			m.terminate()
-			m.start()
+			m.Terminate()
+			m.Start()
 			m.forwardStudy(archive, 3, 2)
 			m.awaitListed(0)
 			if duplicates := archive.CountDuplicates(); duplicates > 0 {
@@ -127,24 +126,24 @@ func TestSetting_DeletingTheNewestStudyCausesNoAlarm(t *testing.T) {
 // PostgreSQL's sequence is set as MySQL before 8 sets it at each restart.
 func TestSetting_ContinuesWhenTheDatabaseNumbersItsChangesAgain(t *testing.T) {
 	s := newSite(t)
-	archive := s.addCountingArchive(server, true)
-	database := fleettest.StartPostgres(t, s.fleet)
-	m := s.newMember("orthanc", nil).useDatabase(database)
-	m.start()
+	archive := s.AddServer(server, true)
+	s.StartDatabase()
+	m := s.newMember("orthanc", nil)
+	m.Start()
 	m.forwardStudy(archive, 1, 2)
 	for round, restarts := range []bool{false, true} {
-		lastKeptSeq, err := database.QueryNumber(t.Context(), "SELECT max(seq) FROM changes")
+		lastKeptSeq, err := s.Database.QueryNumber(t.Context(), "SELECT max(seq) FROM changes")
 		must(t, err)
 		m.deleteStudy(m.forwardStudy(archive, 10+round, 40))
 		if restarts {
-			m.terminate()
+			m.Terminate()
 		}
 		time.Sleep(2 * time.Second) // No database restarts faster.
 		// A late change of the previous study would keep the Seqs of the deleted one from being used again.
-		_, err = database.QueryNumber(t.Context(), fmt.Sprintf("WITH late AS (DELETE FROM changes WHERE seq > %[1]v) SELECT setval('changes_seq_seq', %[1]v)", lastKeptSeq))
+		_, err = s.Database.QueryNumber(t.Context(), fmt.Sprintf("WITH late AS (DELETE FROM changes WHERE seq > %[1]v) SELECT setval('changes_seq_seq', %[1]v)", lastKeptSeq))
 		must(t, err)
 		if restarts {
-			m.start()
+			m.Start()
 		}
 		m.forwardStudy(archive, 20+round, 5)
 		if entry := m.awaitListed(1).Studies[0]; entry.UnknownJobs != 1 || !strings.Contains(entry.Cause, "numbers of old changes") {

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"orthanc-oauth/chaos/stow"
+	"orthanc-oauth/chaos/testsite"
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
@@ -22,7 +23,6 @@ type manualSend struct {
 	*member
 	archive *stow.Archive
 	line    *stow.Line
-	port    int
 	study   string
 	uids    []string
 	job     struct{ ID, State string }
@@ -30,29 +30,29 @@ type manualSend struct {
 
 func newManualSend(t *testing.T, withSidecar bool, imageCount int) *manualSend {
 	s := newSite(t)
-	send := &manualSend{archive: s.addCountingArchive(server, false)}
-	send.line, send.port = s.addLine(send.archive.URL, stow.Limits{})
+	send := &manualSend{archive: s.AddServer(server, false)}
+	send.line = s.addLine(send.archive.URL, stow.Limits{})
 	send.member = s.newSender(2, time.Hour)
 	if withSidecar {
-		delete(s.section["Servers"].(map[string]any)[server].(map[string]any), "Forward")
 		send.replacePluginWithSidecar()
-		send.config.Settings["HttpTimeout"] = 3600
+		send.Config.Settings["HttpTimeout"] = 3600
 	}
-	send.start()
+	send.Start()
 	images := withPixels(studies(1, imageCount), ctImageBytes)
-	send.study = store(t, send.Orthanc, images)[0].ParentStudy
-	send.uids = uidsOf(images)
+	send.study = store(t, send, images)[0].ParentStudy
+	send.uids = testsite.UIDs(images)
 	return send
 }
 
 func (s *manualSend) submit() {
-	request := map[string]any{"Resources": []string{s.study}, "Synchronous": false}
-	must(s.site.t, s.Post(s.site.t.Context(), "/dicom-web/servers/"+server+"/stow", request, &s.job))
+	var err error
+	s.job.ID, err = s.Submit(s.site.T.Context(), server, s.study)
+	must(s.site.T, err)
 }
 
 func (s *manualSend) waitUntil(what string, isDone func() bool) {
-	s.site.t.Helper()
-	await(s.site.t, catchUpTimeout, func() error {
+	s.site.T.Helper()
+	testsite.Await(s.site.T, catchUpTimeout, func() error {
 		if !isDone() {
 			return errors.New("waited in vain until " + what)
 		}
@@ -61,29 +61,36 @@ func (s *manualSend) waitUntil(what string, isDone func() bool) {
 }
 
 func (s *manualSend) hasEnded() bool {
-	must(s.site.t, s.Get(s.site.t.Context(), "/jobs/"+s.job.ID, &s.job))
+	must(s.site.T, s.Get(s.site.T.Context(), "/jobs/"+s.job.ID, &s.job))
 	return s.job.State == "Success" || s.job.State == "Failure"
 }
 
 func (s *manualSend) requireSuccess() {
 	s.waitUntil("the job ends", s.hasEnded)
 	if s.job.State != "Success" {
-		s.site.t.Fatalf("the job has failed:\n%s", s.Log(2000))
+		s.site.T.Fatalf("the job has failed:\n%s", s.Log(2000))
 	}
-	must(s.site.t, s.archive.CheckHas(s.uids))
+	must(s.site.T, s.archive.CheckHas(s.uids))
 }
 
 // blackOut drops all packets of the line for a minute. It calls meanwhile at the beginning.
 func (s *manualSend) blackOut(meanwhile func()) {
-	nft := func(format string) {
-		if output, err := exec.CommandContext(s.site.t.Context(), "nft", fmt.Sprintf(format, s.port)).CombinedOutput(); err != nil {
-			s.site.t.Fatalf("nft: %v: %s", err, output)
-		}
-	}
-	nft("add table ip line%d { chain lost { type filter hook input priority 0; tcp dport %[1]d drop; tcp sport %[1]d drop; }; }")
+	restore := dropPackets(s.site.T, s.site.Servers[server].URL)
 	meanwhile()
 	time.Sleep(time.Minute)
-	nft("delete table ip line%d")
+	restore()
+}
+
+// dropPackets drops all packets to and from the port of a URL. The test must have its own network namespace.
+func dropPackets(t *testing.T, address string) (restore func()) {
+	port := parseURL(t, address).Port()
+	nft := func(format string) {
+		if output, err := exec.CommandContext(t.Context(), "nft", fmt.Sprintf(format, port)).CombinedOutput(); err != nil {
+			t.Fatalf("nft: %v: %s", err, output)
+		}
+	}
+	nft("add table ip port%s { chain lost { type filter hook input priority 0; tcp dport %[1]s drop; tcp sport %[1]s drop; }; }")
+	return func() { nft("delete table ip port%s") }
 }
 
 func TestLine_AnUploadSurvivesABlackout(t *testing.T) {
@@ -121,7 +128,7 @@ func TestLine_OrthancMayReadItsFilesSlowly(t *testing.T) {
 	for name, withSidecar := range map[string]bool{"plugin": false, "sidecar": true} {
 		subtests[name] = func(t *testing.T) {
 			send := newManualSend(t, withSidecar, 2)
-			paths, err := filepath.Glob(filepath.Join(send.site.fleet.Dir(), "storage/*/*/*"))
+			paths, err := filepath.Glob(filepath.Join(send.site.Storage(), "*/*/*"))
 			must(t, err)
 			for _, path := range paths {
 				file, err := os.Open(path)

@@ -5,13 +5,13 @@ package forward
 import (
 	"flag"
 	"fmt"
-	"net/url"
 	"slices"
 	"sync"
 	"testing"
 	"time"
 
 	"orthanc-oauth/chaos/stow"
+	"orthanc-oauth/chaos/testsite"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/proctest"
 	"orthanc-oauth/internal/testkit/testenv"
@@ -38,7 +38,7 @@ func withPixels(images []idptest.Instance, bytes int) []idptest.Instance {
 // storeLarge stores images in requests of about 10 MB, so that their study never seems quiet in between.
 func (m *member) storeLarge(images []idptest.Instance) {
 	for batch := range slices.Chunk(images, 1+10_000_000/len(images[0].Raw)) {
-		store(m.site.t, m.Orthanc, batch)
+		store(m.site.T, m, batch)
 	}
 }
 
@@ -50,33 +50,28 @@ func (s *site) newSender(workers int, stableAge time.Duration) *member {
 	})
 }
 
-// addLine makes the server's requests cross a line of 10 Mbit/s, and returns the line and its port.
-func (s *site) addLine(target string, limits stow.Limits) (line *stow.Line, port int) {
-	parsed, err := url.Parse(target)
-	must(s.t, err)
-	line = stow.NewLine(parsed, 10e6*float64(*speedupFlag), limits)
-	address := s.listen(line).URL
-	s.section["Servers"].(map[string]any)[server].(map[string]any)["Url"] = address + "/dicom-web/"
-	_, err = fmt.Sscanf(address, "http://127.0.0.1:%d", &port)
-	must(s.t, err)
-	return line, port
+// addLine makes the server's requests cross a line of 10 Mbit/s.
+func (s *site) addLine(target string, limits stow.Limits) *stow.Line {
+	line := stow.NewLine(parseURL(s.T, target), 10e6*float64(*speedupFlag), limits)
+	s.Servers[server].URL = s.Listen(line).URL + "/dicom-web/"
+	return line
 }
 
 // startNginx returns the URL of an nginx that waits for the target's response for its default of 60 s.
 func (s *site) startNginx(target string) string {
 	const program = "/usr/sbin/nginx"
-	testenv.RequireCommand(s.t, program)
-	address := fmt.Sprintf("127.0.0.1:%d", takePort(s.t))
-	file, err := s.fleet.WriteFile("nginx.conf", fmt.Appendf(nil, `
+	testenv.RequireCommand(s.T, program)
+	address := fmt.Sprintf("127.0.0.1:%d", s.TakePort())
+	file, err := s.Fleet.WriteFile("nginx.conf", fmt.Appendf(nil, `
 		user root; daemon off; master_process off; pid nginx.pid; error_log stderr;
 		events {}
 		http {
 			access_log off; client_body_temp_path bodies; client_max_body_size 0;
 			server { listen %s; location / { proxy_pass %s; proxy_read_timeout %dms; } }
 		}`, address, target, scaled(time.Minute).Milliseconds()))
-	must(s.t, err)
-	_, err = s.fleet.Start(proctest.Spec{Name: "nginx", Path: program, Args: []string{"-p", s.fleet.Dir(), "-c", file}})
-	must(s.t, err)
+	must(s.T, err)
+	_, err = s.Fleet.Start(proctest.Spec{Name: "nginx", Path: program, Args: []string{"-p", s.Fleet.Dir(), "-c", file}})
+	must(s.T, err)
 	return "http://" + address
 }
 
@@ -102,16 +97,16 @@ func TestLine_AStudyArrivesDespiteLimits(t *testing.T) {
 		} {
 			subtests[fmt.Sprintf("%s, %d workers", name, workers)] = func(t *testing.T) {
 				s := newSite(t)
-				archive := s.addCountingArchive(server, true)
-				line, _ := s.addLine(archive.URL, limits)
+				archive := s.AddServer(server, true)
+				line := s.addLine(archive.URL, limits)
 				s.forwardOverLine(line, archive, workers, images)
 			}
 		}
 		subtests[fmt.Sprintf("nginx, %d workers", workers)] = func(t *testing.T) {
 			s := newSite(t)
-			archive := s.addCountingArchive(server, true)
+			archive := s.AddServer(server, true)
 			archive.SetTimePerImage(scaled(300 * time.Millisecond))
-			line, _ := s.addLine(s.startNginx(archive.URL), stow.Limits{})
+			line := s.addLine(s.startNginx(archive.URL), stow.Limits{})
 			s.forwardOverLine(line, archive, workers, images)
 		}
 	}
@@ -120,17 +115,17 @@ func TestLine_AStudyArrivesDespiteLimits(t *testing.T) {
 
 // forwardOverLine requires that a study arrives and is confirmed without a command, although an upload fails.
 func (s *site) forwardOverLine(line *stow.Line, archive *stow.Archive, workers int, images []idptest.Instance) {
-	t := s.t
+	t := s.T
 	m := s.newSender(workers, 10*time.Second)
-	m.start()
+	m.Start()
 	m.storeLarge(images)
 	storedAt := time.Now()
 	defer func() { t.Logf("images in each upload: %v", archive.UploadSizes()) }()
-	await(t, lineTimeout, func() error {
-		if err := archive.CheckHas(uidsOf(images)); err != nil {
+	testsite.Await(t, lineTimeout, func() error {
+		if err := archive.CheckHas(testsite.UIDs(images)); err != nil {
 			return err
 		}
-		list, err := m.unsent()
+		list, err := m.Unsent()
 		if err == nil && list.Total > 0 {
 			err = fmt.Errorf("the study is still listed: %+v", list.Studies)
 		}

@@ -5,23 +5,16 @@ package forward
 import (
 	"context"
 	"math/rand/v2"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"orthanc-oauth/chaos/testsite"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/proctest"
 	"orthanc-oauth/internal/testkit/testenv"
 )
-
-// noDelay turns off Nagle's algorithm in DCMTK, which would otherwise add 40 ms to each image.
-const noDelay = "TCP_NODELAY=1"
 
 // imageSize is larger than Orthanc's write buffer. Orthanc does not notice if a full disk rejects the
 // content of that buffer, so it would acknowledge smaller images without having stored them.
@@ -44,10 +37,7 @@ func newModalities(t *testing.T) *modalities {
 
 // connect gives an Orthanc a DICOM port for its next start, and includes it among the receivers.
 func (m *modalities) connect(receiver *member) {
-	port := takePort(m.t)
-	receiver.config.Settings["DicomServerEnabled"] = true
-	receiver.config.Settings["DicomPort"] = port
-	receiver.config.Env = []string{noDelay}
+	port := receiver.OpenDICOMPort()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.ports = append(m.ports, port)
@@ -92,29 +82,24 @@ func (m *modalities) start(senders, size int, pause time.Duration) (stop func())
 	return stop
 }
 
-func (m *modalities) writeFiles(folder string, images []idptest.Instance) (files []string) {
-	for i, image := range images {
-		files = append(files, filepath.Join(folder, strconv.Itoa(i)))
-		if err := os.WriteFile(files[i], image.Raw, 0o600); err != nil {
-			m.t.Error(err)
-		}
+func (m *modalities) writeFiles(folder string, images []idptest.Instance) []string {
+	files, err := testsite.WriteImages(folder, images)
+	if err != nil {
+		m.t.Error(err)
 	}
 	return files
 }
 
 // send picks an Orthanc at random, as a load balancer would, and returns the number of images that it has
-// acknowledged. storescu stops at the first failure.
+// acknowledged.
 func (m *modalities) send(files []string, images []idptest.Instance) int {
 	m.mu.Lock()
-	port := strconv.Itoa(m.ports[rand.N(len(m.ports))])
+	port := m.ports[rand.N(len(m.ports))]
 	m.mu.Unlock()
-	command := exec.CommandContext(m.t.Context(), "storescu", append([]string{"--verbose", "--required", "--dimse-timeout", "30", "127.0.0.1", port}, files...)...)
-	command.Env = append(os.Environ(), noDelay)
-	output, _ := command.CombinedOutput() // The output says how far it has come.
-	count := strings.Count(string(output), "Received Store Response (Success)")
+	count := testsite.StoreSCU(m.t.Context(), port, files)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.acknowledged = append(m.acknowledged, uidsOf(images[:count])...)
+	m.acknowledged = append(m.acknowledged, testsite.UIDs(images[:count])...)
 	return count
 }
 

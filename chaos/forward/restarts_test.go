@@ -7,41 +7,36 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"path/filepath"
 	"slices"
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/testkit/fleettest"
+	"orthanc-oauth/chaos/testsite"
 )
 
 var uptimeFlag = flag.Duration("forward.uptime", 15*time.Second, "shortest time between two restarts")
 
 func TestRestarts_OneOrthancLosesNoImage(t *testing.T) {
 	s := newSite(t)
+	s.addOrthancArchive()
 	s.sendThroughRestarts(s.newMember("orthanc", nil))
 }
 
 func TestRestarts_TwoOrthancsOnPostgreSQLLoseNoImage(t *testing.T) {
 	s := newSite(t)
-	database := fleettest.StartPostgres(t, s.fleet)
-	var members []*member
-	for _, name := range []string{"orthanc-1", "orthanc-2"} {
-		m := s.newMember(name, map[string]any{"PostgreSQL": database.OrthancSettings()})
-		m.config.Plugins = append(m.config.Plugins, filepath.Join(filepath.Dir(s.tools.DicomWeb), "libOrthancPostgreSQLIndex.so"))
-		members = append(members, m)
-	}
-	s.sendThroughRestarts(members...)
+	s.addOrthancArchive()
+	s.StartDatabase()
+	s.sendThroughRestarts(s.newMember("orthanc-1", nil), s.newMember("orthanc-2", nil))
 }
 
 func (s *site) sendThroughRestarts(members ...*member) {
-	t := s.t
+	t := s.T
 	senders := newModalities(t)
 	for _, m := range members {
 		senders.connect(m)
-		maps.Copy(m.config.Settings, s.scriptSettings(longAgo))
-		m.config.Settings["StableAge"] = 3
-		m.start()
+		maps.Copy(m.Config.Settings, s.scriptSettings(longAgo))
+		m.Config.Settings["StableAge"] = 3
+		m.Start()
 	}
 	stopSending := senders.start(1, 3, 300*time.Millisecond)
 	s.interrupt(members)
@@ -52,9 +47,9 @@ func (s *site) sendThroughRestarts(members ...*member) {
 	}
 
 	var result verifyResult
-	await(t, 3*time.Minute, func() error {
+	testsite.Await(t, 3*time.Minute, func() error {
 		for _, m := range members { // The automatic resend would wait for five minutes.
-			must(t, m.Post(t.Context(), "/dicomweb-oauth/resend", struct{}{}, nil))
+			m.Resend()
 		}
 		if missing := s.findMissing(ledger); len(missing) > 0 {
 			return fmt.Errorf("%d of %d images are missing: %q", len(missing), len(ledger), missing)
@@ -80,12 +75,12 @@ func (s *site) interrupt(members []*member) {
 		if event.isKill {
 			m.Kill()
 		} else {
-			m.terminate()
+			m.Terminate()
 		}
-		m.start()
+		m.Start()
 		if event.inOutage {
 			time.Sleep(*uptimeFlag / 2) // The sweep's jobs fail too.
-			must(s.t, s.gate.Up())
+			must(s.T, s.gate.Up())
 		}
 	}
 }
@@ -95,7 +90,7 @@ func (s *site) findMissing(uids []string) []string {
 	var images []struct {
 		MainDicomTags struct{ SOPInstanceUID string }
 	}
-	must(s.t, s.archive.Get(s.t.Context(), "/instances?expand", &images))
+	must(s.T, s.archive.Get(s.T.Context(), "/instances?expand", &images))
 	archived := map[string]bool{}
 	for _, image := range images {
 		archived[image.MainDicomTags.SOPInstanceUID] = true

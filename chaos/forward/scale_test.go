@@ -3,13 +3,13 @@
 package forward
 
 import (
-	"errors"
 	"flag"
 	"maps"
 	"strings"
 	"testing"
 	"time"
 
+	"orthanc-oauth/chaos/testsite"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/proctest"
 )
@@ -29,14 +29,15 @@ func newStudies(first, end int) (images []idptest.Instance) {
 
 func TestScale_VerifyNeedsLittleMemory(t *testing.T) {
 	s := newSite(t)
+	s.addOrthancArchive()
 	m := s.newMember("orthanc", nil)
-	m.start()
+	m.Start()
 	present := 0
 	for _, count := range []int{*verifyStudiesFlag / 10, *verifyStudiesFlag} {
 		images := newStudies(present, count)
 		present = count
 		store(t, s.archive, images)
-		stored := store(t, m.Orthanc, images)
+		stored := store(t, m, images)
 		must(t, m.AwaitStable(t.Context(), stored[len(stored)-1].ParentStudy))
 		result := m.verify()
 		t.Logf("%d studies: %v, %d MiB", count, result.duration.Round(100*time.Millisecond), result.peakBytes>>20)
@@ -48,17 +49,18 @@ func TestScale_VerifyNeedsLittleMemory(t *testing.T) {
 
 func TestScale_OrthancRespondsDuringTheSweep(t *testing.T) {
 	s := newSite(t)
+	s.addOrthancArchive()
 	m := s.newMember("orthanc", nil)
-	m.start()
+	m.Start()
 	recent := min(1000, *sweepStudiesFlag/10)
-	store(t, m.Orthanc, newStudies(recent, *sweepStudiesFlag))
+	store(t, m, newStudies(recent, *sweepStudiesFlag))
 	since := time.Now().Truncate(time.Second).Add(time.Second)
 	time.Sleep(time.Until(since) + 50*time.Millisecond) // Orthanc reads a coarse clock, which lags.
-	store(t, m.Orthanc, newStudies(0, recent))
-	m.terminate()
+	store(t, m, newStudies(0, recent))
+	m.Terminate()
 
-	maps.Copy(m.config.Settings, s.scriptSettings(since.UTC().Format("20060102T150405")))
-	m.start()
+	maps.Copy(m.Config.Settings, s.scriptSettings(since.UTC().Format("20060102T150405")))
+	m.Start()
 	var longestWait time.Duration
 	for deadline := time.Now().Add(10 * time.Minute); !strings.Contains(m.Log(1<<20), "the sweep has finished"); time.Sleep(20 * time.Millisecond) {
 		sentAt := time.Now()
@@ -70,21 +72,10 @@ func TestScale_OrthancRespondsDuringTheSweep(t *testing.T) {
 	}
 	t.Logf("%d studies, %d of them to send: the longest request took %v", *sweepStudiesFlag, recent, longestWait.Round(time.Millisecond))
 
-	await(t, 10*time.Minute, m.checkIdle)
+	testsite.Await(t, 10*time.Minute, m.CheckIdle)
 	var statistics struct{ CountStudies int }
 	must(t, s.archive.Get(t.Context(), "/statistics", &statistics))
 	if statistics.CountStudies != recent {
 		t.Errorf("the archive has %d studies, want the %d that are not older than SINCE", statistics.CountStudies, recent)
 	}
-}
-
-func (m *member) checkIdle() error {
-	var jobs []struct{ State string }
-	err := m.Get(m.site.t.Context(), "/jobs?expand", &jobs)
-	for _, job := range jobs {
-		if job.State == "Pending" || job.State == "Running" {
-			return errors.New("jobs are still open")
-		}
-	}
-	return err
 }

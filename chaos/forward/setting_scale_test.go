@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	"time"
 
 	"orthanc-oauth/chaos/stow"
+	"orthanc-oauth/chaos/testsite"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/proctest"
 )
@@ -49,9 +49,7 @@ func compare(t *testing.T, subject string, run func(t *testing.T, withSubject bo
 
 // removePlugin turns a member into Orthanc alone, for which the server is an ordinary one.
 func (m *member) removePlugin() {
-	m.config.Plugins = []string{m.site.tools.DicomWeb}
-	delete(m.config.Settings, "DicomWebOAuth")
-	m.config.Settings["DicomWeb"] = map[string]any{"Servers": map[string]any{server: []string{m.site.gate.URL}}}
+	m.RemovePlugin(map[string]any{server: []string{m.site.Servers[server].URL}})
 }
 
 func TestScale_ReceivingWhileTheArchiveIsDown(t *testing.T) {
@@ -59,13 +57,13 @@ func TestScale_ReceivingWhileTheArchiveIsDown(t *testing.T) {
 	files := newModalities(t).writeFiles(t.TempDir(), images)
 	compare(t, "Forward", func(t *testing.T, withSetting bool) time.Duration {
 		s, senders := newSite(t), newModalities(t)
-		s.addCountingArchive(server, true).Down()
+		s.AddServer(server, true).Down()
 		m := s.newMember("orthanc", nil)
 		senders.connect(m)
 		if !withSetting {
 			m.removePlugin()
 		}
-		m.start()
+		m.Start()
 		time.Sleep(3 * time.Second) // The plugin derives its keys at the start.
 		startedAt := time.Now()
 		if count := senders.send(files, images); count != len(images) {
@@ -80,11 +78,11 @@ func TestScale_CatchingUpAfterAnOutage(t *testing.T) {
 	s, senders := newSite(t), newModalities(t)
 	images := studies(*queueFlag/1000, 100)
 	files := senders.writeFiles(t.TempDir(), images)
-	archive := s.addCountingArchive(server, true)
+	archive := s.AddServer(server, true)
 	archive.Down()
 	m := s.newMember("orthanc", map[string]any{"DicomWeb": map[string]any{"EnableMetadataCache": false}})
 	senders.connect(m)
-	m.start()
+	m.Start()
 	time.Sleep(3 * time.Second) // The plugin derives its keys at the start.
 	startedAt := time.Now()
 	if count := senders.send(files, images); count != len(images) {
@@ -95,13 +93,13 @@ func TestScale_CatchingUpAfterAnOutage(t *testing.T) {
 
 	must(t, archive.Up())
 	startedAt = time.Now()
-	must(t, m.Post(t.Context(), "/dicomweb-oauth/resend", struct{}{}, nil))
+	m.Resend()
 	urgent := proctest.SyntheticStudy(len(images), 3)
-	store(t, m.Orthanc, urgent)
+	store(t, m, urgent)
 	dueAt := time.Now().Add(time.Second)
-	await(t, time.Hour, func() error { return archive.CheckHas(uidsOf(urgent)) })
+	testsite.Await(t, time.Hour, func() error { return archive.CheckHas(testsite.UIDs(urgent)) })
 	newStudy := time.Since(dueAt)
-	await(t, time.Hour, func() error { return archive.CheckHas(uidsOf(images)) })
+	testsite.Await(t, time.Hour, func() error { return archive.CheckHas(testsite.UIDs(images)) })
 	t.Logf("%d images: receiving %.0f s, catching up %.0f s, a new study after %.1f s",
 		len(images), receiving.Seconds(), archive.LastStoredAt().Sub(startedAt).Seconds(), newStudy.Seconds())
 }
@@ -109,13 +107,13 @@ func TestScale_CatchingUpAfterAnOutage(t *testing.T) {
 // startWithTwoWorkers starts an Orthanc that forwards with two job workers, by the setting or by the script.
 func startWithTwoWorkers(t *testing.T, withSetting bool) (*member, *stow.Archive) {
 	s := newSite(t)
-	archive := s.addCountingArchive(server, withSetting)
+	archive := s.AddServer(server, withSetting)
 	m := s.newMember("orthanc", map[string]any{"ConcurrentJobs": 4, "StableAge": 2})
 	if !withSetting {
-		m.config.Settings["ConcurrentJobs"] = 2
-		maps.Copy(m.config.Settings, s.scriptSettings(longAgo))
+		m.Config.Settings["ConcurrentJobs"] = 2
+		maps.Copy(m.Config.Settings, s.scriptSettings(longAgo))
 	}
-	m.start()
+	m.Start()
 	time.Sleep(3 * time.Second) // The plugin derives its keys, and the script finishes its sweep.
 	return m, archive
 }
@@ -125,9 +123,9 @@ func TestScale_SettingComparedWithTheScript(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			compare(t, "Forward", func(t *testing.T, withSetting bool) time.Duration {
 				m, archive := startWithTwoWorkers(t, withSetting)
-				store(t, m.Orthanc, images)
+				store(t, m, images)
 				storedAt := time.Now()
-				await(t, catchUpTimeout, func() error { return archive.CheckHas(uidsOf(images)) })
+				testsite.Await(t, catchUpTimeout, func() error { return archive.CheckHas(testsite.UIDs(images)) })
 				return archive.LastStoredAt().Sub(storedAt)
 			})
 		})
@@ -143,10 +141,10 @@ func TestScale_SettingComparedWithTheScript(t *testing.T) {
 					images = append(images, proctest.SyntheticStudy(number, size)[sent:]...)
 				}
 				sent = size
-				store(t, m.Orthanc, images)
-				await(t, catchUpTimeout, func() error { return archive.CheckHas(uidsOf(images)) })
+				store(t, m, images)
+				testsite.Await(t, catchUpTimeout, func() error { return archive.CheckHas(testsite.UIDs(images)) })
 			}
-			await(t, catchUpTimeout, m.checkIdle)
+			testsite.Await(t, catchUpTimeout, m.CheckIdle)
 			images, duplicates := archive.CountStored(), archive.CountDuplicates()
 			t.Logf("%.2f uploads for each of %d images", float64(images+duplicates)/float64(images), images)
 			if withSetting && duplicates > 0 {
@@ -159,7 +157,7 @@ func TestScale_SettingComparedWithTheScript(t *testing.T) {
 // peakMemory returns the largest resident size of the process so far, in MiB.
 func (m *member) peakMemory() int {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", m.Pid))
-	must(m.site.t, err)
+	must(m.site.T, err)
 	kibibytes, _ := strconv.Atoi(string(peakMemoryLine.FindSubmatch(status)[1]))
 	return kibibytes >> 10
 }
@@ -167,13 +165,13 @@ func (m *member) peakMemory() int {
 // The restart is the hardest moment, because the plugin then reads the whole list at once.
 func TestScale_OrthancRespondsWithALongQueue(t *testing.T) {
 	s := newSite(t)
-	s.addCountingArchive(server, true).Down()
+	s.AddServer(server, true).Down()
 	m := s.newMember("orthanc", nil)
-	m.start()
+	m.Start()
 	const studySize = 50
-	store(t, m.Orthanc, studies(*queueFlag/studySize, studySize))
+	store(t, m, studies(*queueFlag/studySize, studySize))
 	m.awaitListed(*queueFlag / studySize)
-	m.terminate()
+	m.Terminate()
 
 	watch := func(isDone func() bool) (longestWait time.Duration) {
 		for endsAt := time.Now().Add(10 * time.Second); time.Now().Before(endsAt); time.Sleep(20 * time.Millisecond) {
@@ -186,7 +184,7 @@ func TestScale_OrthancRespondsWithALongQueue(t *testing.T) {
 		}
 		return longestWait
 	}
-	m.start()
+	m.Start()
 	startedAt := time.Now()
 	var queued int
 	longestWait := watch(func() bool {
@@ -196,9 +194,9 @@ func TestScale_OrthancRespondsWithALongQueue(t *testing.T) {
 		return !status.More && queued > 0 || time.Since(startedAt) > catchUpTimeout
 	})
 	readingTime, withPlugin := time.Since(startedAt)-10*time.Second, m.peakMemory()
-	m.terminate()
+	m.Terminate()
 	m.removePlugin()
-	m.start()
+	m.Start()
 	watch(func() bool { return true })
 	added := withPlugin - m.peakMemory()
 	t.Logf("%d images are queued and were read in %v; the longest request took %v, and the plugin adds %d MiB",
@@ -210,30 +208,30 @@ func TestScale_OrthancRespondsWithALongQueue(t *testing.T) {
 
 func TestScale_TurningItOnSendsNoStoredStudy(t *testing.T) {
 	s := newSite(t)
-	s.addCountingArchive(server, false)
+	s.AddServer(server, false)
 	m := s.newMember("orthanc", nil)
-	m.start()
-	old := store(t, m.Orthanc, studies(*queueFlag/10, 1))
-	m.terminate()
+	m.Start()
+	old := store(t, m, studies(*queueFlag/10, 1))
+	m.Terminate()
 	time.Sleep(time.Second) // A start sends the images of its own second.
 
-	archive := s.addCountingArchive(server, true)
-	m.config.Plugins = append(m.config.Plugins, filepath.Join(filepath.Dir(s.tools.DicomWeb), "libHousekeeper.so"))
-	m.config.Settings["Housekeeper"] = map[string]any{"Enable": true, "Force": true, "ThrottleDelay": 0}
-	m.config.Settings["StorageCompression"] = true // Housekeeper then stores each file again.
-	m.start()
+	archive := s.AddServer(server, true)
+	m.Config.Plugins = append(m.Config.Plugins, s.PluginPath("libHousekeeper.so"))
+	m.Config.Settings["Housekeeper"] = map[string]any{"Enable": true, "Force": true, "ThrottleDelay": 0}
+	m.Config.Settings["StorageCompression"] = true // Housekeeper then stores each file again.
+	m.Start()
 	for _, image := range old[:10] {
 		must(t, m.Post(t.Context(), "/studies/"+image.ParentStudy+"/reconstruct", map[string]any{"ReconstructFiles": true}, nil))
 	}
-	await(t, time.Hour, func() error {
+	testsite.Await(t, time.Hour, func() error {
 		if !strings.Contains(m.Log(1<<20), "Housekeeper: finished processing all changes") {
 			return fmt.Errorf("the housekeeper has not finished:\n%s", m.Log(2000))
 		}
 		return nil
 	})
 	last := proctest.SyntheticStudy(*queueFlag, 1)
-	store(t, m.Orthanc, last)
-	await(t, time.Minute, func() error { return archive.CheckHas(uidsOf(last)) })
+	store(t, m, last)
+	testsite.Await(t, time.Minute, func() error { return archive.CheckHas(testsite.UIDs(last)) })
 	m.awaitQueued(server, 0)
 	if images := archive.CountStored(); images != 1 {
 		t.Errorf("the archive has %d images, want only the one that is new", images)

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"orthanc-oauth/chaos/stow"
+	"orthanc-oauth/chaos/testsite"
 	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/testkit/fleettest"
 	"orthanc-oauth/internal/testkit/proctest"
 	"orthanc-oauth/internal/testkit/testenv"
 )
@@ -34,14 +34,11 @@ const (
 	catchUpTimeout = 15 * time.Minute
 )
 
-// newReceiver configures an Orthanc that receives from the modalities, on SQLite if database is nil.
-func (s *site) newReceiver(name string, senders *modalities, database *proctest.Postgres) *member {
+// newReceiver configures an Orthanc that receives from the modalities.
+func (s *site) newReceiver(name string, senders *modalities) *member {
 	m := s.newMember(name, map[string]any{"StableAge": settingStableAge.Seconds(), "ConcurrentJobs": 7})
 	// Filling this cache holds a lock that Orthanc needs in order to stop, which then takes minutes under load.
-	m.config.Settings["DicomWeb"] = map[string]any{"EnableMetadataCache": false}
-	if database != nil {
-		m.useDatabase(database)
-	}
+	m.Config.Settings["DicomWeb"] = map[string]any{"EnableMetadataCache": false}
 	senders.connect(m)
 	return m
 }
@@ -49,13 +46,13 @@ func (s *site) newReceiver(name string, senders *modalities, database *proctest.
 // queue returns the state of forwarding to a server.
 func (m *member) queue(server string) (*admin.ForwardStatus, error) {
 	var response struct{ Data admin.UnsentList }
-	err := m.Get(m.site.t.Context(), "/dicomweb-oauth/unsent?limit=0", &response)
+	err := m.Get(m.site.T.Context(), "/dicomweb-oauth/unsent?limit=0", &response)
 	return response.Data.Forward[server], err
 }
 
 func (m *member) awaitQueued(server string, images int) {
-	m.site.t.Helper()
-	await(m.site.t, catchUpTimeout, func() error {
+	m.site.T.Helper()
+	testsite.Await(m.site.T, catchUpTimeout, func() error {
 		status, err := m.queue(server)
 		if err == nil && (status.More || status.Instances != images) {
 			err = fmt.Errorf("%s: %s, want %d", m.Name, status.Text, images)
@@ -67,7 +64,7 @@ func (m *member) awaitQueued(server string, images int) {
 // mountSmallDisk puts the Orthancs' storage on a file system of its own, and returns a function that
 // fills it for ten seconds.
 func (s *site) mountSmallDisk() (fill func()) {
-	t, folder := s.t, filepath.Join(s.fleet.Dir(), "storage")
+	t, folder := s.T, s.Storage()
 	must(t, os.MkdirAll(folder, 0o700))
 	if output, err := exec.CommandContext(t.Context(), "mount", "-t", "tmpfs", "-o", "size=1g", "tmpfs", folder).CombinedOutput(); err != nil {
 		testenv.SkipOrFail(t, "cannot mount a file system: %s", output)
@@ -90,7 +87,7 @@ func (s *site) mountSmallDisk() (fill func()) {
 func awaitUpload(t *testing.T, archives []*stow.Archive) {
 	t.Helper()
 	since := time.Now()
-	await(t, catchUpTimeout, func() error {
+	testsite.Await(t, catchUpTimeout, func() error {
 		if !slices.ContainsFunc(archives, func(a *stow.Archive) bool { return a.LastStoredAt().After(since) }) {
 			return errors.New("no archive gets images")
 		}
@@ -105,33 +102,32 @@ func TestSetting_LosesNoImageUnderFaults(t *testing.T) {
 
 func sendUnderFaults(t *testing.T, isShared bool) {
 	s, senders := newSite(t), newModalities(t)
-	archives := []*stow.Archive{s.addCountingArchive(server, true), s.addCountingArchive("second", true)}
+	archives := []*stow.Archive{s.AddServer(server, true), s.AddServer("second", true)}
 	var members []*member
 	restart := func(end func(*member)) func() {
 		return func() {
 			m := members[rand.N(len(members))]
 			end(m)
-			m.start()
+			m.Start()
 		}
 	}
 	faults := slices.Concat(
 		slices.Repeat([]func(){restart(func(m *member) { m.Kill() })}, *killsFlag),
-		slices.Repeat([]func(){restart((*member).terminate)}, *killsFlag/4),
+		slices.Repeat([]func(){restart((*member).Terminate)}, *killsFlag/4),
 		[]func(){s.mountSmallDisk()},
 	)
-	var database *proctest.Postgres
 	names := []string{"orthanc-1"}
 	if isShared {
-		database = fleettest.StartPostgres(t, s.fleet)
+		s.StartDatabase()
 		names = append(names, "orthanc-2", "orthanc-3")
-		faults = append(faults, func() { must(t, database.Restart(t.Context(), s.fleet, 25*time.Second)) }, func() {
+		faults = append(faults, func() { must(t, s.Database.Restart(t.Context(), s.Fleet, 25*time.Second)) }, func() {
 			members[2].Kill() // It never returns.
 			members = members[:2]
 		})
 	}
 	for _, name := range names {
-		m := s.newReceiver(name, senders, database)
-		m.start()
+		m := s.newReceiver(name, senders)
+		m.Start()
 		members = append(members, m)
 	}
 	rand.Shuffle(len(faults), func(a, b int) { faults[a], faults[b] = faults[b], faults[a] })
@@ -157,7 +153,7 @@ func sendUnderFaults(t *testing.T, isShared bool) {
 
 	ledger := senders.ledger()
 	for i, a := range archives {
-		await(t, catchUpTimeout, func() error { return a.CheckHas(ledger) })
+		testsite.Await(t, catchUpTimeout, func() error { return a.CheckHas(ledger) })
 		duplicates := a.CountDuplicates()
 		t.Logf("archive %d: all %d acknowledged images have arrived, with %d duplicates", i+1, len(ledger), duplicates)
 	}
@@ -168,22 +164,22 @@ func sendUnderFaults(t *testing.T, isShared bool) {
 
 // imitateReadCommitted returns a copy of Debian's PostgreSQL plugin whose transactions overlap as they do
 // by default from version 7.0 on. The Orthanc must be running; it has created the tables.
-func (s *site) imitateReadCommitted(m *member, database *proctest.Postgres) (library string) {
+func (s *site) imitateReadCommitted(m *member) (library string) {
 	const serializable = "ISOLATION LEVEL SERIALIZABLE"
-	t := s.t
+	t := s.T
 	found, _ := filepath.Glob(fmt.Sprintf("/proc/%d/root/usr/lib/orthanc/libOrthancPostgreSQLIndex.so.*", m.Pid))
 	if len(found) == 0 {
 		t.Fatal("cannot find the PostgreSQL plugin")
 	}
 	original, err := os.ReadFile(found[0])
 	must(t, err)
-	library, err = s.fleet.WriteFile("libReadCommitted.so", bytes.ReplaceAll(original, []byte(serializable), bytes.Repeat([]byte(" "), len(serializable))))
+	library, err = s.Fleet.WriteFile("libReadCommitted.so", bytes.ReplaceAll(original, []byte(serializable), bytes.Repeat([]byte(" "), len(serializable))))
 	must(t, err)
-	m.terminate()
+	m.Terminate()
 	for trigger, table := range map[string]string{ // These would make each transaction wait for the one before.
 		"CountResourcesTracker": "Resources", "AttachedFileIncrementSize": "AttachedFiles", "AttachedFileDecrementSize": "AttachedFiles",
 	} {
-		_, err := database.QueryNumber(t.Context(), "DROP TRIGGER "+trigger+" ON "+table+"; SELECT 1")
+		_, err := s.Database.QueryNumber(t.Context(), "DROP TRIGGER "+trigger+" ON "+table+"; SELECT 1")
 		must(t, err)
 	}
 	return library
@@ -195,7 +191,7 @@ func (m *member) countLateChanges(changes int) (late int) {
 	seen := map[int]bool{}
 	for top := 0; len(seen) < changes; time.Sleep(20 * time.Millisecond) {
 		var page struct{ Changes []struct{ Seq int } }
-		must(m.site.t, m.Get(m.site.t.Context(), fmt.Sprintf("/changes?since=%d&limit=200", max(0, top-50)), &page))
+		must(m.site.T, m.Get(m.site.T.Context(), fmt.Sprintf("/changes?since=%d&limit=200", max(0, top-50)), &page))
 		for _, change := range page.Changes {
 			if !seen[change.Seq] && change.Seq < top {
 				late++
@@ -209,28 +205,28 @@ func (m *member) countLateChanges(changes int) (late int) {
 
 func TestSetting_ChangesOutOfOrderCauseNoGapAndFewDuplicates(t *testing.T) {
 	s, senders := newSite(t), newModalities(t)
-	archive := s.addCountingArchive(server, true)
-	database := fleettest.StartPostgres(t, s.fleet)
+	archive := s.AddServer(server, true)
+	s.StartDatabase()
 	var members []*member
 	for _, name := range []string{"orthanc-1", "orthanc-2", "joins"} {
-		members = append(members, s.newReceiver(name, senders, database))
+		members = append(members, s.newReceiver(name, senders))
 	}
-	members[0].start()
-	library := s.imitateReadCommitted(members[0], database)
+	members[0].Start()
+	library := s.imitateReadCommitted(members[0])
 	for _, m := range members {
-		m.config.Plugins[len(m.config.Plugins)-1] = library
+		m.Config.Plugins[len(m.Config.Plugins)-1] = library
 	}
-	members[0].start()
-	members[1].start()
+	members[0].Start()
+	members[1].Start()
 
 	stopSending := senders.start(8, 20, 0)
 	late := members[0].countLateChanges(*imagesFlag / 10)
-	members[2].start() // The senders are in the middle of their studies.
+	members[2].Start() // The senders are in the middle of their studies.
 	senders.awaitAcknowledged(len(senders.ledger()) + *imagesFlag/4)
 	stopSending()
 
 	ledger := senders.ledger()
-	await(t, catchUpTimeout, func() error { return archive.CheckHas(ledger) })
+	testsite.Await(t, catchUpTimeout, func() error { return archive.CheckHas(ledger) })
 	for _, m := range members {
 		m.awaitQueued(server, 0)
 	}
@@ -246,9 +242,9 @@ func TestSetting_OneFailingArchiveDelaysNeitherTheOtherNorUsers(t *testing.T) {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
 			s := newSite(t)
-			working, failing, manual := s.addCountingArchive(server, true), s.addCountingArchive("failing", true), s.addCountingArchive("manual", false)
+			working, failing, manual := s.AddServer(server, true), s.AddServer("failing", true), s.AddServer("manual", false)
 			m := s.newMember("orthanc", map[string]any{"StableAge": settingStableAge.Seconds()}) // It has the default of two job workers.
-			m.start()
+			m.Start()
 			repair := func() { failing.SetMode(t, stow.Healthy) }
 			if mode == "hang" {
 				repair = failing.Stall()
@@ -260,20 +256,20 @@ func TestSetting_OneFailingArchiveDelaysNeitherTheOtherNorUsers(t *testing.T) {
 			var longest time.Duration
 			for number, endsAt := 0, time.Now().Add(*outageFlag); time.Now().Before(endsAt); number++ {
 				images := proctest.SyntheticStudy(number, 5)
-				study := store(t, m.Orthanc, images)[0].ParentStudy
+				study := store(t, m, images)[0].ParentStudy
 				storedAt := time.Now()
 				must(t, m.Post(t.Context(), "/dicom-web/servers/manual/stow", map[string]any{"Resources": []string{study}, "Synchronous": false}, nil))
 				for _, a := range []*stow.Archive{working, manual} {
-					await(t, time.Minute, func() error { return a.CheckHas(uidsOf(images)) })
+					testsite.Await(t, time.Minute, func() error { return a.CheckHas(testsite.UIDs(images)) })
 				}
 				longest = max(longest, working.LastStoredAt().Sub(storedAt))
-				all = append(all, uidsOf(images)...)
+				all = append(all, testsite.UIDs(images)...)
 			}
 			queue, err := m.queue("failing")
 			must(t, err)
 			t.Logf("%d studies, each at most %v after StableAge; for the failing archive: %s", len(all)/5, (longest - settingStableAge).Round(100*time.Millisecond), queue.Text)
 			repair()
-			await(t, catchUpTimeout, func() error { return failing.CheckHas(all) })
+			testsite.Await(t, catchUpTimeout, func() error { return failing.CheckHas(all) })
 		})
 	}
 }

@@ -6,151 +6,77 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"net/http"
+	"net/url"
 	"os"
-	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
-	"orthanc-oauth/chaos/stow"
-	"orthanc-oauth/internal/testkit/freeport"
+	"orthanc-oauth/chaos/testsite"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/proctest"
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
 const (
-	server       = "archive"
-	clientSecret = "secret-of-some-length"
-	longAgo      = "20000101T000000"
+	server  = "archive"
+	longAgo = "20000101T000000"
 )
 
-// site is an identity provider and an archive, to which Orthancs can be added.
+// site configures its Orthancs with the section DicomWebOAuth.
 type site struct {
-	t              *testing.T
-	fleet          *proctest.Fleet
-	tools          proctest.Tools
-	binary, plugin string
-	provider       *idptest.IdP
-	archive        *proctest.Orthanc
-	gate           *idptest.Server // It can be taken down for an outage.
-	section        map[string]any  // It configures the plugin or a sidecar.
+	*testsite.Site
+	binary string
+
+	// These fields are set by addOrthancArchive.
+	archive *proctest.Orthanc
+	gate    *idptest.Server // It can be taken down for an outage.
 }
 
 func newSite(t *testing.T) *site {
 	t.Helper()
-	s := &site{t: t, tools: proctest.FindTools(), binary: os.Getenv("ORTHANC_OAUTH_BINARY"), plugin: os.Getenv("ORTHANC_OAUTH_PLUGIN")}
-	if s.binary == "" || s.plugin == "" || s.tools.Orthanc == "" || s.tools.DicomWeb == "" {
-		testenv.SkipOrFail(t, "needs Orthanc, its DICOMweb plugin, ORTHANC_OAUTH_BINARY and ORTHANC_OAUTH_PLUGIN")
+	s := &site{Site: testsite.New(t, testsite.Options{}), binary: os.Getenv("ORTHANC_OAUTH_BINARY")}
+	if s.binary == "" {
+		testenv.SkipOrFail(t, "needs ORTHANC_OAUTH_BINARY")
 	}
-	var err error
-	s.fleet, err = proctest.New(context.WithoutCancel(t.Context()), proctest.Options{})
-	must(t, err)
-	t.Cleanup(s.fleet.Close)
-	t.Cleanup(s.saveLogs)
-
-	provider := idptest.New(idptest.Options{Clients: []idptest.Client{{ID: "orthanc", Secrets: []string{clientSecret}}}, Lifetime: time.Hour})
-	s.provider = provider
-	providerServer := s.listen(provider)
-	upstream, err := s.fleet.StartArchive(t.Context(), s.tools, "password")
-	must(t, err)
-	s.archive = &proctest.Orthanc{
-		Process: s.fleet.Processes()[0],
-		Client:  proctest.Client{Base: "http://" + upstream.Host, User: upstream.User.Username(), Password: "password", HTTP: http.DefaultClient},
-	}
-	s.gate = s.listen(idptest.NewGate(idptest.GateConfig{State: provider.State, Upstream: upstream}))
-	s.section = map[string]any{"Servers": map[string]any{server: map[string]any{
-		"Url": s.gate.URL + "/dicom-web/", "TokenEndpoint": providerServer.URL + "/token", "ClientId": "orthanc", "ClientSecret": clientSecret,
-	}}}
+	s.Settings["StableAge"] = 1
 	return s
 }
 
-func (s *site) listen(handler http.Handler) *idptest.Server {
-	s.t.Helper()
-	listener, err := idptest.Listen(handler, idptest.ServerOptions{Addr: fmt.Sprintf("127.0.0.1:%d", takePort(s.t))})
-	must(s.t, err)
-	s.t.Cleanup(listener.Close)
-	return listener
-}
-
-// addCountingArchive points a server at a new archive, for the Orthancs that start from now on.
-func (s *site) addCountingArchive(name string, forward bool) *stow.Archive {
-	archive := stow.Start(s.t, name, s.provider)
-	servers := s.section["Servers"].(map[string]any)
-	settings := maps.Clone(servers[server].(map[string]any))
-	settings["Url"] = archive.ServiceURL() + "/"
-	settings["Forward"] = forward
-	servers[name] = settings
-	return archive
-}
-
-// saveLogs copies the logs to the test's artifact folder (see -artifacts) if the test has failed.
-func (s *site) saveLogs() {
-	for _, process := range s.fleet.Processes() {
-		if s.t.Failed() {
-			must(s.t, os.WriteFile(filepath.Join(s.t.ArtifactDir(), process.Name+".log"), []byte(process.Log(64<<20)), 0o600))
-		}
+// addOrthancArchive points the server at a real Orthanc, which also responds to queries.
+func (s *site) addOrthancArchive() {
+	s.T.Helper()
+	upstream, err := s.Fleet.StartArchive(s.T.Context(), s.Tools, "password")
+	must(s.T, err)
+	s.archive = &proctest.Orthanc{
+		Process: s.Fleet.Processes()[0],
+		Client:  proctest.Client{Base: "http://" + upstream.Host, User: upstream.User.Username(), Password: "password", HTTP: http.DefaultClient},
 	}
+	s.gate = s.Listen(idptest.NewGate(idptest.GateConfig{State: s.Provider.State, Upstream: upstream}))
+	s.Servers[server] = &testsite.Server{URL: s.gate.URL + "/dicom-web/"}
 }
 
 // scriptSettings returns the settings that enable the forwarding script.
 func (s *site) scriptSettings(since string) map[string]any {
-	s.t.Helper()
+	s.T.Helper()
 	script, err := os.ReadFile("../../deploy/lua/forward.lua")
-	must(s.t, err)
-	file, err := s.fleet.WriteFile("forward.lua", []byte(strings.Replace(string(script), "SINCE = ''", "SINCE = '"+since+"'", 1)))
-	must(s.t, err)
+	must(s.T, err)
+	file := s.WriteFile("forward.lua", strings.Replace(string(script), "SINCE = ''", "SINCE = '"+since+"'", 1))
 	return map[string]any{"LuaScripts": []string{file}, "LuaHeartBeatPeriod": 1}
 }
 
-// member is an Orthanc that keeps its ports and its storage when it is restarted.
+// member is an Orthanc of a site.
 type member struct {
-	*proctest.Orthanc
-	site   *site
-	name   string
-	config proctest.OrthancConfig
+	*testsite.Orthanc
+	site *site
 }
 
 // newMember configures an Orthanc with the plugin, without starting it.
 func (s *site) newMember(name string, settings map[string]any) *member {
-	storage := filepath.Join(s.fleet.Dir(), "storage")
-	m := &member{site: s, name: name, config: proctest.OrthancConfig{
-		Tools: s.tools, Port: takePort(s.t), Plugins: []string{s.tools.DicomWeb, s.plugin},
-		Settings: map[string]any{
-			"DatabaseServerIdentifier": name, "StorageDirectory": storage, "IndexDirectory": storage,
-			"SyncStorageArea": false, "StableAge": 1, "DicomWebOAuth": s.section,
-		},
-	}}
-	maps.Copy(m.config.Settings, settings)
-	return m
-}
-
-func (m *member) start() {
-	t := m.site.t
-	t.Helper()
-	m.config.Name = fmt.Sprintf("%s-run%d", m.name, len(m.site.fleet.Processes()))
-	var err error
-	m.Orthanc, err = m.site.fleet.StartOrthanc(t.Context(), m.config)
-	must(t, err)
-	t.Cleanup(m.Kill)
-	await(t, time.Minute, func() error { return m.CheckServerRegistered(t.Context(), server) })
-}
-
-// terminate stops the Orthanc normally.
-func (m *member) terminate() {
-	t := m.site.t
-	t.Helper()
-	must(t, m.Signal(syscall.SIGTERM))
-	select {
-	case <-m.Done():
-	case <-time.After(time.Minute):
-		t.Fatalf("%s does not stop", m.Name)
-	}
+	return &member{Orthanc: s.NewOrthanc(name, settings), site: s}
 }
 
 // verifyResult is the outcome of one run of orthanc-oauth verify --all --json.
@@ -169,11 +95,11 @@ type verifyResult struct {
 var peakMemoryLine = regexp.MustCompile(`VmHWM:\s*(\d+) kB`)
 
 func (m *member) verify() (result verifyResult) {
-	t := m.site.t
+	t := m.site.T
 	t.Helper()
 	startedAt := time.Now()
-	process, err := m.site.fleet.Start(proctest.Spec{
-		Name: fmt.Sprintf("verify%d", len(m.site.fleet.Processes())), Path: m.site.binary,
+	process, err := m.site.Fleet.Start(proctest.Spec{
+		Name: fmt.Sprintf("verify%d", len(m.site.Fleet.Processes())), Path: m.site.binary,
 		Args: []string{"verify", server, m.Base, "--all", "--json"},
 	})
 	must(t, err)
@@ -193,37 +119,23 @@ func (m *member) verify() (result verifyResult) {
 	return result
 }
 
-func store(t *testing.T, o *proctest.Orthanc, images []idptest.Instance) []proctest.StoredInstance {
+// importer is an Orthanc that can store images.
+type importer interface {
+	ImportInstances(context.Context, []idptest.Instance) ([]proctest.StoredInstance, error)
+}
+
+func store(t *testing.T, o importer, images []idptest.Instance) []proctest.StoredInstance {
 	t.Helper()
 	stored, err := o.ImportInstances(t.Context(), images)
 	must(t, err)
 	return stored
 }
 
-func uidsOf(images []idptest.Instance) (uids []string) {
-	for _, image := range images {
-		uids = append(uids, image.SOP)
-	}
-	return uids
-}
-
-func takePort(t *testing.T) int {
+func parseURL(t *testing.T, text string) *url.URL {
 	t.Helper()
-	port, err := freeport.Take()
+	parsed, err := url.Parse(text)
 	must(t, err)
-	return port
-}
-
-// await calls check twice a second until it returns nil, and fails the test after the timeout.
-func await(t *testing.T, timeout time.Duration, check func() error) {
-	t.Helper()
-	deadline := time.Now().Add(timeout)
-	for err := check(); err != nil; err = check() {
-		if time.Now().After(deadline) {
-			t.Fatal(err)
-		}
-		time.Sleep(500 * time.Millisecond)
-	}
+	return parsed
 }
 
 func must(t *testing.T, err error) {

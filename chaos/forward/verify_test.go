@@ -23,6 +23,7 @@ func TestVerify_FindsExactlyTheMissingImages(t *testing.T) {
 	missing := []int{0, 1, 77, 300, 301, 402, 599, 600, 799, 800, 2599}
 
 	s := newSite(t)
+	s.addOrthancArchive()
 	var archived []idptest.Instance
 	for index, image := range images {
 		if !slices.Contains(missing, index) {
@@ -31,8 +32,8 @@ func TestVerify_FindsExactlyTheMissingImages(t *testing.T) {
 	}
 	store(t, s.archive, archived)
 	m := s.newMember("orthanc", map[string]any{"LimitFindResults": 100, "LimitFindInstances": 100})
-	m.start()
-	stored := store(t, m.Orthanc, images)
+	m.Start()
+	stored := store(t, m, images)
 	must(t, m.AwaitStable(t.Context(), stored[len(stored)-1].ParentStudy))
 	want := map[string][]string{}
 	for _, index := range missing {
@@ -56,9 +57,9 @@ func TestVerify_FindsExactlyTheMissingImages(t *testing.T) {
 		t.Logf("%s: %d studies listed and %d findings in %v", route, result.Listed, len(got), result.duration)
 	}
 	check("plugin")
-	m.terminate()
+	m.Terminate()
 	m.replacePluginWithSidecar()
-	m.start()
+	m.Start()
 	check("sidecar")
 }
 
@@ -70,12 +71,10 @@ func (m *member) replacePluginWithSidecar() {
 	const user, password = "orthanc", "password-of-some-length"
 	s := m.site
 	hash, err := httpauth.HashPassword(password)
-	must(s.t, err)
-	sidecar, err := s.fleet.StartSidecar(s.t.Context(), proctest.SidecarConfig{
-		Binary: s.binary, Name: "sidecar", Section: s.section, Users: user + ":" + hash + "\n", Token: "an-admin-token-that-is-long-enough-0123",
+	must(s.T, err)
+	sidecar, err := s.Fleet.StartSidecar(s.T.Context(), proctest.SidecarConfig{
+		Binary: s.binary, Name: "sidecar", Section: s.Section(), Users: user + ":" + hash + "\n", Token: "an-admin-token-that-is-long-enough-0123",
 	})
-	must(s.t, err)
-	m.config.Plugins = []string{s.tools.DicomWeb}
-	delete(m.config.Settings, "DicomWebOAuth")
-	m.config.Settings["DicomWeb"] = map[string]any{"Servers": map[string]any{server: []string{sidecar.Data.Base + "/" + server + "/", user, password}}}
+	must(s.T, err)
+	m.RemovePlugin(map[string]any{server: []string{sidecar.Data.Base + "/" + server + "/", user, password}})
 }

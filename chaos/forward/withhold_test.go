@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"orthanc-oauth/chaos/stow"
+	"orthanc-oauth/chaos/testsite"
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/resend/orthanc"
-	"orthanc-oauth/internal/testkit/fleettest"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/proctest"
 )
@@ -52,12 +52,12 @@ type withholding struct {
 func TestLine_AWithheldStudyIsNotSent(t *testing.T) {
 	t.Parallel()
 	w := &withholding{site: newSite(t)}
-	w.archive = w.addCountingArchive(server, true)
+	w.archive = w.AddServer(server, true)
 	w.addLine(w.archive.URL, stow.Limits{})
-	database := fleettest.StartPostgres(t, w.fleet)
+	w.StartDatabase()
 	for _, name := range []string{"orthanc-1", "orthanc-2"} {
-		m := w.newMember(name, map[string]any{"ConcurrentJobs": withholdWorkers, "JobsHistorySize": 100}).useDatabase(database)
-		m.start()
+		m := w.newMember(name, map[string]any{"ConcurrentJobs": withholdWorkers, "JobsHistorySize": 100})
+		m.Start()
 		w.members = append(w.members, m)
 	}
 	defer w.judge()
@@ -65,8 +65,8 @@ func TestLine_AWithheldStudyIsNotSent(t *testing.T) {
 		w.withholdStudy(len(w.decisions)%2 == 1)
 	}
 	time.Sleep(time.Minute) // A study that was listed again would be resent by now.
-	must(t, w.archive.CheckHas(uidsOf(w.wanted)))
-	list, err := w.members[0].unsent()
+	must(t, w.archive.CheckHas(testsite.UIDs(w.wanted)))
+	list, err := w.members[0].Unsent()
 	must(t, err)
 	for _, entry := range list.Studies {
 		if entry.Hold != "cancelled" {
@@ -86,9 +86,9 @@ func (w *withholding) newStudy(size int) []idptest.Instance {
 // at a random moment. Other studies are sent before and after it.
 func (w *withholding) withholdStudy(isCancel bool) {
 	const series, seriesSize = 4, 20
-	t := w.t
+	t := w.T
 	other := w.newStudy(6)
-	otherID := store(t, w.anyMember().Orthanc, other)[0].ParentStudy
+	otherID := store(t, w.anyMember(), other)[0].ParentStudy
 	w.wanted = append(w.wanted, other...)
 	w.awaitIdle()
 
@@ -98,7 +98,7 @@ func (w *withholding) withholdStudy(isCancel bool) {
 		w.occupyWorkers(m, otherID)
 	}
 	for part := range slices.Chunk(images[1:], seriesSize) {
-		store(t, w.anyMember().Orthanc, part)
+		store(t, w.anyMember(), part)
 		w.awaitDue()
 	}
 	if rand.IntN(2) == 0 { // Either Orthanc may then have a resend job. It is too late if the retry has succeeded.
@@ -110,7 +110,7 @@ func (w *withholding) withholdStudy(isCancel bool) {
 	if isCancel {
 		decide = w.cancel
 	}
-	missing := slices.DeleteFunc(uidsOf(images), w.archive.Has)
+	missing := slices.DeleteFunc(testsite.UIDs(images), w.archive.Has)
 	if name, at := decide(study); name == "" {
 		w.wanted = append(w.wanted, images...)
 	} else {
@@ -121,12 +121,12 @@ func (w *withholding) withholdStudy(isCancel bool) {
 
 // listImage has the first image of a study fail, because only a listed study can be dropped. It returns the study's id.
 func (w *withholding) listImage(image idptest.Instance) string {
-	w.archive.SetMode(w.t, stow.BadGateway)
-	defer w.archive.SetMode(w.t, stow.Healthy)
-	study := store(w.t, w.anyMember().Orthanc, []idptest.Instance{image})[0].ParentStudy
-	await(w.t, time.Minute, func() error {
+	w.archive.SetMode(w.T, stow.BadGateway)
+	defer w.archive.SetMode(w.T, stow.Healthy)
+	study := store(w.T, w.anyMember(), []idptest.Instance{image})[0].ParentStudy
+	testsite.Await(w.T, time.Minute, func() error {
 		for _, m := range w.members { // If searches are slow, one Orthanc may take minutes to see the other's entry.
-			list, err := m.unsent()
+			list, err := m.Unsent()
 			if err != nil || slices.ContainsFunc(list.Studies, func(s admin.UnsentStudy) bool { return s.Study == study }) {
 				return err
 			}
@@ -139,9 +139,9 @@ func (w *withholding) listImage(image idptest.Instance) string {
 // occupyWorkers submits jobs of a user, behind which those of the plugin have to wait in Orthanc's queue.
 func (w *withholding) occupyWorkers(m *member, study string) {
 	for range rand.IntN(2) * (withholdWorkers - rand.IntN(2)) {
-		var job struct{ ID string }
-		must(w.t, m.Post(w.t.Context(), "/dicom-web/servers/"+server+"/stow", map[string]any{"Resources": []string{study}, "Synchronous": false}, &job))
-		w.userJobs = append(w.userJobs, job.ID)
+		job, err := m.Submit(w.T.Context(), server, study)
+		must(w.T, err)
+		w.userJobs = append(w.userJobs, job)
 	}
 }
 
@@ -149,7 +149,7 @@ func (w *withholding) occupyWorkers(m *member, study string) {
 func (w *withholding) awaitDue() {
 	time.Sleep(time.Second)
 	for _, m := range w.members {
-		await(w.t, time.Minute, func() error {
+		testsite.Await(w.T, time.Minute, func() error {
 			status, err := m.queue(server)
 			if err == nil && status.ArrivingStudies > 0 {
 				err = errors.New("a study is still arriving")
@@ -161,10 +161,10 @@ func (w *withholding) awaitDue() {
 
 func (w *withholding) awaitIdle() {
 	w.awaitDue()
-	await(w.t, catchUpTimeout, func() error { return w.archive.CheckHas(uidsOf(w.wanted)) })
+	testsite.Await(w.T, catchUpTimeout, func() error { return w.archive.CheckHas(testsite.UIDs(w.wanted)) })
 	for _, m := range w.members {
 		m.awaitQueued(server, 0)
-		await(w.t, catchUpTimeout, m.checkIdle)
+		testsite.Await(w.T, catchUpTimeout, m.CheckIdle)
 	}
 }
 
@@ -172,12 +172,12 @@ func (w *withholding) awaitIdle() {
 func (w *withholding) drop(study string) (name string, at time.Time) {
 	m := w.anyMember()
 	var response struct{ Data admin.UnsentResult }
-	if err := m.Post(w.t.Context(), "/dicomweb-oauth/unsent/drop", admin.UnsentSelection{Study: study}, &response); err != nil {
-		w.t.Logf("no drop: %v", err)
+	if err := m.Post(w.T.Context(), "/dicomweb-oauth/unsent/drop", admin.UnsentSelection{Study: study}, &response); err != nil {
+		w.T.Logf("no drop: %v", err)
 		return "", time.Time{}
 	}
 	mayArrive := strings.Contains(response.Data.Summary, "may still arrive")
-	return fmt.Sprintf("drop on %s (warned: %v)", m.name, mayArrive), time.Now()
+	return fmt.Sprintf("drop on %s (warned: %v)", m.Identifier, mayArrive), time.Now()
 }
 
 // cancel returns no name if the plugin has no open job, or if that has ended first.
@@ -190,7 +190,7 @@ func (w *withholding) cancel(string) (name string, at time.Time) {
 	var open []job
 	for _, m := range w.members {
 		var jobs []job
-		must(w.t, m.Get(w.t.Context(), "/jobs?expand", &jobs))
+		must(w.T, m.Get(w.T.Context(), "/jobs?expand", &jobs))
 		for _, j := range jobs {
 			if j.member = m; !j.HasEnded() && !slices.Contains(w.userJobs, j.ID) {
 				open = append(open, j)
@@ -201,11 +201,11 @@ func (w *withholding) cancel(string) (name string, at time.Time) {
 		return "", time.Time{}
 	}
 	j := open[rand.IntN(len(open))]
-	name = fmt.Sprintf("cancel of a %s job on %s", strings.ToLower(string(j.State)), j.member.name)
-	must(w.t, j.member.Post(w.t.Context(), "/jobs/"+j.ID+"/cancel", struct{}{}, nil))
+	name = fmt.Sprintf("cancel of a %s job on %s", strings.ToLower(string(j.State)), j.member.Identifier)
+	must(w.T, j.member.Post(w.T.Context(), "/jobs/"+j.ID+"/cancel", struct{}{}, nil))
 	at = time.Now()
-	await(w.t, catchUpTimeout, func() error {
-		if err := j.member.Get(w.t.Context(), "/jobs/"+j.ID, &j.Job); err != nil || j.HasEnded() {
+	testsite.Await(w.T, catchUpTimeout, func() error {
+		if err := j.member.Get(w.T.Context(), "/jobs/"+j.ID, &j.Job); err != nil || j.HasEnded() {
 			return err
 		}
 		return errors.New("the cancelled job does not end")
@@ -222,7 +222,7 @@ func (w *withholding) judge() {
 	var withRunningUpload, withFurtherUpload, withheld int
 	for _, d := range w.decisions {
 		var running, further, late int
-		for _, uid := range uidsOf(d.images) {
+		for _, uid := range testsite.UIDs(d.images) {
 			switch beganAt := lastUploads[uid]; {
 			case beganAt.After(d.at.Add(decisionDelay)):
 				late++
@@ -234,16 +234,16 @@ func (w *withholding) judge() {
 				running++
 			}
 		}
-		w.t.Logf("%s: of %d unsent images, %d arrived from running uploads, and %d from further ones", d.name, len(d.missing), running, further)
+		w.T.Logf("%s: of %d unsent images, %d arrived from running uploads, and %d from further ones", d.name, len(d.missing), running, further)
 		if late > 0 {
-			w.t.Errorf("%s: the upload of %d images began more than %v later", d.name, late, decisionDelay)
+			w.T.Errorf("%s: the upload of %d images began more than %v later", d.name, late, decisionDelay)
 		}
 		withRunningUpload += min(running, 1)
 		withFurtherUpload += min(further, 1)
 	}
-	w.t.Logf("%d images were withheld; after %d of %d decisions a running upload delivered, and after %d a further one began within %v",
+	w.T.Logf("%d images were withheld; after %d of %d decisions a running upload delivered, and after %d a further one began within %v",
 		withheld, withRunningUpload, len(w.decisions), withFurtherUpload, decisionDelay)
 	if withheld == 0 {
-		w.t.Error("no decision has come early enough to withhold an image")
+		w.T.Error("no decision has come early enough to withhold an image")
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"orthanc-oauth/chaos/stow"
+	"orthanc-oauth/chaos/testsite"
 )
 
 // event is something that happens to the site. It receives two new studies, and sends both.
@@ -46,8 +47,8 @@ func allEvents() []event {
 func changeMode(modes ...stow.Mode) func(*run, *study, *study) {
 	return func(r *run, first, second *study) {
 		server, mode := r.anyServer(), pick(r.random, modes)
-		r.t.Logf("  %s is %s", r.servers[server].Name, mode)
-		r.servers[server].SetMode(r.t, mode)
+		r.T.Logf("  %s is %s", r.Archive(server).Name, mode)
+		r.Archive(server).SetMode(r.T, mode)
 		r.send(r.anyMember(), server, first)
 		r.sendAnywhere(second)
 	}
@@ -56,7 +57,7 @@ func changeMode(modes ...stow.Mode) func(*run, *study, *study) {
 // sendDuplicates has two jobs send the same study to an archive that refuses duplicates.
 func (r *run) sendDuplicates(first, second *study) {
 	server := r.anyServer()
-	r.servers[server].ReportDuplicates()
+	r.Archive(server).ReportDuplicates()
 	r.send(r.anyMember(), server, first)
 	r.send(r.anyMember(), server, first)
 	r.sendAnywhere(second)
@@ -104,7 +105,7 @@ func (r *run) pause(first, second *study) {
 	release()
 	i.study.note("job %s is asked to pause, and is then %s", i.job, m.awaitJob(i.job).State)
 	if r.random.IntN(3) > 0 {
-		r.servers[i.server].SetMode(r.t, stow.Healthy)
+		r.Archive(i.server).SetMode(r.T, stow.Healthy)
 		m.controlJob(i.job, "resume")
 		i.study.note("job %s is resumed", i.job)
 	}
@@ -113,10 +114,10 @@ func (r *run) pause(first, second *study) {
 // resubmit has Orthanc repeat a failed job, which then skips the instances that it has already read.
 func (r *run) resubmit(first, second *study) {
 	m, server := r.anyMember(), r.anyServer()
-	r.servers[server].SetMode(r.t, stow.Failing)
+	r.Archive(server).SetMode(r.T, stow.Failing)
 	i := r.send(m, server, first)
 	m.awaitJob(i.job)
-	r.servers[server].SetMode(r.t, stow.Healthy)
+	r.Archive(server).SetMode(r.T, stow.Healthy)
 	m.controlJob(i.job, "resubmit")
 	first.note("job %s is resubmitted", i.job)
 	r.sendAnywhere(second)
@@ -126,16 +127,16 @@ func (r *run) resubmit(first, second *study) {
 // Orthanc skips that file when the job is resubmitted, and can then report success.
 func (r *run) resubmitAfterUnreadableFile(first, second *study) {
 	m, server := r.anyMember(), r.anyServer()
-	r.servers[server].SetMode(r.t, stow.Healthy)
+	r.Archive(server).SetMode(r.T, stow.Healthy)
 	var instance struct {
 		File string `json:"FileUuid"`
 	}
 	m.get("/instances/"+pick(r.random, first.ids), &instance)
-	file := filepath.Join(r.storage(), instance.File[:2], instance.File[2:4], instance.File)
-	must(r.t, os.Rename(file, file+".away"))
+	file := filepath.Join(r.Storage(), instance.File[:2], instance.File[2:4], instance.File)
+	must(r.T, os.Rename(file, file+".away"))
 	i := r.send(m, server, first)
 	status := m.awaitJob(i.job)
-	must(r.t, os.Rename(file+".away", file))
+	must(r.T, os.Rename(file+".away", file))
 	r.send(m, server, second)
 	if status.State == "Failure" { // A job that names single instances may not need the file.
 		m.controlJob(i.job, "resubmit")
@@ -148,7 +149,7 @@ func (r *run) resubmitAfterUnreadableFile(first, second *study) {
 func (r *run) pauseForLong(pause time.Duration) {
 	var paused []*intent
 	for _, m := range r.members {
-		r.servers[mainServer].SetMode(r.t, pick(r.random, []stow.Mode{stow.Failing, stow.Failing, stow.Healthy}))
+		r.Archive(mainServer).SetMode(r.T, pick(r.random, []stow.Mode{stow.Failing, stow.Failing, stow.Healthy}))
 		running, _, release := r.occupy(m, r.storeStudy(), r.storeStudy())
 		m.controlJob(running.job, "pause")
 		time.Sleep(time.Second) // Orthanc looks for a pause twice a second.
@@ -157,7 +158,7 @@ func (r *run) pauseForLong(pause time.Duration) {
 		paused = append(paused, running)
 	}
 	time.Sleep(pause)
-	r.servers[mainServer].SetMode(r.t, stow.Healthy)
+	r.Archive(mainServer).SetMode(r.T, stow.Healthy)
 	for _, i := range paused {
 		r.send(i.member, mainServer, r.storeStudy())
 		i.member.controlJob(i.job, "resume")
@@ -167,21 +168,21 @@ func (r *run) pauseForLong(pause time.Duration) {
 
 // failOver lets two studies fail, and then returns the database to its state before that.
 func (r *run) failOver(first, second *study) {
-	failOver, err := r.database.Snapshot(r.t.Context(), r.fleet)
-	must(r.t, err)
+	failOver, err := r.Database.Snapshot(r.T.Context(), r.Fleet)
+	must(r.T, err)
 	server := r.anyServer()
-	r.servers[server].SetMode(r.t, stow.Failing)
+	r.Archive(server).SetMode(r.T, stow.Failing)
 	for _, s := range []*study{first, second} {
 		i := r.send(r.anyMember(), server, s)
 		i.member.awaitJob(i.job)
 		s.note("the database is about to lose what has happened since the study was stored")
 	}
 	r.sleepUpTo(3 * time.Second)
-	must(r.t, failOver())
+	must(r.T, failOver())
 	for _, m := range r.members {
-		await(r.t, idleTimeout, func() error {
+		testsite.Await(r.T, idleTimeout, func() error {
 			for range 20 { // Each of Orthanc's connections has to be opened again.
-				if err := m.Get(r.t.Context(), "/studies/"+first.id, new(any)); err != nil {
+				if err := m.Get(r.T.Context(), "/studies/"+first.id, new(any)); err != nil {
 					return err
 				}
 			}
@@ -198,7 +199,7 @@ const rewriteWindow = 12 * time.Second
 // resendWithLimit resends to an archive that stores a study only in parts.
 func (r *run) resendWithLimit(first, second *study) {
 	m, server := r.anyMember(), r.anyServer()
-	r.servers[server].SetMode(r.t, pick(r.random, []stow.Mode{stow.Limited, stow.Limited, stow.Choking}))
+	r.Archive(server).SetMode(r.T, pick(r.random, []stow.Mode{stow.Limited, stow.Limited, stow.Choking}))
 	r.send(r.anyMember(), server, second)
 	m.awaitJob(r.send(m, server, first).job)
 	m.post(fmt.Sprintf("/dicomweb-oauth/servers/%s/resend", server), struct{}{}, nil)
@@ -208,8 +209,8 @@ func (r *run) resendWithLimit(first, second *study) {
 func (r *run) addInstance(first, second *study) {
 	r.sendAnywhere(first, second)
 	s := r.anyUnsentStudy(first)
-	_, err := r.anyMember().store(r.t.Context(), newInstance(s.number, 1000+first.number))
-	must(r.t, err)
+	_, err := r.anyMember().store(r.T.Context(), newInstance(s.number, 1000+first.number))
+	must(r.T, err)
 	s.note("gets a new instance")
 }
 
@@ -229,7 +230,7 @@ func (r *run) modify(first, second *study) {
 	status := m.awaitJob(job.ID)
 	s.note("is modified by %s, with new UIDs: %v: %+v", m.Name, s.deleted, status)
 	if status.State == "Failure" && status.ErrorCode != databaseErrorCode && status.ErrorCode != serializationErrorCode {
-		r.t.Fatalf("cannot modify %v", s)
+		r.T.Fatalf("cannot modify %v", s)
 	}
 }
 
@@ -237,8 +238,8 @@ func (r *run) delete(first, second *study) {
 	_, _, release := r.occupy(r.anyMember(), first, second)
 	defer release()
 	m, s := r.anyMember(), pick(r.random, []*study{first, second, r.anyUnsentStudy(first), r.anyUnsentStudy(first)})
-	_, err := m.write(r.t.Context(), http.MethodDelete, "/studies/"+s.id, nil)
-	must(r.t, err)
+	_, err := m.write(r.T.Context(), http.MethodDelete, "/studies/"+s.id, nil)
+	must(r.T, err)
 	s.deleted = true
 	s.note("is deleted by %s", m.Name)
 }
@@ -247,10 +248,10 @@ func (r *run) restart(first, second *study) {
 	index := r.random.IntN(len(r.members))
 	m := r.members[index]
 	_, _, release := r.occupy(m, first, second)
-	m.terminate()
+	m.Terminate()
 	release()
 	r.noteEnd(m, "has stopped")
-	r.members[index] = r.startMember(m.identifier, pick(r.random, []int{m.port, 0}))
+	r.members[index] = r.startMember(m.Identifier, pick(r.random, []int{m.Config.Port, 0}))
 }
 
 // crashWindow is the time that the plugin gets to store a new job or a cancel before a kill.
@@ -266,7 +267,7 @@ func (r *run) kill(first, second *study) {
 	m.Kill()
 	release()
 	r.noteEnd(m, "is killed")
-	r.members[index] = r.startMember(m.identifier, pick(r.random, []int{m.port, 0}))
+	r.members[index] = r.startMember(m.Identifier, pick(r.random, []int{m.Config.Port, 0}))
 }
 
 // scaleDown stops the last member for good. A new Orthanc joins, so that the site keeps its size.
@@ -274,7 +275,7 @@ func (r *run) scaleDown(first, second *study) {
 	index := len(r.members) - 1
 	m := r.members[index]
 	_, _, release := r.occupy(m, first, second)
-	m.terminate()
+	m.Terminate()
 	release()
 	r.noteEnd(m, "has left for good")
 	r.members[index] = r.startMember(r.newIdentifier(), 0)
@@ -282,7 +283,7 @@ func (r *run) scaleDown(first, second *study) {
 
 // noteEnd adds the end of an Orthanc to the history of the unsent studies, to explain a violation.
 func (r *run) noteEnd(m *member, how string) {
-	r.t.Logf("  %s %s", m.Name, how)
+	r.T.Logf("  %s %s", m.Name, how)
 	for _, i := range r.judge.intents {
 		if i.member == m && slices.ContainsFunc(i.uids, func(uid string) bool { return !i.hasArrived(uid) }) {
 			i.study.note("%s, which had job %s, %s", m.Name, i.job, how)
@@ -306,18 +307,18 @@ func (r *run) switchMainServer() {
 			open = append(open, job.ID)
 		}
 	}
-	previous, next := r.servers[mainServer], r.spare
+	previous, next := r.Archive(mainServer), r.spare
 	r.site.changeURL(mainServer, next, r.members)
 	r.spare = previous
 	r.judge.allowArchive(next, func(i *intent) bool { return i.server == mainServer && slices.Contains(open, i.job) })
-	r.t.Logf("  %s now stands for %s", mainServer, next.Name)
+	r.T.Logf("  %s now stands for %s", mainServer, next.Name)
 }
 
 // resend is what a script does after an outage. Automatic resending begins only after five minutes.
 func (r *run) resend(first, second *study) {
 	r.sendAnywhere(first, second)
 	server := r.anyServer()
-	r.servers[server].SetMode(r.t, pick(r.random, []stow.Mode{stow.Healthy, stow.Healthy, stow.Full, stow.Crashing}))
+	r.Archive(server).SetMode(r.T, pick(r.random, []stow.Mode{stow.Healthy, stow.Healthy, stow.Full, stow.Crashing}))
 	route := pick(r.random, []string{"resend", fmt.Sprintf("servers/%s/resend", server)})
 	for range 1 + r.random.IntN(2) {
 		r.anyMember().post("/dicomweb-oauth/"+route, struct{}{}, nil)

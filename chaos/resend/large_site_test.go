@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"orthanc-oauth/chaos/stow"
-	"orthanc-oauth/internal/testkit/fleettest"
+	"orthanc-oauth/chaos/testsite"
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
@@ -55,45 +55,35 @@ type largeSite struct {
 func newEmptySite(t *testing.T) *largeSite {
 	t.Helper()
 	s := &largeSite{site: newSite(t)}
-	s.servers[mainServer] = stow.Start(t, mainServer, s.provider)
-	s.servers[otherServer] = stow.Start(t, otherServer, s.provider)
-	s.forwardsTo = mainServer
-	s.settings["StableAge"] = stableAge.Seconds()
+	s.AddServer(mainServer, true)
+	s.AddServer(otherServer, false)
+	s.Settings["StableAge"] = stableAge.Seconds()
 	return s
 }
 
 func newPostgresSite(t *testing.T, images int) *largeSite {
 	t.Helper()
 	s := newEmptySite(t)
-	s.database = fleettest.StartPostgres(t, s.fleet)
-	s.startMember("first", 0).terminate() // Orthanc creates the tables.
+	s.StartDatabase()
+	s.startMember("first", 0).Terminate() // Orthanc creates the tables.
 	s.query(fmt.Sprintf(postgresFiller, images/instancesPerStudy))
-	return s
-}
-
-// newEmptySQLiteSite returns a site whose Orthancs use one index, one after the other.
-func newEmptySQLiteSite(t *testing.T) *largeSite {
-	t.Helper()
-	s := newEmptySite(t)
-	s.settings["StorageDirectory"] = s.storage()
-	s.settings["IndexDirectory"] = s.storage()
 	return s
 }
 
 func newSQLiteSite(t *testing.T, images int) *largeSite {
 	t.Helper()
-	s := newEmptySQLiteSite(t)
-	s.startMember("first", 0).terminate() // Orthanc creates the tables.
+	s := newEmptySite(t)
+	s.startMember("first", 0).Terminate() // Orthanc creates the tables.
 	s.fillSQLite(images)
 	return s
 }
 
 func (s *largeSite) fillSQLite(images int) {
-	s.t.Helper()
+	s.T.Helper()
 	const runSQL = "import sqlite3, sys; sqlite3.connect(sys.argv[1]).executescript(sys.argv[2])"
-	fill := exec.CommandContext(s.t.Context(), "python3", "-c", runSQL, filepath.Join(s.storage(), "index"), fmt.Sprintf(sqliteFiller, images/instancesPerStudy))
+	fill := exec.CommandContext(s.T.Context(), "python3", "-c", runSQL, filepath.Join(s.Storage(), "index"), fmt.Sprintf(sqliteFiller, images/instancesPerStudy))
 	if output, err := fill.CombinedOutput(); err != nil {
-		s.t.Fatalf("%v: %s", err, output)
+		s.T.Fatalf("%v: %s", err, output)
 	}
 }
 
@@ -107,9 +97,9 @@ func pluginOfVersion(t *testing.T, version string) string {
 }
 
 func (s *largeSite) query(statement string) float64 {
-	s.t.Helper()
-	result, err := s.database.QueryNumber(s.t.Context(), statement)
-	must(s.t, err)
+	s.T.Helper()
+	result, err := s.Database.QueryNumber(s.T.Context(), statement)
+	must(s.T, err)
 	return result
 }
 
@@ -122,13 +112,13 @@ func (s *largeSite) databaseSeconds() float64 {
 }
 
 func (s *largeSite) storeStudy(m *member, images int) *study {
-	s.t.Helper()
+	s.T.Helper()
 	s.studies++
 	created := &study{number: s.studies}
 	for number := range images {
 		instance := newInstance(created.number, number+1)
-		stored, err := m.store(s.t.Context(), instance)
-		must(s.t, err)
+		stored, err := m.store(s.T.Context(), instance)
+		must(s.T, err)
 		created.id = stored.ParentStudy
 		created.ids = append(created.ids, stored.ID)
 		created.uids = append(created.uids, instance.SOP)
@@ -138,39 +128,39 @@ func (s *largeSite) storeStudy(m *member, images int) *study {
 
 // forwardStudy returns how long after it was due a new study has arrived.
 func (s *largeSite) forwardStudy(m *member) time.Duration {
-	s.t.Helper()
+	s.T.Helper()
 	uids := s.storeStudy(m, 1).uids
 	dueAt := time.Now().Add(stableAge)
-	await(s.t, loadTimeout, func() error { return s.servers[mainServer].CheckHas(uids) })
-	return s.servers[mainServer].LastUploads()[uids[0]].Sub(dueAt)
+	testsite.Await(s.T, loadTimeout, func() error { return s.Archive(mainServer).CheckHas(uids) })
+	return s.Archive(mainServer).LastUploads()[uids[0]].Sub(dueAt)
 }
 
 // awaitFirstSearch relies on the worker, which starts no job while it searches.
 func (s *largeSite) awaitFirstSearch(m *member) {
-	s.t.Helper()
+	s.T.Helper()
 	m.listUnsent() // This causes a refresh.
-	s.t.Logf("the first search of %s has delayed a study by %.1f s", m.Name, s.forwardStudy(m).Seconds())
+	s.T.Logf("the first search of %s has delayed a study by %.1f s", m.Name, s.forwardStudy(m).Seconds())
 }
 
 // failStudy sends a study to otherServer, whose archive stays in the mode, and waits until it is listed.
 func (s *largeSite) failStudy(m *member, unsent *study, mode stow.Mode) *study {
-	s.t.Helper()
-	s.servers[otherServer].SetMode(s.t, mode)
-	_, err := m.submit(s.t.Context(), otherServer, unsent.id)
-	must(s.t, err)
+	s.T.Helper()
+	s.Archive(otherServer).SetMode(s.T, mode)
+	_, err := m.Submit(s.T.Context(), otherServer, unsent.id)
+	must(s.T, err)
 	m.awaitLabelled(unsent, true)
 	return unsent
 }
 
 // holdImage returns a new study with one held image.
 func (s *largeSite) holdImage(m *member) *study {
-	s.t.Helper()
+	s.T.Helper()
 	return s.failStudy(m, s.storeStudy(m, 2), stow.Refusing)
 }
 
 func (m *member) awaitLabelled(s *study, want bool) {
 	m.t.Helper()
-	await(m.t, loadTimeout, func() error {
+	testsite.Await(m.t, loadTimeout, func() error {
 		isLabelled := slices.ContainsFunc(s.ids, func(id string) bool {
 			var labels []string
 			m.get("/instances/"+id+"/labels", &labels)
@@ -187,7 +177,7 @@ func (m *member) awaitLabelled(s *study, want bool) {
 // are none if want is "".
 func (m *member) awaitListed(s *study, want string) {
 	m.t.Helper()
-	await(m.t, loadTimeout, func() error {
+	testsite.Await(m.t, loadTimeout, func() error {
 		var got string
 		for _, entry := range m.listUnsent() {
 			if entry.Study == s.id && entry.Server == otherServer {
@@ -238,7 +228,7 @@ func (m *member) reset() {
 	const started = "Orthanc has started"
 	starts := m.countLogged(started)
 	m.post("/tools/reset", struct{}{}, nil)
-	await(m.t, loadTimeout, func() error {
+	testsite.Await(m.t, loadTimeout, func() error {
 		if !m.Running() {
 			m.t.Fatalf("%s has ended with %s after a reset:\n%s", m.Name, m.State(), m.Log(2000))
 		}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"orthanc-oauth/chaos/stow"
+	"orthanc-oauth/chaos/testsite"
 )
 
 var stopsFlag = flag.Int("resend.stops", 25, "stops with each kind of large database; every fifth is a reset")
@@ -37,11 +38,11 @@ func TestLarge_StopsAndResetsKeepTheList(t *testing.T) {
 					m.reset()
 				} else {
 					durations = append(durations, m.timeStop())
-					m = s.startMember(m.identifier, m.port)
+					m = s.startMember(m.Identifier, m.Config.Port)
 				}
 				m.awaitListed(held, "1 held refused")
 			}
-			await(t, loadTimeout, func() error { return s.servers[mainServer].CheckHas(forwarded) })
+			testsite.Await(t, loadTimeout, func() error { return s.Archive(mainServer).CheckHas(forwarded) })
 			slices.Sort(durations)
 			t.Logf("%d stops: median %.1f s, longest %.1f s", len(durations), durations[len(durations)/2].Seconds(), slices.Max(durations).Seconds())
 		})
@@ -61,19 +62,19 @@ func TestLarge_AStopWaitsForASubmission(t *testing.T) {
 
 // stopDuringSubmission requires a clean stop that keeps the list, whether or not it had to wait.
 func stopDuringSubmission(t *testing.T, images int) (hasWaited bool) {
-	s := newEmptySQLiteSite(t)
-	s.forwardsTo = ""
+	s := newEmptySite(t)
+	s.Servers[mainServer].Forward = false
 	m := s.startMember("first", 0)
 	unsent := s.failStudy(m, s.storeStudy(m, instancesPerStudy), stow.Down)
-	m.terminate()
+	m.Terminate()
 	s.fillSQLite(images)
-	m = s.startMember(m.identifier, m.port)
+	m = s.startMember(m.Identifier, m.Config.Port)
 	s.holdImage(m) // Its label is written after the first search.
 	m.post("/dicomweb-oauth/unsent/resend", map[string]string{"server": otherServer, "study": unsent.id}, nil)
 	time.Sleep(time.Second)
 	t.Logf("with %d images, the stop has taken %.1f s", images, m.timeStop().Seconds())
 	hasWaited = m.countLogged("the submission of a job") > 0
-	s.startMember(m.identifier, m.port).awaitListed(unsent, "100 waiting")
+	s.startMember(m.Identifier, m.Config.Port).awaitListed(unsent, "100 waiting")
 	return hasWaited
 }
 
@@ -85,17 +86,17 @@ func TestLarge_AStopStoresTheJournalAndWaitsForTheDatabase(t *testing.T) {
 			s := newPostgresSite(t, 0)
 			// The DICOMweb plugin fills that cache in its change callback. If the lock blocks it there, Orthanc
 			// cannot report its stop to any plugin.
-			s.hasNoMetadataCache = true
+			s.Settings["DicomWeb"] = map[string]any{"EnableMetadataCache": false}
 			m := s.startMember("first", 0)
 			held := s.holdImage(m)
 			interrupted := s.storeStudy(m, 1)
 			s.awaitFirstSearch(m)
-			defer s.servers[otherServer].Stall()()
+			defer s.Archive(otherServer).Stall()()
 			s.startUpload(m, interrupted)
 			unlock := s.lockLabels()
 
 			must(t, m.Signal(syscall.SIGTERM))
-			await(t, idleTimeout, func() error {
+			testsite.Await(t, idleTimeout, func() error {
 				if m.Running() && m.countLogged(waitWarning) == 0 {
 					return errors.New("the stop does not say that it waits")
 				}
@@ -109,7 +110,7 @@ func TestLarge_AStopStoresTheJournalAndWaitsForTheDatabase(t *testing.T) {
 				m.awaitExit()
 				m.wantCleanExit()
 			}
-			m = s.startMember(m.identifier, m.port)
+			m = s.startMember(m.Identifier, m.Config.Port)
 			m.awaitListed(held, "1 held refused")
 			m.awaitListed(interrupted, "1 waiting")
 		})
@@ -118,10 +119,10 @@ func TestLarge_AStopStoresTheJournalAndWaitsForTheDatabase(t *testing.T) {
 
 // startUpload returns when the archive of otherServer has read a study.
 func (s *largeSite) startUpload(m *member, sent *study) {
-	_, err := m.submit(s.t.Context(), otherServer, sent.id)
-	must(s.t, err)
-	await(s.t, idleTimeout, func() error {
-		if s.servers[otherServer].LastUploads()[sent.uids[0]].IsZero() {
+	_, err := m.Submit(s.T.Context(), otherServer, sent.id)
+	must(s.T, err)
+	testsite.Await(s.T, idleTimeout, func() error {
+		if s.Archive(otherServer).LastUploads()[sent.uids[0]].IsZero() {
 			return errors.New("the upload has not begun")
 		}
 		return nil
@@ -131,9 +132,9 @@ func (s *largeSite) startUpload(m *member, sent *study) {
 func (s *largeSite) lockLabels() (unlock func()) {
 	const holder = " FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
 	go func() {
-		_, _ = s.database.QueryNumber(s.t.Context(), "BEGIN; LOCK Labels; SELECT pg_sleep(600)") // It fails at unlock.
+		_, _ = s.Database.QueryNumber(s.T.Context(), "BEGIN; LOCK Labels; SELECT pg_sleep(600)") // It fails at unlock.
 	}()
-	await(s.t, idleTimeout, func() error {
+	testsite.Await(s.T, idleTimeout, func() error {
 		if s.query("SELECT count(*)"+holder) == 0 {
 			return errors.New("the labels are not locked")
 		}
@@ -164,8 +165,8 @@ func TestSmall_AStopDoesNotWait(t *testing.T) {
 	for name, isBusy := range map[string]bool{"idle": false, "with scripts and a hanging archive": true} {
 		t.Run(name, func(t *testing.T) {
 			s := newEmptySite(t)
-			s.forwardsTo = ""
-			defer s.servers[otherServer].Stall()()
+			s.Servers[mainServer].Forward = false
+			defer s.Archive(otherServer).Stall()()
 			if isBusy {
 				s.addStopHandlers()
 			}
@@ -182,22 +183,19 @@ func TestSmall_AStopDoesNotWait(t *testing.T) {
 }
 
 func (s *largeSite) addStopHandlers() {
-	lua, err := s.fleet.WriteFile("stop.lua", []byte(luaStopHandler))
-	must(s.t, err)
-	s.settings["LuaScripts"] = []string{lua}
-	s.settings["PythonScript"], err = s.fleet.WriteFile("stop.py", []byte(pythonStopHandler))
-	must(s.t, err)
-	s.others = append(s.others, "libOrthancPython.so")
+	s.Settings["LuaScripts"] = []string{s.WriteFile("stop.lua", luaStopHandler)}
+	s.addPythonScript(pythonStopHandler)
 }
 
 func (s *largeSite) timeSmallStop(plugin string, isBusy bool) time.Duration {
-	s.plugin = plugin
+	s.Plugin = plugin
+	s.Settings["IndexDirectory"] = s.T.TempDir() // No run inherits the list of another.
 	m := s.startMember("small", 0)
 	if isBusy {
 		s.startUpload(m, s.storeStudy(m, 1))
 	}
 	startedAt := time.Now()
-	must(s.t, m.Signal(syscall.SIGTERM))
+	must(s.T, m.Signal(syscall.SIGTERM))
 	m.awaitExit()
 	took := time.Since(startedAt)
 	// If a job ends during the stop, the Python plugin of Debian sid aborts, also without ours. It is unloaded last.
@@ -206,7 +204,7 @@ func (s *largeSite) timeSmallStop(plugin string, isBusy bool) time.Duration {
 	}
 	hasRunScripts := m.countLogged("Lua has read") > 0 && m.countLogged("Python has read") > 0
 	if hasRunScripts != isBusy || m.countLogged(waitWarning) > 0 {
-		s.t.Errorf("the stop has waited, or has not run the scripts:\n%s", m.Log(3000))
+		s.T.Errorf("the stop has waited, or has not run the scripts:\n%s", m.Log(3000))
 	}
 	return took
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"orthanc-oauth/chaos/stow"
+	"orthanc-oauth/chaos/testsite"
 )
 
 var watchFlag = flag.Duration("resend.watch", 10*time.Minute, "how long each build forwards from a large database")
@@ -23,7 +24,7 @@ func TestLarge_OneHeldImageCostsLittle(t *testing.T) {
 	s.query("ALTER DATABASE postgres SET log_min_duration_statement = 20; SELECT 0")
 	m := s.startMember("first", 0)
 	s.holdImage(m)
-	await(t, loadTimeout, func() error {
+	testsite.Await(t, loadTimeout, func() error {
 		if s.countSearches() == 0 {
 			return errors.New("the log of PostgreSQL shows no search")
 		}
@@ -36,8 +37,8 @@ func TestLarge_OneHeldImageCostsLittle(t *testing.T) {
 	s.timeSharedChanges(m)
 	m.timeStop()
 
-	s.plugin = pluginOfVersion(t, "1.4.0")
-	m = s.startMember(m.identifier, m.port)
+	s.Plugin = pluginOfVersion(t, "1.4.0")
+	m = s.startMember(m.Identifier, m.Config.Port)
 	s.awaitFirstSearch(m)
 	s.watchForwarding(m, "1.4.0")
 }
@@ -54,7 +55,7 @@ func (s *largeSite) watchForwarding(m *member, build string) (searches int) {
 	}
 	searches = s.countSearches() - earlierSearches
 	slices.Sort(delays)
-	s.t.Logf("%s: %d studies in %.0f s; delay: median %.1f s, longest %.1f s; all images read %d times; PostgreSQL's processor time %.1f s",
+	s.T.Logf("%s: %d studies in %.0f s; delay: median %.1f s, longest %.1f s; all images read %d times; PostgreSQL's processor time %.1f s",
 		build, len(delays), time.Since(startedAt).Seconds(), delays[len(delays)/2].Seconds(), slices.Max(delays).Seconds(),
 		searches, s.databaseSeconds()-databaseSeconds)
 	return searches
@@ -65,7 +66,7 @@ var searchPattern = regexp.MustCompile(`execute .*resourceType = 3.*Labels`)
 
 // countSearches reads PostgreSQL's log of slow statements.
 func (s *largeSite) countSearches() (count int) {
-	for _, process := range s.fleet.Processes() {
+	for _, process := range s.Fleet.Processes() {
 		count += len(searchPattern.FindAllString(process.Log(64<<20), -1))
 	}
 	return count
@@ -76,7 +77,7 @@ func (s *largeSite) timeSharedChanges(first *member) {
 	second := s.startMember("second", 0)
 	awaitHeld := func(images int) float64 {
 		startedAt := time.Now()
-		await(s.t, loadTimeout, func() error { return second.checkHeldImages(images) })
+		testsite.Await(s.T, loadTimeout, func() error { return second.checkHeldImages(images) })
 		return time.Since(startedAt).Seconds()
 	}
 	awaitHeld(1)
@@ -84,7 +85,7 @@ func (s *largeSite) timeSharedChanges(first *member) {
 		held := s.holdImage(first)
 		failure := awaitHeld(2)
 		first.drop(held)
-		s.t.Logf("the second Orthanc has seen a failure after %.1f s, and its drop after %.1f s", failure, awaitHeld(1))
+		s.T.Logf("the second Orthanc has seen a failure after %.1f s, and its drop after %.1f s", failure, awaitHeld(1))
 	}
 	second.timeStop()
 }
@@ -105,7 +106,7 @@ func (m *member) checkHeldImages(want int) error {
 
 func TestLarge_AFailoverLosesNothingAndSendsNothingDropped(t *testing.T) {
 	s := newPostgresSite(t, *imagesFlag)
-	s.forwardsTo = ""
+	s.Servers[mainServer].Forward = false
 	first := s.startMember("first", 0)
 	second := s.startMember("second", 0)
 	kept := s.failStudy(first, s.storeStudy(first, 1), stow.Down)
@@ -113,13 +114,13 @@ func TestLarge_AFailoverLosesNothingAndSendsNothingDropped(t *testing.T) {
 	forgotten := s.storeStudy(first, 1)
 	second.awaitListed(dropped, "1 waiting")
 
-	failOver, err := s.database.Snapshot(t.Context(), s.fleet)
+	failOver, err := s.Database.Snapshot(t.Context(), s.Fleet)
 	must(t, err)
 	second.drop(dropped)
 	s.failStudy(first, forgotten, stow.Down)
 	first.awaitListed(dropped, "")
 	must(t, failOver())
-	s.servers[otherServer].SetMode(t, stow.Healthy)
+	s.Archive(otherServer).SetMode(t, stow.Healthy)
 
 	for _, m := range []*member{first, second} {
 		m.awaitListed(dropped, "1 held failover")
@@ -132,13 +133,13 @@ func TestLarge_AFailoverLosesNothingAndSendsNothingDropped(t *testing.T) {
 // Each older version drops a study of this build, lists one of its own, and never returns.
 func TestLarge_OlderVersionsShareTheList(t *testing.T) {
 	s := newPostgresSite(t, *imagesFlag)
-	s.forwardsTo = ""
+	s.Servers[mainServer].Forward = false
 	current := s.startMember("first", 0)
 	wanted := []*study{s.failStudy(current, s.storeStudy(current, 1), stow.Down)}
 	var dropped []*study
 	for _, version := range []string{"1.4.0", "1.2.0"} { // In this order, the last study gets no label.
 		mistake := s.failStudy(current, s.storeStudy(current, 1), stow.Down)
-		s.plugin = pluginOfVersion(t, version)
+		s.Plugin = pluginOfVersion(t, version)
 		older := s.startMember(version, 0)
 		older.awaitListed(mistake, "1 waiting")
 		older.drop(mistake)
@@ -146,16 +147,16 @@ func TestLarge_OlderVersionsShareTheList(t *testing.T) {
 		wanted = append(wanted, s.failStudy(older, s.storeStudy(older, 1), stow.Down))
 		older.Kill()
 	}
-	s.servers[otherServer].SetMode(t, stow.Healthy)
+	s.Archive(otherServer).SetMode(t, stow.Healthy)
 	s.wantResent(current, wanted, dropped)
 }
 
 // wantResent repeats a plain resend until the wanted studies have arrived.
 func (s *largeSite) wantResent(m *member, wanted, dropped []*study) {
-	s.t.Helper()
-	archive := s.servers[otherServer]
-	await(s.t, loadTimeout, func() (err error) {
-		m.post("/dicomweb-oauth/resend", struct{}{}, nil)
+	s.T.Helper()
+	archive := s.Archive(otherServer)
+	testsite.Await(s.T, loadTimeout, func() (err error) {
+		m.Resend()
 		time.Sleep(3 * time.Second)
 		for _, study := range wanted {
 			err = errors.Join(err, archive.CheckHas(study.uids))
@@ -164,7 +165,7 @@ func (s *largeSite) wantResent(m *member, wanted, dropped []*study) {
 	})
 	for _, study := range dropped {
 		if slices.ContainsFunc(study.uids, archive.Has) {
-			s.t.Errorf("study %d was dropped, and has arrived", study.number)
+			s.T.Errorf("study %d was dropped, and has arrived", study.number)
 		}
 	}
 }

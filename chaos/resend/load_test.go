@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"orthanc-oauth/chaos/stow"
-	"orthanc-oauth/internal/testkit/fleettest"
+	"orthanc-oauth/chaos/testsite"
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
@@ -67,13 +67,13 @@ func TestLoad_JobsDuringAnOutageAllArriveAtConstantCost(t *testing.T) {
 func measureOutage(t *testing.T, jobs int) cost {
 	t.Helper()
 	s := newSite(t)
-	s.database = fleettest.StartPostgres(t, s.fleet)
+	s.StartDatabase()
 	m, a := s.startLoadMember()
 	ids := m.storeInstances(jobs)
 	a.SetMode(t, stow.Down)
 
 	query := func(sql string) float64 {
-		number, err := s.database.QueryNumber(t.Context(), sql)
+		number, err := s.Database.QueryNumber(t.Context(), sql)
 		must(t, err)
 		return number
 	}
@@ -83,7 +83,7 @@ func measureOutage(t *testing.T, jobs int) cost {
 	}
 	before := measure()
 	m.submitEach(ids)
-	await(t, loadTimeout, func() error {
+	testsite.Await(t, loadTimeout, func() error {
 		if waiting := m.countWaiting(); waiting != jobs {
 			return fmt.Errorf("%d of %d instances are listed", waiting, jobs)
 		}
@@ -97,8 +97,8 @@ func measureOutage(t *testing.T, jobs int) cost {
 
 	a.SetMode(t, stow.Healthy)
 	recovered := time.Now()
-	m.post("/dicomweb-oauth/resend", struct{}{}, nil)
-	await(t, loadTimeout, func() error {
+	m.Resend()
+	testsite.Await(t, loadTimeout, func() error {
 		if arrived, waiting := a.CountStored(), m.countWaiting(); arrived != jobs || waiting != 0 {
 			return fmt.Errorf("%d of %d instances have arrived, and %d are listed", arrived, jobs, waiting)
 		}
@@ -124,9 +124,9 @@ type loadedBuild struct {
 func startLoadedBuild(t *testing.T, plugin string, members int) *loadedBuild {
 	t.Helper()
 	s, b := newSite(t), &loadedBuild{}
-	s.plugin = plugin
+	s.Plugin = plugin
 	if members > 1 {
-		s.database = fleettest.StartPostgres(t, s.fleet)
+		s.StartDatabase()
 	}
 	first, a := s.startLoadMember()
 	b.members, b.archive = []*member{first}, a
@@ -196,9 +196,9 @@ func releasedPlugin(t *testing.T) string {
 // startLoadMember starts an Orthanc with many job workers, because a STOW job occupies its worker
 // for half a second, however small it is. That wait would hide the cost of the plugin.
 func (s *site) startLoadMember() (*member, *stow.Archive) {
-	s.servers[mainServer] = stow.Start(s.t, "archive", s.provider)
-	s.settings = map[string]any{"ConcurrentJobs": *workersFlag}
-	return s.startMember("orthanc", 0), s.servers[mainServer]
+	archive := s.AddServer(mainServer, false)
+	s.Settings["ConcurrentJobs"] = *workersFlag
+	return s.startMember("orthanc", 0), archive
 }
 
 // storeInstances returns Orthanc's ids of new instances.
@@ -221,7 +221,7 @@ func (m *member) submitEach(ids []string) {
 	for client := range clients {
 		wg.Go(func() {
 			for n := client; n < len(ids) && errs[client] == nil; n += clients {
-				_, errs[client] = m.submit(m.t.Context(), mainServer, ids[n])
+				_, errs[client] = m.Submit(m.t.Context(), mainServer, ids[n])
 			}
 		})
 	}

@@ -14,7 +14,8 @@ import (
 	"time"
 
 	"orthanc-oauth/chaos/stow"
-	"orthanc-oauth/internal/testkit/fleettest"
+	"orthanc-oauth/chaos/testsite"
+	"orthanc-oauth/internal/app/admin"
 )
 
 var (
@@ -63,16 +64,16 @@ func TestRandom_EveryInstanceArrivesOrIsListed(t *testing.T) {
 // judgeTheEnd checks that every instance has arrived or is listed, and that the listed ones can be delivered.
 func (r *run) judgeTheEnd() {
 	r.endJobs()
-	listErr := poll(listTimeout, func() error { return r.judge.checkListed(r.lists()) })
-	r.t.Logf("after the events: %s", r.judge.summary())
+	listErr := testsite.Poll(listTimeout, func() error { return r.judge.checkListed(r.lists()) })
+	r.T.Logf("after the events: %s", r.judge.summary())
 	if err := errors.Join(listErr, r.judge.checkUploads()); err != nil {
-		r.t.Fatalf("after the events:\n%v", err)
+		r.T.Fatalf("after the events:\n%v", err)
 	}
 
 	r.resendEverything()
-	r.t.Logf("after the last resend: %s", r.judge.summary())
+	r.T.Logf("after the last resend: %s", r.judge.summary())
 	if err := errors.Join(r.judge.checkListed(r.lists()), r.judge.checkDelivered(), r.judge.checkUploads()); err != nil {
-		r.t.Fatalf("after the last resend:\n%v", err)
+		r.T.Fatalf("after the last resend:\n%v", err)
 	}
 }
 
@@ -80,16 +81,18 @@ func (r *run) judgeTheEnd() {
 func newRun(t *testing.T, seed uint64, plugin string) *run {
 	t.Helper()
 	r := &run{site: newSite(t), random: rand.New(rand.NewPCG(seed, 0)), judge: &judge{}, sharedIdentifier: seed%2 == 0}
-	r.database = fleettest.StartPostgres(t, r.fleet)
-	r.plugin = plugin
+	r.StartDatabase()
+	r.Plugin = plugin
 	if plugin == os.Getenv(pluginVar) { // Version 1.1.0 cannot see hidden labels.
-		r.hideLabels()
+		r.addPythonScript(labelHider)
 	}
-	r.settings["MaximumStorageCacheSize"] = 0 // Otherwise Orthanc would not miss a file.
+	r.Settings["MaximumStorageCacheSize"] = 0 // Otherwise Orthanc would not miss a file.
 	for _, name := range []string{"archive A", "archive B", "archive C"} {
-		r.judge.archives = append(r.judge.archives, stow.Start(t, name, r.provider))
+		r.judge.archives = append(r.judge.archives, r.StartArchive(name))
 	}
-	r.servers[mainServer], r.servers[otherServer], r.spare = r.judge.archives[0], r.judge.archives[1], r.judge.archives[2]
+	r.connect(mainServer, r.judge.archives[0])
+	r.connect(otherServer, r.judge.archives[1])
+	r.spare = r.judge.archives[2]
 	for range 3 {
 		r.members = append(r.members, r.startMember(r.newIdentifier(), 0))
 	}
@@ -124,8 +127,8 @@ func (r *run) storeStudy() *study {
 	m, s := r.anyMember(), &study{number: len(r.studies) + 1}
 	for number := range 1 + r.random.IntN(5) {
 		instance := newInstance(s.number, number+1)
-		stored, err := m.store(r.t.Context(), instance)
-		must(r.t, err)
+		stored, err := m.store(r.T.Context(), instance)
+		must(r.T, err)
 		s.id, s.patient, s.ids, s.uids = stored.ParentStudy, stored.ParentPatient, append(s.ids, stored.ID), append(s.uids, instance.SOP)
 	}
 	r.studies = append(r.studies, s)
@@ -134,7 +137,7 @@ func (r *run) storeStudy() *study {
 
 // send submits a job that names the study, its patient, or some of its instances.
 func (r *run) send(m *member, server string, s *study) *intent {
-	i := &intent{study: s, uids: s.uids, server: server, archives: []*stow.Archive{r.servers[server]}, member: m}
+	i := &intent{study: s, uids: s.uids, server: server, archives: []*stow.Archive{r.Archive(server)}, member: m}
 	level, resources := pick(r.random, []string{"study", "study", "patient", "instances"}), []string{s.id}
 	switch level {
 	case "patient":
@@ -145,8 +148,8 @@ func (r *run) send(m *member, server string, s *study) *intent {
 	}
 	s.unnamed = s.unnamed || level != "study"
 	var err error
-	i.job, err = m.submit(r.t.Context(), server, resources...)
-	must(r.t, err)
+	i.job, err = m.Submit(r.T.Context(), server, resources...)
+	must(r.T, err)
 	r.judge.intents = append(r.judge.intents, i)
 	s.note("job %s of %s sends %d instances, named by %s, to %s (%s)", i.job, m.Name, len(i.uids), level, server, i.archives[0].Name)
 	return i
@@ -183,7 +186,7 @@ func (r *run) sleepUpTo(limit time.Duration) {
 	time.Sleep(time.Duration(r.random.Int64N(int64(limit))))
 }
 
-func (r *run) lists() (lists [][]unsentEntry) {
+func (r *run) lists() (lists [][]admin.UnsentStudy) {
 	for _, m := range r.members {
 		lists = append(lists, m.listUnsent())
 	}
@@ -193,9 +196,9 @@ func (r *run) lists() (lists [][]unsentEntry) {
 // endJobs lets all open jobs fail, and waits for that.
 func (r *run) endJobs() {
 	for _, a := range r.judge.archives {
-		a.SetMode(r.t, stow.Failing)
+		a.SetMode(r.T, stow.Failing)
 	}
-	await(r.t, idleTimeout, func() (err error) {
+	testsite.Await(r.T, idleTimeout, func() (err error) {
 		for _, m := range r.members {
 			for _, job := range m.openJobs() {
 				if job.State == "Paused" {
@@ -212,7 +215,7 @@ func (r *run) endJobs() {
 // for each of the main server's two Urls, and then selects the held studies that are still wanted.
 func (r *run) resendEverything() {
 	for _, a := range r.judge.archives {
-		a.SetMode(r.t, stow.Limited)
+		a.SetMode(r.T, stow.Limited)
 	}
 	r.resendWaiting()
 	r.switchMainServer()
@@ -229,7 +232,7 @@ func (r *run) resendEverything() {
 		s := r.studies[index]
 		delete(missing, transfer{entry.Server, s})
 		s.note("is held (%s), and the operator selects it", entry.Hold)
-		r.judge.allowArchive(r.servers[entry.Server], func(i *intent) bool { return i.study == s && i.server == entry.Server })
+		r.judge.allowArchive(r.Archive(entry.Server), func(i *intent) bool { return i.study == s && i.server == entry.Server })
 		m.post("/dicomweb-oauth/unsent/resend", map[string]string{"server": entry.Server, "study": s.id}, nil)
 	}
 	r.resendWaiting()
@@ -237,15 +240,15 @@ func (r *run) resendEverything() {
 
 // resendWaiting repeats a plain resend until no member lists a study that it would send.
 func (r *run) resendWaiting() {
-	await(r.t, idleTimeout, func() error {
+	testsite.Await(r.T, idleTimeout, func() error {
 		for _, m := range r.members {
 			list := m.listUnsent()
-			index := slices.IndexFunc(list, func(e unsentEntry) bool { return e.State == "waiting" || e.Hold == "refused" })
+			index := slices.IndexFunc(list, func(e admin.UnsentStudy) bool { return e.State == "waiting" || e.Hold == "refused" })
 			if index < 0 {
 				continue
 			}
-			if !slices.ContainsFunc(list, func(e unsentEntry) bool { return e.Sending }) {
-				m.post("/dicomweb-oauth/resend", struct{}{}, nil)
+			if !slices.ContainsFunc(list, func(e admin.UnsentStudy) bool { return e.Sending }) {
+				m.Resend()
 			}
 			return fmt.Errorf("%s still lists %+v", m.Name, list[index])
 		}

@@ -15,23 +15,23 @@ import (
 func TestUpgrade_ABacklogSurvivesARollingUpgrade(t *testing.T) {
 	released, current := releasedPlugin(t), os.Getenv(pluginVar)
 	r := newRun(t, 1, released)
-	r.servers[mainServer].SetMode(t, stow.Failing)
-	r.servers[otherServer].SetMode(t, stow.Refusing)
+	r.Archive(mainServer).SetMode(t, stow.Failing)
+	r.Archive(otherServer).SetMode(t, stow.Refusing)
 	for step, plugin := range []string{current, current, released, current, current, current} {
 		index := []int{0, 1, 0, 2, 0, 1}[step]
 		m := r.members[index]
 		r.sendAnywhere(r.storeStudy(), r.storeStudy())
-		r.anyMember().post("/dicomweb-oauth/resend", struct{}{}, nil)
+		r.anyMember().Resend()
 		_, _, release := r.occupy(m, r.storeStudy(), r.storeStudy())
 		if step%2 == 0 {
-			m.terminate()
+			m.Terminate()
 		} else {
 			time.Sleep(crashWindow)
 			m.Kill()
 		}
 		release()
-		r.plugin = plugin
-		r.members[index] = r.startMember(m.identifier, m.port)
+		r.Plugin = plugin
+		r.members[index] = r.startMember(m.Identifier, m.Config.Port)
 	}
 	r.judgeTheEnd()
 }

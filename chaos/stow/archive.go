@@ -4,15 +4,16 @@ package stow
 
 import (
 	"encoding/json"
-	"fmt"
 	"net/http"
 	"sync"
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/testkit/freeport"
 	"orthanc-oauth/internal/testkit/idptest"
 )
+
+// gatewayTimeout is the time until a slow 504. The plugin calls a failure slow after 10 s.
+const gatewayTimeout = 11 * time.Second
 
 // Archive is a STOW-RS server that accepts the tokens of one identity provider. It keeps only UIDs.
 type Archive struct {
@@ -23,6 +24,7 @@ type Archive struct {
 	mode              Mode
 	reportsDuplicates bool
 	timePerImage      time.Duration
+	timeoutsLeft      int
 	storesNext        bool          // It alternates, for the modes that store every second image.
 	unstalled         chan struct{} // Uploads wait until it is closed.
 
@@ -39,21 +41,6 @@ func Listen(name string, provider *idptest.IdP, options idptest.ServerOptions) (
 	var err error
 	a.Server, err = idptest.Listen(idptest.NewGate(idptest.GateConfig{State: provider.State, Handler: a}), options)
 	return a, err
-}
-
-// Start starts a healthy archive on loopback, and closes it at the end of the test.
-func Start(t *testing.T, name string, provider *idptest.IdP) *Archive {
-	t.Helper()
-	port, err := freeport.Take() // The kernel might give an ephemeral port away during an outage.
-	if err != nil {
-		t.Fatal(err)
-	}
-	a, err := Listen(name, provider, idptest.ServerOptions{Addr: fmt.Sprintf("127.0.0.1:%d", port)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(a.Close)
-	return a
 }
 
 // ServiceURL returns the value for a server's Url.
@@ -86,6 +73,13 @@ func (a *Archive) SetTimePerImage(d time.Duration) {
 	a.timePerImage = d
 }
 
+// TimeOutUploads makes the next uploads end with a slow 504. The archive neither reads nor records them.
+func (a *Archive) TimeOutUploads(count int) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.timeoutsLeft = count
+}
+
 // Stall holds back the responses to uploads until release is called.
 func (a *Archive) Stall() (release func()) {
 	unstalled := make(chan struct{})
@@ -99,6 +93,9 @@ func (a *Archive) Stall() (release func()) {
 func (a *Archive) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodPost {
 		w.WriteHeader(http.StatusNoContent)
+		return
+	}
+	if a.timeOut(w) {
 		return
 	}
 	beganAt := time.Now()
@@ -128,4 +125,18 @@ func (a *Archive) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/dicom+json")
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(body) // The client may have been killed.
+}
+
+// timeOut responds as a gateway whose archive is away, if TimeOutUploads has asked for that.
+func (a *Archive) timeOut(w http.ResponseWriter) (hasResponded bool) {
+	a.mu.Lock()
+	if a.timeoutsLeft == 0 {
+		a.mu.Unlock()
+		return false
+	}
+	a.timeoutsLeft--
+	a.mu.Unlock()
+	time.Sleep(gatewayTimeout)
+	w.WriteHeader(http.StatusGatewayTimeout)
+	return true
 }

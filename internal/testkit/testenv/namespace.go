@@ -20,8 +20,9 @@ func RequireNamespace(t testing.TB, kind string) {
 
 // InNetworkNamespace runs the current test again in a child process with its own network namespace,
 // which has the addresses 198.18.0.1 and 198.18.0.2. It returns true in the child. In the parent it
-// returns false once the child has passed, and the test should then return.
-func InNetworkNamespace(t testing.TB) bool {
+// returns false once the child has passed, and the test should then return. The child gets
+// only the given flags.
+func InNetworkNamespace(t testing.TB, flags ...string) bool {
 	t.Helper()
 	const childEnv = "ORTHANC_OAUTH_TEST_NAMESPACE"
 	if os.Getenv(childEnv) != "" {
@@ -33,6 +34,7 @@ func InNetworkNamespace(t testing.TB) bool {
 	RequireNamespace(t, "net")
 	RequireCommand(t, "ip")
 	cmd := exec.CommandContext(t.Context(), "unshare", "--net", os.Args[0], "-test.run", "^"+t.Name()+"$", "-test.v") //nolint:gosec // It runs this test binary.
+	cmd.Args = append(cmd.Args, flags...)
 	cmd.Env = append(os.Environ(), childEnv+"=1")
 	out, err := cmd.CombinedOutput()
 	if err == nil && strings.Contains(string(out), "--- SKIP: "+t.Name()+" ") {
@@ -41,6 +43,7 @@ func InNetworkNamespace(t testing.TB) bool {
 	if err != nil || !strings.Contains(string(out), "--- PASS: "+t.Name()) {
 		t.Fatalf("in a namespace: %v\n%s", err, out)
 	}
+	t.Logf("in a namespace:\n%s", out)
 	return false
 }
 
