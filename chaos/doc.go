@@ -26,6 +26,7 @@
 //	resend      suite    that resending neither loses nor misdirects images, on real Orthancs
 //	scale       suite    how the cost of a fleet grows with its size, in virtual time
 //	sim         suite    many overlapping faults, in virtual time
+//	week        suite    common events on real Orthancs, compared with the latest release
 //	windows     suite    the Windows service, under Wine
 //	canary      library  searches logs, responses and stores for planted secrets
 //	flood       library  holds connections to a listener open without logging in
