@@ -412,6 +412,7 @@ func TestLimitToJWTExpiry_NeedsBothClocks(t *testing.T) {
 	const stated, noDate = time.Hour, time.Duration(1)
 	for name, c := range map[string]struct {
 		left, dateOffset, localOffset, want time.Duration
+		age                                 string
 	}{
 		"a fresh response":               {left: stated, want: stated},
 		"a cached response":              {left: time.Minute, want: time.Minute},
@@ -422,8 +423,16 @@ func TestLimitToJWTExpiry_NeedsBothClocks(t *testing.T) {
 		"cached, and one clock is late":  {left: time.Minute, dateOffset: -time.Minute, want: 2 * time.Minute},
 		"no Date":                        {left: time.Minute, dateOffset: noDate, want: stated},
 		"exp has passed":                 {left: -time.Minute, want: stated},
+		"the first Date and Age":         {left: time.Minute, dateOffset: -59 * time.Minute, age: "3540", want: time.Minute},
+		"a list as Age":                  {left: time.Minute, dateOffset: -59 * time.Minute, age: "3540, 0", want: time.Minute},
+		"Age, and our clock is ahead":    {left: time.Minute, dateOffset: -59 * time.Minute, age: "3540", localOffset: stated, want: time.Minute},
+		"Age with a current Date":        {left: 10 * time.Minute, age: "300", want: 10 * time.Minute},
+		"a huge Age":                     {left: stated, age: "99999999999999999999", want: stated},
+		"a negative Age":                 {left: time.Minute, age: "-600", want: time.Minute},
+		"a malformed Age":                {left: time.Minute, dateOffset: -time.Minute, age: "soon", want: 2 * time.Minute},
+		"Age without Date":               {left: time.Minute, dateOffset: noDate, age: "3540", want: stated},
 	} {
-		header := http.Header{}
+		header := http.Header{"Age": {c.age}}
 		if c.dateOffset != noDate {
 			header.Set("Date", now.Add(c.dateOffset).UTC().Format(http.TimeFormat))
 		}
@@ -443,5 +452,35 @@ func TestFetch_CachedResponseEndsWithItsJWT(t *testing.T) {
 		if err != nil || isLimited && r.Lifetime > 10*time.Minute || !isLimited && r.Lifetime != time.Hour {
 			t.Errorf("%s: lifetime %v, error %v", token, r.Lifetime, err)
 		}
+	}
+}
+
+// An HTTP cache repeats a response 50 minutes after the provider has issued a token for an hour.
+func TestFetch_AddsAgeToTheDateOfACachedResponse(t *testing.T) {
+	issuedAt := time.Now().Add(-50 * time.Minute)
+	expiresAt := issuedAt.Add(time.Hour).Unix()
+	jwt := unsignedJWT(fmt.Sprintf(`{"iat":%d,"exp":%d}`, issuedAt.Unix(), expiresAt))
+	for name, body := range map[string]string{
+		"exp and expires_in": fmt.Sprintf(`{"access_token":%q,"expires_in":3600}`, jwt),
+		"only exp":           fmt.Sprintf(`{"access_token":%q}`, jwt),
+		"expires_on":         fmt.Sprintf(`{"access_token":"opaque","expires_in":3600,"expires_on":%d}`, expiresAt),
+	} {
+		client := startEndpoint(t, AuthPost, func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Date", issuedAt.UTC().Format(http.TimeFormat))
+			w.Header().Set("Age", "3000")
+			fmt.Fprint(w, body)
+		})
+		if r, err := client.Fetch(t.Context()); err != nil || r.Lifetime != 10*time.Minute {
+			t.Errorf("%s: lifetime %v, error %v", name, r.Lifetime, err)
+		}
+	}
+}
+
+func TestProviderClock_IsNotSetBackByACachedResponse(t *testing.T) {
+	sent := time.Now()
+	var clock providerClock
+	clock.updateFromDate(http.Header{"Date": {sent.Add(-50 * time.Minute).UTC().Format(http.TimeFormat)}, "Age": {"3000"}}, sent)
+	if ahead := clock.ahead.Load(); ahead != 0 {
+		t.Errorf("the provider's clock counts as %v ahead", time.Duration(ahead))
 	}
 }
