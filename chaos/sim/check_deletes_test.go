@@ -20,12 +20,17 @@ type reportedDelete struct {
 	finishedAt time.Duration
 }
 
-// recordDeleteSuccess records that a delete of the given secrets' tokens has just succeeded.
+// recordDeleteSuccess records that a delete of the given secrets' tokens has just succeeded. If a secret
+// was replaced during the delete, the floor may have risen when the instance could no longer pass it
+// on. The protocol allows such a delete to be lost.
 func (w *simWorld) recordDeleteSuccess(in *nodeInstance, startedAt time.Duration, secrets ...clientSecret) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, s := range secrets {
 		w.records[s.key].deletes = append(w.records[s.key].deletes, reportedDelete{in, s, startedAt, w.now()})
+		if current := (clientSecret{s.key, in.node.secretVersions[s.key]}); current != s {
+			w.records[s.key].endSharingOfFloors(in, current)
+		}
 	}
 }
 

@@ -197,10 +197,12 @@ func (w *simWorld) countLostUploads() (n int) {
 	return n
 }
 
-// endSharingOfFloors records that an instance has got another secret, and so cannot complete its deletes.
-func (k *keyRecord) endSharingOfFloors(in *nodeInstance) {
+// endSharingOfFloors records that an instance can no longer pass on its floors of earlier secrets, and so
+// cannot complete those deletes.
+func (k *keyRecord) endSharingOfFloors(in *nodeInstance, current clientSecret) {
 	for i, floor := range k.floors {
-		if floor.Who == in.holder() && floor.SharedUntil == 0 {
+		isOfEarlierSecret := floor.Gen < current.order(1)
+		if floor.Who == in.holder() && isOfEarlierSecret && floor.SharedUntil == 0 {
 			k.floors[i].SharedUntil = k.w.now()
 		}
 	}

@@ -83,7 +83,7 @@ func (n *simNode) installSecret(s clientSecret) {
 	n.secretChangedAt = w.now()
 	w.judge.recordTopologyChange()
 	if in != nil {
-		w.records[s.key].endSharingOfFloors(in)
+		w.records[s.key].endSharingOfFloors(in, s)
 		for _, g := range w.idp.grants {
 			if g.key == s.key {
 				delete(g.holders, in) // It may still use the token, but no longer passes it on.
