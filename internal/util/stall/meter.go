@@ -13,6 +13,7 @@
 package stall
 
 import (
+	"runtime"
 	"sync"
 	"time"
 
@@ -61,6 +62,9 @@ func (m *Meter) scheduleLocked() {
 	if m.timer == nil {
 		m.timer = time.AfterFunc(sampleInterval, func() {
 			defer taskgroup.Recover(nil, "measure stalls")
+			// A timer's goroutine overtakes the others that are ready to run, but one that has received a
+			// response must wait for its turn. With hundreds of busy goroutines, that wait is a stall too.
+			runtime.Gosched()
 			m.sample()
 		})
 	} else {
