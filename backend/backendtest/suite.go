@@ -13,6 +13,8 @@
 //		})
 //	}
 //
+// [RunSet] and [RunFleet] have further cases, which the backends of this module pass too.
+//
 // The suite runs the members against one scripted identity provider, and asserts on the requests
 // that this provider counted rather than on the members' own reports. It does not depend on exact
 // timing: it polls for eventual results, and runs the cases that take minutes only if the harness
@@ -108,7 +110,7 @@ func (h Harness) newMember(t testing.TB) backend.Backend {
 	return h.newFleet(t, 1).members[0]
 }
 
-// Keys returns a superset of the keys that the suite uses, for backends that must be configured
+// Keys returns a superset of the keys that [Run] and [RunSet] use, for backends that must be configured
 // with their keys.
 func Keys() (keys []string) {
 	for n := range 100 {
@@ -169,7 +171,13 @@ func (h Harness) limit(d time.Duration) time.Duration {
 // eventually repeats check until it succeeds, and fails with its last error.
 func (h Harness) eventually(t testing.TB, check func() error) {
 	t.Helper()
-	timeout := h.limit(eventuallyTimeout)
+	h.eventuallyWithin(t, eventuallyTimeout, check)
+}
+
+// eventuallyWithin is like eventually, for something that must happen within d.
+func (h Harness) eventuallyWithin(t testing.TB, d time.Duration, check func() error) {
+	t.Helper()
+	timeout := h.limit(d)
 	deadline := time.Now().Add(timeout)
 	for {
 		err := check()

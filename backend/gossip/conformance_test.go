@@ -21,11 +21,43 @@ func TestBackendContract(t *testing.T) {
 	backendtest.RunSet(t, harness)
 }
 
-// newConformanceFleet returns n joined members that are configured for the suite's keys. There are more
-// keys than the member metadata can list, so every member counts as having every key.
+func TestFleetContract(t *testing.T) {
+	testenv.SkipIfShort(t)
+	var net *memnet.Net
+	var members []backend.Backend
+	harness := backendtest.Harness{Shared: true, Bubble: true}
+	harness.Fleet = func(t testing.TB, n int, resolve func(int) backend.Resolver) []backend.Backend {
+		net = memnet.New(1)
+		members = startConformanceFleet(t, net, backendtest.FleetKeys(), n, resolve)
+		return members
+	}
+	backendtest.RunFleet(t, harness, func(member backend.Backend) (restore func()) {
+		var isolated, others []string
+		for i, m := range members {
+			if m == member {
+				isolated = append(isolated, addrOf(i))
+			} else {
+				others = append(others, addrOf(i))
+			}
+		}
+		net.Partition(isolated, others)
+		return func() {
+			time.Sleep(5 * time.Second) // The broadcasts of the delete end, too.
+			net.Heal(isolated, others)
+		}
+	})
+}
+
 func newConformanceFleet(t testing.TB, n int, resolve func(int) backend.Resolver) []backend.Backend {
 	t.Helper()
-	keys, net, log := backendtest.Keys(), memnet.New(1), slog.New(slog.DiscardHandler)
+	return startConformanceFleet(t, memnet.New(1), backendtest.Keys(), n, resolve)
+}
+
+// startConformanceFleet returns n joined members that are configured for the suite's keys. There are more
+// keys than the member metadata can list, so every member counts as having every key.
+func startConformanceFleet(t testing.TB, net *memnet.Net, keys []string, n int, resolve func(int) backend.Resolver) []backend.Backend {
+	t.Helper()
+	log := slog.New(slog.DiscardHandler)
 	members, hosts := make([]backend.Backend, n), make([]*memnet.Host, n)
 	for i := range n {
 		hosts[i] = net.Host(addrOf(i))

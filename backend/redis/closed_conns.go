@@ -27,7 +27,7 @@ func (r *Redis) repeatIfConnWasClosed(ctx context.Context, op func(ctx context.C
 	// size of the pool therefore limits the repetition too.
 	for repeats, withDial := 0, 0; ; repeats++ {
 		dials := r.dialCount.Load()
-		err := r.repeatIfPoolWaitStalled(ctx, op)
+		err := op(ctx)
 		if r.dialCount.Load() != dials {
 			withDial++
 		}

@@ -36,7 +36,30 @@ type virtualLink struct {
 	open      atomic.Int32 // number of connections
 	breaks    atomic.Int32 // number of calls of breakConns
 	pings     atomic.Int32 // number of pings on other connections than subscriptions
+	scripts   atomic.Int32 // number of scripts
+	resumeAt  atomic.Int64 // the end of a pause, in Unix nanoseconds
 }
+
+// pauseFor holds back all replies for d.
+func (l *virtualLink) pauseFor(d time.Duration) { l.resumeAt.Store(time.Now().Add(d).UnixNano()) }
+
+// lateReply is a reply on its way to the client.
+type lateReply struct {
+	text  string
+	dueAt time.Time
+}
+
+// deliverReplies writes each reply when it is due, so that a pipeline takes one round trip.
+func (l *virtualLink) deliverReplies(client io.Writer, replies <-chan lateReply) {
+	for reply := range replies {
+		time.Sleep(time.Until(reply.dueAt))
+		time.Sleep(time.Until(time.Unix(0, l.resumeAt.Load())))
+		_, _ = io.WriteString(client, reply.text) // The relay's next read reports a failure.
+	}
+}
+
+// Redis expires locks in real time, which on a busy machine passes faster than virtual time.
+var lengthenLocks = strings.NewReplacer("$4\r\n3000\r\n", "$6\r\n600000\r\n")
 
 func (l *virtualLink) dial(context.Context, string, string) (net.Conn, error) {
 	if l.refusing.Load() {
@@ -99,6 +122,9 @@ func (l *virtualLink) relay(conn net.Conn) {
 	}
 	handshake.isOver = true
 	commands, replies := bufio.NewReader(client), bufio.NewReader(server)
+	late := make(chan lateReply, 4096) // A pipe has no buffer, and the client writes a whole pipeline before it reads.
+	defer close(late)
+	go l.deliverReplies(client, late)
 	for subscribed := false; ; {
 		command, err := readRESP(commands)
 		if err != nil || l.breaks.Load() != breaks {
@@ -108,16 +134,18 @@ func (l *virtualLink) relay(conn net.Conn) {
 		if !subscribed && strings.Contains(command, "\nping\r") {
 			l.pings.Add(1)
 		}
+		if strings.Contains(command, "\neval") {
+			l.scripts.Add(1)
+		}
 		if l.hung.Load() {
 			continue
 		}
-		_, _ = io.WriteString(server, command) // The next read reports a failure.
+		_, _ = io.WriteString(server, lengthenLocks.Replace(command)) // The next read reports a failure.
 		reply, err := readRESP(replies)
 		if err != nil {
 			return
 		}
-		time.Sleep(l.roundTrip)
-		go func() { _, _ = io.WriteString(client, reply) }() // A pipe has no buffer, and the client may be writing too.
+		late <- lateReply{text: reply, dueAt: time.Now().Add(l.roundTrip)}
 	}
 }
 
@@ -144,45 +172,60 @@ func readRESP(r *bufio.Reader) (string, error) {
 	return value, err
 }
 
-// distantFleet is two members that reach one Redis over a virtualLink.
+// distantFleet is members that reach one Redis over a virtualLink.
 type distantFleet struct {
-	link *virtualLink
-	a, b *redis.Redis
-	log  logtest.Buffer
+	server  *redistest.Server
+	link    *virtualLink
+	members []*redis.Redis
+	a, b    *redis.Redis // the first two members
+	log     logtest.Buffer
 }
 
-// withDistantFleet runs test in a synctest bubble, once the members have had time to connect.
+// withDistantFleet runs test in a synctest bubble, with two members.
 func withDistantFleet(t *testing.T, roundTrip time.Duration, opts redis.Options, test func(t *testing.T, f *distantFleet)) {
 	t.Parallel()
 	server := redistest.Start(t)
 	synctest.Test(t, func(t *testing.T) {
-		authority := redistest.NewAuthority(t)
-		cert, err := tls.LoadX509KeyPair(authority.Cert, authority.Key)
-		if err != nil {
-			t.Fatal(err)
-		}
-		// Go sends no key share for P-256 at first, so this server needs the longest handshake. With
-		// X25519 as well, that would depend on the version of Go.
-		serverTLS := &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS13, CurvePreferences: []tls.CurveID{tls.CurveP256}, SessionTicketsDisabled: true}
-		f := &distantFleet{link: &virtualLink{addr: server.Addr, roundTrip: roundTrip, tls: serverTLS}}
-		opts.Dial = f.link.dial
-		opts.TLS = &redis.TLS{CAFile: authority.CA, ServerName: "redis.test"}
-		cfg := redis.Config{Options: opts, Prefix: prefix, Log: f.log.Logger(slog.LevelWarn)}
-		t.Cleanup(func() { time.Sleep(time.Second) }) // The relays end after the members.
-		f.a = newMember(t, cfg)
-		f.b = newMember(t, cfg)
-		f.a.Prepare()
-		f.b.Prepare()
-		time.Sleep(2 * time.Second)
-		defer func() {
-			// Close would wait for a mutex while a subscription connects, and that stops virtual time.
-			// With a short timeout, a subscription keeps connecting, so its attempts must take no time.
-			f.link.refusing.Store(true)
-			f.link.hung.Store(false)
-			time.Sleep(time.Minute)
-		}()
+		f := startDistantFleet(t, server, 2, roundTrip, opts)
+		defer f.link.stopConnecting()
 		test(t, f)
 	})
+}
+
+// startDistantFleet returns a fleet whose members have had time to connect. It must run in a synctest
+// bubble, and the test must call stopConnecting before the members close.
+func startDistantFleet(t testing.TB, server *redistest.Server, size int, roundTrip time.Duration, opts redis.Options) *distantFleet {
+	authority := redistest.NewAuthority(t)
+	cert, err := tls.LoadX509KeyPair(authority.Cert, authority.Key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	// Go sends no key share for P-256 at first, so this server needs the longest handshake. With
+	// X25519 as well, that would depend on the version of Go.
+	serverTLS := &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS13, CurvePreferences: []tls.CurveID{tls.CurveP256}, SessionTicketsDisabled: true}
+	f := &distantFleet{server: server, link: &virtualLink{addr: server.Addr, roundTrip: roundTrip, tls: serverTLS}}
+	opts.Dial = f.link.dial
+	opts.TLS = &redis.TLS{CAFile: authority.CA, ServerName: "redis.test"}
+	cfg := redis.Config{Options: opts, Prefix: prefix, Log: f.log.Logger(slog.LevelWarn)}
+	t.Cleanup(func() { time.Sleep(time.Second) }) // The relays end after the members.
+	for range size {
+		m := newMember(t, cfg)
+		m.Prepare()
+		f.members = append(f.members, m)
+	}
+	f.a = f.members[0]
+	f.b = f.members[1]
+	time.Sleep(2 * time.Second)
+	return f
+}
+
+// stopConnecting prepares the end of a test. Close would wait for a mutex while a subscription connects,
+// and that stops virtual time. With a short timeout, a subscription keeps connecting, so its attempts
+// must take no time.
+func (l *virtualLink) stopConnecting() {
+	l.refusing.Store(true)
+	l.hung.Store(false)
+	time.Sleep(time.Minute)
 }
 
 func (f *distantFleet) wantNoWarning(t *testing.T) {
@@ -236,10 +279,10 @@ func TestDistant_TransferDuringThePingsOpensNoConnection(t *testing.T) {
 	})
 }
 
-func TestDistant_NearbyServerKeepsOnlyTheSubscriptions(t *testing.T) {
+func TestDistant_NearbyServerKeepsTwoConnectionsForEachMember(t *testing.T) {
 	withDistantFleet(t, 10*time.Millisecond, redis.Options{}, func(t *testing.T, f *distantFleet) {
 		time.Sleep(3 * time.Minute)
-		if n := f.link.open.Load(); n != 2 {
+		if n := f.link.open.Load(); n != 4 {
 			t.Errorf("two idle members have %d connections", n)
 		}
 	})

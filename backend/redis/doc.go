@@ -40,9 +40,11 @@
 //
 //	redis.go            the Redis type and its single-step methods
 //	fill.go, delete.go  the methods that take several steps
+//	resync.go           read all keys regularly, in case a message was lost
 //	subscribe.go        receive other nodes' changes, and detect the end of an outage
 //	write.go            write this node's entries to Redis
 //	read.go             merge the state in Redis into the local store
+//	batch.go, lanes.go  run scripts, and send concurrent ones in one pipeline
 //	commands.go         key names, and running one operation with a timeout
 //	keepalive.go        keep connections to a distant server open
 //	health.go           error classification and the circuit breaker

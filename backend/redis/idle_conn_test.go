@@ -14,12 +14,12 @@ import (
 )
 
 // Redis allows 10,000 connections by default, and a fleet of thousands of instances may start at
-// once. Each instance opens two, and keeps only the subscription once it is idle.
+// once. Each instance opens two, and closes those that it no longer uses.
 func TestConnections_AreFewAndCloseWhenIdle(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	const patient, idle = waitfor.HangTimeout, pingInterval + time.Second // the subscription is used that often
-	r, err := New(Config{Options: Options{Addrs: []string{s.Addr}, DialTimeout: patient, ReadTimeout: patient, idleTimeout: idle}})
+	r, err := New(Config{Options: Options{Addrs: []string{s.Addr}, DialTimeout: patient, ReadTimeout: patient, idleTimeout: idle}.WithoutResync()})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,7 +11,11 @@ import (
 type Inspection struct {
 	Usable bool   // a short-lived key could be written and read next to the tokens
 	Reason string // why Redis is not usable, as reported by State
-	Hidden bool   // the fields below are unknown, usually because the ACL denies INFO
+	// ChannelDenied means that this node may not publish or may not subscribe. A replaced or deleted token
+	// then takes up to 30 s to reach the nodes.
+	ChannelDenied bool
+
+	Hidden bool // the fields below are unknown, usually because the ACL denies INFO
 
 	Version     string
 	Memory      int64 // memory in use
@@ -22,8 +26,8 @@ type Inspection struct {
 	CannotWrite bool  // the last snapshot failed
 }
 
-// Inspect writes, reads and deletes a key, and then queries the server's state with INFO. If the
-// user may not run INFO, Redis still counts as usable.
+// Inspect writes, reads and deletes a key, tries the channel, and then queries the server's state
+// with INFO. If the user may not use the channel or run INFO, Redis still counts as usable.
 func (r *Redis) Inspect(ctx context.Context) Inspection {
 	ctx = inBackground(ctx)
 	if _, err := r.runScript(ctx, r.anyKey(), inspectScript, []string{suffixProbe}); err == nil {
@@ -33,7 +37,7 @@ func (r *Redis) Inspect(ctx context.Context) Inspection {
 	if !ok {
 		return Inspection{Reason: reason}
 	}
-	i := Inspection{Usable: true}
+	i := Inspection{Usable: true, ChannelDenied: r.isChannelDenied(ctx)}
 	ctx, cancel := r.withOperationTimeout(ctx)
 	defer cancel()
 	text, err := r.client.Info(ctx).Result()
@@ -43,6 +47,20 @@ func (r *Redis) Inspect(ctx context.Context) Inspection {
 	}
 	i.parseInfo(text)
 	return i
+}
+
+// isChannelDenied publishes a message about no key and subscribes, and reports whether Redis denies
+// one of the two.
+func (r *Redis) isChannelDenied(ctx context.Context) bool {
+	ctx, cancel := r.withOperationTimeout(ctx)
+	defer cancel()
+	err := r.publishMessages(ctx, []string{r.changeMessage("probe")})
+	if err == nil {
+		sub := r.client.Subscribe(ctx, r.channelName())
+		defer func() { _ = sub.Close() }()
+		_, err = sub.Receive(ctx)
+	}
+	return err != nil && classifyError(err) == reasonDenied
 }
 
 // parseInfo fills in i from the output of INFO.

@@ -16,24 +16,23 @@ const (
 	// and TLS, an operation on a new connection takes nine round trips, which must fit into
 	// defaultTimeout.
 	distantRoundTrip = 20 * time.Millisecond
-	// keptConns is how many connections to a distant server stay open: one for a flight, and one for
-	// the lock renewals and background reads that overlap it.
-	keptConns = 2
+	// keptConns is how many connections to a distant server stay open: one for each lane, and one for
+	// the publisher.
+	keptConns = 3
 	// maxPingWait is how long an operation waits for pings to return their connections. It leaves time
 	// for the operation itself, in case the pings hang on another master of a cluster.
 	maxPingWait = defaultTimeout / 2
 )
 
-// keepalive pings a distant Redis while no operations run, so that connections stay open. A
-// transfer without a token cannot wait for a new connection to such a server, and would request a
-// token that the fleet already has. Connections to a nearby server close when they are idle,
-// because a large fleet would otherwise use up maxclients.
+// keepalive pings a distant Redis, so that connections stay open. A transfer without a token cannot
+// wait for a new connection to such a server, and would request a token that the fleet already has.
+// Connections to a nearby server close when they are idle, because a large fleet would otherwise use
+// up maxclients.
 type keepalive struct {
 	client   goredis.UniversalClient
 	log      *slog.Logger
 	interval time.Duration
 
-	used    atomic.Bool                     // an operation has begun during the current interval
 	distant atomic.Bool                     // the last successful operation or ping took at least distantRoundTrip
 	pings   atomic.Pointer[context.Context] // ends when the latest pings have returned; nil before the first
 }
@@ -41,7 +40,6 @@ type keepalive struct {
 // observe runs an operation of the backend and notes how long it took. If pings are using the open
 // connections, it first waits for them, which is faster than opening another.
 func (k *keepalive) observe(op func() error) error {
-	k.used.Store(true)
 	if pings := k.pings.Load(); pings != nil {
 		taskgroup.Sleep(*pings, maxPingWait)
 	}
@@ -59,11 +57,11 @@ func (k *keepalive) measure(op func() error) error {
 	return err
 }
 
-// run sends the pings until ctx ends. It leaves them out after an operation, because they would take
-// the connections away from a flight that is still running.
+// run sends the pings until ctx ends. It sends them even if operations run regularly, because those
+// keep only one connection open.
 func (k *keepalive) run(ctx context.Context) {
 	for taskgroup.Sleep(ctx, k.interval) {
-		if k.used.Swap(false) || !k.distant.Load() {
+		if !k.distant.Load() {
 			continue
 		}
 		pings, done := context.WithCancel(ctx)

@@ -19,7 +19,7 @@ func TestPrepare_LeavesNothingToConnectFor(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t)
 	const patient = waitfor.HangTimeout
-	r, err := New(Config{Options: Options{Addrs: []string{s.Addr}, DialTimeout: patient, ReadTimeout: patient}})
+	r, err := New(Config{Options: Options{Addrs: []string{s.Addr}, DialTimeout: patient, ReadTimeout: patient}.WithoutResync()})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,8 +25,8 @@ const (
 // publish them, because some services, such as ElastiCache Serverless, confine a script to the hash
 // slot of its keys.
 //
-// Publishing is best effort: an ACL may deny it, and the other nodes find the same changes when they
-// next read the key. A failure therefore counts for neither the health state nor the circuit breaker.
+// Publishing is best effort: an ACL may deny it, and the other nodes find the same changes with
+// runResync. A failure therefore counts for neither the health state nor the circuit breaker.
 type publisher struct {
 	send   func(ctx context.Context, messages []string) error
 	signal chan struct{} // signals that queue is not empty

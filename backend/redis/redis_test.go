@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"testing"
+	"time"
 
 	"go.uber.org/goleak"
 
@@ -79,4 +80,25 @@ func TestRedis_KeepsTheContract(t *testing.T) {
 	}
 	backendtest.Run(t, harness)
 	backendtest.RunSet(t, harness)
+}
+
+// The members have the default timeouts, which need virtual time. Their user has no channels, so every
+// message is lost.
+func TestRedis_KeepsTheFleetContract(t *testing.T) {
+	testenv.SkipIfShort(t)
+	t.Parallel()
+	s := redistest.Start(t)
+	s.Do("ACL", "SETUSER", "default", "resetchannels")
+	harness := backendtest.Harness{Shared: true, Bubble: true}
+	harness.Fleet = func(t testing.TB, n int, _ func(int) backend.Resolver) (members []backend.Backend) {
+		s.Do("FLUSHALL")
+		f := startDistantFleet(t, s, n, 20*time.Millisecond, redis.Options{})
+		t.Cleanup(f.link.stopConnecting)
+		for _, m := range f.members {
+			m.SetKeys(backendtest.FleetKeys())
+			members = append(members, m)
+		}
+		return members
+	}
+	backendtest.RunFleet(t, harness, func(backend.Backend) (restore func()) { return func() {} })
 }

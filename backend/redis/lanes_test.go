@@ -1,0 +1,30 @@
+package redis
+
+import (
+	"slices"
+	"testing"
+)
+
+func TestLaneQueues_WritesOvertakeReadsAndKeepTheirOrder(t *testing.T) {
+	q := newLaneQueues()
+	read := &scriptCall{script: readAndLockScript()}
+	store := &scriptCall{script: storeScript()}
+	remove := &scriptCall{script: deleteScript()}
+	if !q.claimOrEnqueue(lane{}, read) {
+		t.Fatal("a new lane is busy")
+	}
+	for _, call := range append(slices.Repeat([]*scriptCall{read}, maxBatchSize), store, remove) {
+		if q.claimOrEnqueue(lane{}, call) {
+			t.Fatal("a busy lane was claimed")
+		}
+	}
+	if batch := q.takeBatch(lane{}); len(batch) != maxBatchSize || batch[0] != store || batch[1] != remove {
+		t.Errorf("the first batch has %d calls, or does not begin with the writes", len(batch))
+	}
+	if batch := q.takeBatch(lane{}); !slices.Equal(batch, []*scriptCall{read, read}) {
+		t.Errorf("the second batch has %d calls, want two reads", len(batch))
+	}
+	if len(q.takeBatch(lane{})) > 0 || !q.claimOrEnqueue(lane{}, read) {
+		t.Error("the lane is not free after its last batch")
+	}
+}
