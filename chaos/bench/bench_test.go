@@ -27,6 +27,7 @@ func TestBench(t *testing.T) {
 		{"transfers", benchLargeTransfers, false},
 		{"orthanc", benchThroughOrthanc, false},
 		{"cold", benchColdFleet, true},
+		{"many-keys", benchManyKeys, true},
 		{"recovery", benchRecovery, false},
 		{"start", benchStartup, true},
 		{"cpu-limit", benchCPULimit, true},

@@ -176,7 +176,7 @@ providers: [{id: unused, provider: github, clientID: unused, clientSecret: unuse
 
 // childRoles are the servers that this test binary can run as. The first argument of each is its
 // port.
-var childRoles = map[string]func(args []string) error{"bare": serveBareProxy, "cold": serveColdNode, "groupcache": serveGroupcache, "peer": servePeer, "token": serveToken}
+var childRoles = map[string]func(args []string) error{"bare": serveBareProxy, "cold": serveColdNode, "groupcache": serveGroupcache, "many-keys": serveManyKeysNode, "peer": servePeer, "token": serveToken}
 
 // bareProxy is the name of the standard library's reverse proxy.
 const bareProxy = "`httputil.ReverseProxy`"

@@ -77,14 +77,16 @@ func (staticProvider) Fetch(context.Context) (provider.Response, error) {
 // Probe implements tokens.Provider.
 func (staticProvider) Probe(context.Context) error { return nil }
 
+// fleetSecret is the gossip secret, and the root of every credential.
+var fleetSecret = []byte("0123456789abcdef0123456789abcdef")
+
 // newMember returns a gossip node with the given number of credentials, and their cache keys.
 func newMember(name, port string, keys int, from tokens.Provider, peers ...string) (*gossip.Member, *tokens.Manager, []string, error) {
 	at, err := strconv.Atoi(port)
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	secret := []byte("0123456789abcdef0123456789abcdef")
-	member, err := gossip.NewMember(cluster.Config{Name: name, BindAddr: "127.0.0.1", BindPort: at, Peers: peers, Secrets: [][]byte{secret}})
+	member, err := gossip.NewMember(cluster.Config{Name: name, BindAddr: "127.0.0.1", BindPort: at, Peers: peers, Secrets: [][]byte{fleetSecret}})
 	if err != nil {
 		return nil, nil, nil, err
 	}
@@ -92,17 +94,23 @@ func newMember(name, port string, keys int, from tokens.Provider, peers ...strin
 	if err != nil {
 		return nil, nil, nil, err
 	}
+	all, err := addSources(m, keys, from)
+	return member, m, all, err
+}
+
+// addSources gives m the given number of credentials, and returns their cache keys.
+func addSources(m *tokens.Manager, keys int, from tokens.Provider) ([]string, error) {
 	all := make([]string, keys)
 	for i := range all {
 		source, err := m.Set(tokens.SourceConfig{Name: fmt.Sprint("server-", i), Provider: from, Credential: tokens.Credential{
-			TokenEndpoint: "https://idp.example/token", ClientID: "orthanc", Scope: fmt.Sprint(i), Root: secret,
+			TokenEndpoint: "https://idp.example/token", ClientID: "orthanc", Scope: fmt.Sprint(i), Root: fleetSecret,
 		}})
 		if err != nil {
-			return nil, nil, nil, err
+			return nil, err
 		}
 		all[i] = source.Key()
 	}
-	return member, m, all, nil
+	return all, nil
 }
 
 // servePeer runs the node that holds the tokens. Once it has acquired all tokens, it listens on a
