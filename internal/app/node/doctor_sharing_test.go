@@ -82,6 +82,19 @@ func TestDoctor_OnlyNotesPastEvictions(t *testing.T) {
 	}
 }
 
+func TestDoctor_NotesMissingChannelRights(t *testing.T) {
+	t.Parallel()
+	env := newDoctorEnv(t, envFault{})
+	server := redistest.Start(t)
+	n, _ := startNode(t, env.configSection(env.secret, redisSettings(server, nil)))
+	for rule, want := range map[string]doctor.State{"resetchannels": doctor.StateNote, "-publish": doctor.StateNote, "-subscribe": doctor.StateNote, "-info": ""} {
+		server.Do("ACL", "SETUSER", "default", "allchannels", "+@all", rule)
+		if report := n.doctor.RunChecks(t.Context()); !report.OK || stateOf(report, "redis channel") != want {
+			t.Errorf("%s: %+v", rule, report)
+		}
+	}
+}
+
 func TestDoctor_PassesASeedThatListsOnlyItself(t *testing.T) {
 	t.Parallel()
 	env, port := newDoctorEnv(t, envFault{}), redistest.FreePort(t)
