@@ -235,8 +235,9 @@ func (f *distantFleet) wantNoWarning(t *testing.T) {
 	}
 }
 
+// A regular read at a random time could take the only new connection away from the flight.
 func TestDistant_RenewalOnNewConnectionsIsShared(t *testing.T) {
-	withDistantFleet(t, longRoundTrip, redis.Options{}, func(t *testing.T, f *distantFleet) {
+	withDistantFleet(t, longRoundTrip, redis.Options{}.WithoutResync(), func(t *testing.T, f *distantFleet) {
 		p := &fakeProvider{}
 		e := mustFill(t, f.a, backend.Stamp{}, p.fill)
 		mustFill(t, f.b, backend.Stamp{}, p.fill)

@@ -33,6 +33,7 @@ type keepalive struct {
 	log      *slog.Logger
 	interval time.Duration
 
+	filling atomic.Bool                     // a Fill has begun during the current interval
 	distant atomic.Bool                     // the last successful operation or ping took at least distantRoundTrip
 	pings   atomic.Pointer[context.Context] // ends when the latest pings have returned; nil before the first
 }
@@ -57,11 +58,12 @@ func (k *keepalive) measure(op func() error) error {
 	return err
 }
 
-// run sends the pings until ctx ends. It sends them even if operations run regularly, because those
-// keep only one connection open.
+// run sends the pings until ctx ends. It leaves them out after a Fill, because they would take the
+// connections away from a flight that is still running. Other operations do not count, because the
+// regular reads of runResync would suppress all pings.
 func (k *keepalive) run(ctx context.Context) {
 	for taskgroup.Sleep(ctx, k.interval) {
-		if !k.distant.Load() {
+		if k.filling.Swap(false) || !k.distant.Load() {
 			continue
 		}
 		pings, done := context.WithCancel(ctx)
