@@ -1,7 +1,7 @@
 // Package labelsearch decides when and how the resend engine looks for labelled instances. Orthanc reads
 // every stored instance to find those with a label, which takes a minute in a large database. Checking only
 // the listed instances would miss the failures of other Orthancs, and a search in another goroutine would
-// still hold SQLite's lock.
+// still hold SQLite's lock. The package takes no lock, and never calls Orthanc.
 package labelsearch
 
 import (

@@ -1,6 +1,7 @@
 // Package orthanc calls the Orthanc that has loaded the plugin. It wraps the routes for jobs, instances, labels and
 // metadata, and finds out what that Orthanc can do. It also defines the lease on a study and how long it lasts
-// (LeaseDuration), because both resending and forwarding use it.
+// (LeaseDuration), because both resending and forwarding use it. The package takes no lock, and never decides
+// what is sent.
 package orthanc
 
 import (
