@@ -36,6 +36,7 @@ type DoctorResult struct {
 func (r DoctorResult) Succeeded() bool { return r.Error == "" && r.OK }
 
 // stateOff selects the mark of a finding with IsOff, which must not look like a feature that works.
+// A pipe keeps the mark of the finding's State, because scripts read that column.
 const stateOff doctor.State = "off"
 
 func displayedState(f doctor.Finding) doctor.State {
@@ -84,8 +85,8 @@ func PrintDoctor(w io.Writer, results []DoctorResult, marks map[doctor.State]str
 		}
 		for _, g := range result.Groups {
 			fmt.Fprintf(t, "\n%s\n", sanitize.Line(g.Name))
-			for _, f := range completeOlderFindings(g, nil) {
-				fmt.Fprintf(t, "  %s\t%s\t%s\n", marks[displayedState(f)], sanitize.Line(f.Name), sanitize.Line(f.Observed))
+			for _, f := range g.Findings {
+				fmt.Fprintf(t, "  %s\t%s\t%s\n", marks[f.State], sanitize.Line(f.Name), sanitize.Line(f.Observed))
 				if fix := summary.fixOf(sharedFinding{Finding: f, urls: []string{result.URL}}); fix != "" {
 					fmt.Fprintf(t, "  \t\tfix: %s\n", sanitize.Line(fix))
 				}
