@@ -100,13 +100,37 @@ func TestLeases_Acquire(t *testing.T) {
 			}
 			l := newSync(db, true)
 			if c.hasEnded {
-				l.rt.MarkEnded("other")
+				l.rt.MarkEnded("other", false)
 			}
 			maySend := l.leases.Acquire(l.backlog.Open(onlyGroup(l)), schedule.Again)
-			if isTaken := l.leases.isOwn(db.record()); maySend != c.maySend || isTaken != c.isTaken {
+			if isTaken := db.record().LeaseHolder == l.rt.Process; maySend != c.maySend || isTaken != c.isTaken {
 				t.Errorf("%s: maySend is %v, and the metadata is %s", c.name, maySend, db.metadata)
 			}
 		})
+	}
+}
+
+func TestLeases_AnOpenLargeJobCountsAsACrashUnlessItsOrthancHasStopped(t *testing.T) {
+	for _, c := range []struct {
+		name               string
+		hasEnded, isClosed bool
+		crashes            int
+	}{
+		{"an Orthanc whose journal is unknown", false, false, 1},
+		{"a crash", true, false, 1},
+		{"a slow stop", true, true, 0},
+	} {
+		record := studyRecord{Lease: orthanc.Lease{LeaseHolder: "other"}}
+		record.HasLargeJob = true
+		db := &database{}
+		db.metadata, _ = json.Marshal(studyRecords{waiting.Label(): record})
+		l := newSync(db, true)
+		if c.hasEnded {
+			l.rt.MarkEnded("other", c.isClosed)
+		}
+		if err := l.ApplySharedWrites(t.Context()); err != nil || db.record().Crashes != c.crashes || db.record().HasLargeJob {
+			t.Errorf("%s: the metadata is %s, %v", c.name, db.metadata, err)
+		}
 	}
 }
 

@@ -28,7 +28,8 @@ type Runtime struct {
 
 	wakeWorker chan struct{}
 
-	// endedProcesses belongs to the worker. Their journals have been adopted, and their leases are void.
+	// endedProcesses belongs to the worker. Their journals have been adopted, and their leases are void. The
+	// value is true after a stop, and false after a crash.
 	endedProcesses map[string]bool
 
 	caps     orthanc.Capabilities
@@ -79,10 +80,16 @@ func (r *Runtime) IsStoppingLocked() bool { return r.stopping }
 func (r *Runtime) MarkStoppingLocked() { r.stopping = true }
 
 // HasEnded reports whether the journal of another process has been adopted. Only the worker may call it.
-func (r *Runtime) HasEnded(process string) bool { return r.endedProcesses[process] }
+func (r *Runtime) HasEnded(process string) bool {
+	_, hasEnded := r.endedProcesses[process]
+	return hasEnded
+}
+
+// HasStopped reports whether that process had also closed its journal, and so has not crashed.
+func (r *Runtime) HasStopped(process string) bool { return r.endedProcesses[process] }
 
 // MarkEnded notes that the journal of another process has been adopted. Only the worker may call it.
-func (r *Runtime) MarkEnded(process string) { r.endedProcesses[process] = true }
+func (r *Runtime) MarkEnded(process string, hasStopped bool) { r.endedProcesses[process] = hasStopped }
 
 // WakeWorker has the worker begin its next round without a pause.
 func (r *Runtime) WakeWorker() { Notify(r.wakeWorker) }
