@@ -43,8 +43,9 @@ func (q *laneQueues) claimOrEnqueue(l lane, call *scriptCall) (claimed bool) {
 	return !isBusy
 }
 
-// takeBatch removes and returns the first calls of l. If there are none, it frees the lane.
-func (q *laneQueues) takeBatch(l lane) []*scriptCall {
+// takeBatch removes and returns at most limit calls from the front of the queue of l.
+// If there are none, it frees the lane.
+func (q *laneQueues) takeBatch(l lane, limit int) []*scriptCall {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	queue := q.waiting[l]
@@ -52,7 +53,7 @@ func (q *laneQueues) takeBatch(l lane) []*scriptCall {
 		delete(q.waiting, l)
 		return nil
 	}
-	size := min(len(queue), maxBatchSize)
+	size := min(len(queue), limit)
 	q.waiting[l] = queue[size:]
 	return slices.Clone(queue[:size])
 }
