@@ -19,7 +19,7 @@ import (
 const LoginPage = "docs/reference/commands.md#log-in-with-a-token-or-an-api-key"
 
 // tokenAdvice names the flags for an Orthanc that accepts no password.
-const tokenAdvice = "if Orthanc expects a token, add --token-file, and for an API key also --token-header with the name of its header"
+const tokenAdvice = "if Orthanc expects a token, add --token-file, and for an API key also --token-header with the name of its header" //nolint:gosec // This is advice, not a credential.
 
 // addLoginFlags adds the flags for credentials. The argument says what --token-file contains.
 func (o *Options) addLoginFlags(cmd *cobra.Command, tokenFileContent string) {
