@@ -86,7 +86,7 @@ func (o *longOutage) cutNetwork() (end func()) {
 
 func (o *longOutage) run(begin func(*longOutage) (end func())) {
 	t := o.T
-	o.submitStudy(0) // The plugin gets a token and opens its connections.
+	o.submit(o.storeStudy(0)) // The plugin gets a token and opens its connections.
 	testsite.Await(t, time.Minute, o.checkAllArrived)
 	o.submitted = nil
 
@@ -114,23 +114,39 @@ func (o *longOutage) run(begin func(*longOutage) (end func())) {
 func (o *longOutage) sendThroughOutage() {
 	const burstStart, burstEnd = outageStudies / 2, outageStudies/2 + burstStudies
 	beganAt := time.Now()
+	var stored []string
 	for i := range outageStudies {
-		if i < burstStart || i >= burstEnd {
+		isInBurst := i >= burstStart && i < burstEnd
+		if !isInBurst {
 			time.Sleep(time.Until(beganAt.Add(*longOutageFlag * time.Duration(i) / outageStudies)))
 		}
-		o.submitStudy(i + 1)
-		if i == burstEnd-1 {
+		stored = append(stored, o.storeStudy(i+1))
+		// A busy machine stores studies more slowly than their jobs fail, so the burst is submitted as a whole.
+		if isInBurst && i < burstEnd-1 {
+			continue
+		}
+		o.submit(stored...)
+		stored = nil
+		if isInBurst {
 			o.restartWithOpenJobs()
 		}
 	}
 	time.Sleep(time.Until(beganAt.Add(*longOutageFlag)))
 }
 
-func (o *longOutage) submitStudy(number int) {
+// storeStudy returns Orthanc's id of a new study, which the caller must submit.
+func (o *longOutage) storeStudy(number int) string {
 	images := withPixels(proctest.SyntheticStudy(number, 2), 16<<10)
-	_, err := o.orthanc.Submit(o.T.Context(), server, store(o.T, o.orthanc, images)[0].ParentStudy)
-	must(o.T, err)
 	o.submitted = append(o.submitted, testsite.UIDs(images))
+	return store(o.T, o.orthanc, images)[0].ParentStudy
+}
+
+// submit starts one job for each study.
+func (o *longOutage) submit(studies ...string) {
+	for _, study := range studies {
+		_, err := o.orthanc.Submit(o.T.Context(), server, study)
+		must(o.T, err)
+	}
 }
 
 func (o *longOutage) restartWithOpenJobs() {
