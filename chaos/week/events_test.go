@@ -123,12 +123,14 @@ func (p *play) hangAndRestart(e Event) {
 		o.Terminate()
 	}
 	respond := p.archives[e.Archive].Stall()
+	working := p.archives[1-e.Archive]
+	resume := working.Stall() // On a busy machine, it would otherwise get the first studies before the restart.
 	earlier := len(p.modalities.sentUIDs)
 	p.modalities.send(e.Studies...)
 	restarted.Terminate()
+	resume()
 	restarted.Start()
 
-	working := p.archives[1-e.Archive]
 	uids := p.modalities.sentUIDs[earlier:]
 	_ = testsite.Poll(hangTime, func() error { return working.CheckHas(uids) }) // The count has the result.
 	p.counts.Blocked += countMissing(working, uids)

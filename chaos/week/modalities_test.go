@@ -16,8 +16,12 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// retryPause is short, so that a sender also meets a stop that takes only a second.
-const retryPause = 300 * time.Millisecond
+const (
+	// retryPause is short, so that a sender also meets a stop that takes only a second.
+	retryPause = 300 * time.Millisecond
+	// minStudyInterval keeps a fast machine from sending all studies before a stop has begun.
+	minStudyInterval = 200 * time.Millisecond
+)
 
 // modalities send one study at a time, and keep the record of what was reported as sent.
 type modalities struct {
@@ -31,10 +35,12 @@ type modalities struct {
 // send returns when each image has been reported as sent.
 func (m *modalities) send(studies ...Study) {
 	for _, study := range studies {
+		nextAt := time.Now().Add(minStudyInterval)
 		if err := m.sendStudy(study); err != nil {
 			m.t.Errorf("study %d: %v", study.Number, err)
 			return
 		}
+		time.Sleep(time.Until(nextAt))
 	}
 }
 
