@@ -80,7 +80,7 @@ func (o Options) validate(tools proctest.Tools) error {
 		return nil
 	}
 	if missing := tools.MissingPackages(o.Backend == redisBackend); len(missing) > 0 {
-		return fmt.Errorf("real Orthancs need these Debian packages: %s; `make demo` and `make playground` install them", strings.Join(missing, " "))
+		return fmt.Errorf("real Orthancs need these Debian packages: %s; run `make demo` or `make playground`, which install them", strings.Join(missing, " "))
 	}
 	if _, err := os.Stat(o.Plugin); err != nil {
 		return fmt.Errorf("cannot find the plugin: %w; run `make build` to build it", err)
