@@ -1,4 +1,4 @@
-// Package transfers reports the outcomes of the requests that the proxy forwarded.
+// Package transfers classifies the responses of an archive, and records the outcome of each forwarded request.
 //
 // A Tracker holds the history of one server: the archive's health, its most recent failures and
 // its uploads by hour. Response and ErrorText turn an archive's error response into an explanation
