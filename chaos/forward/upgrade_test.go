@@ -1,0 +1,78 @@
+//go:build chaos
+
+package forward
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"orthanc-oauth/chaos/stow"
+	"orthanc-oauth/chaos/testsite"
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/testkit/compattest"
+)
+
+// One build leaves a held image, a dropped study, waiting studies and a queue. The other build must send
+// exactly the waiting and the queued images.
+func TestSetting_ListAndQueueAreSharedWithTheLatestRelease(t *testing.T) {
+	releases := compattest.Releases(t)
+	released, current := releases[len(releases)-1].Plugin, compattest.Current(t).Plugin
+	for name, c := range map[string]struct {
+		first, second string
+		isShared      bool
+	}{
+		"upgrade on SQLite":      {released, current, false},
+		"rollback on SQLite":     {current, released, false},
+		"upgrade on PostgreSQL":  {released, current, true},
+		"rollback on PostgreSQL": {current, released, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t)
+			s.Settings["StableAge"] = 5 // The last studies are not yet due when Orthanc stops.
+			archive := s.AddServer(server, true)
+			if c.isShared {
+				s.StartDatabase()
+			}
+			m := s.newMember("orthanc", nil)
+			m.UsePlugin(c.first)
+			m.Start()
+
+			const size, waitingStudies = 2, 6
+			images := studies(waitingStudies+4, size)
+			refused, dropped, wanted := images[:size], images[size:2*size], images[2*size:]
+			archive.SetMode(t, stow.Refusing)
+			heldStudy := store(t, m, refused)[0].ParentStudy
+			m.awaitListed(1)
+			archive.SetMode(t, stow.Down)
+			droppedStudy := store(t, m, dropped)[0].ParentStudy
+			store(t, m, wanted[:waitingStudies*size])
+			m.awaitListed(waitingStudies + 2)
+			must(t, m.Post(t.Context(), "/dicomweb-oauth/unsent/drop", admin.UnsentSelection{Study: droppedStudy}, nil))
+			store(t, m, wanted[waitingStudies*size:])
+			m.Terminate()
+
+			m.UsePlugin(c.second)
+			m.Start()
+			archive.SetMode(t, stow.Healthy)
+			testsite.Await(t, catchUpTimeout, func() error { return archive.CheckHas(testsite.UIDs(wanted)) })
+			m.awaitQueued(server, 0)
+			m.awaitListed(1)
+			time.Sleep(20 * time.Second) // No automatic resend begins in the first 15 s after a start.
+			if left := m.awaitListed(1).Studies[0]; left.Study != heldStudy || left.State != "held" || left.Instances != 1 {
+				t.Errorf("the list has %+v, want the refused image of study %s", left, heldStudy)
+			}
+			if slices.ContainsFunc(testsite.UIDs(dropped), archive.Has) {
+				t.Error("the dropped study has arrived")
+			}
+			if archive.CheckHas(testsite.UIDs(refused)) == nil {
+				t.Error("the held image has arrived")
+			}
+			if log := m.Log(1 << 20); strings.Contains(log, "damaged") {
+				t.Errorf("the log reports damage:\n%s", log)
+			}
+		})
+	}
+}
