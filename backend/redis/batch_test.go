@@ -123,7 +123,7 @@ func TestBatch_HungMasterDoesNotHoldUpTheOthers(t *testing.T) {
 	paused.Do("CLIENT", "PAUSE", "600000", "WRITE")
 	var blocked sync.WaitGroup
 	blocked.Go(func() { m.Get(t.Context(), keyOn[paused]) })
-	awaitBlockedClient(t, paused)
+	awaitBusyLane(t, m, 0)
 	if e, err := m.Get(t.Context(), keyOn[working]); err != nil || e.From != backend.FromRedis {
 		t.Errorf("the entry comes from %v: %v", e.From, err)
 	}
@@ -134,11 +134,12 @@ func TestBatch_HungMasterDoesNotHoldUpTheOthers(t *testing.T) {
 	blocked.Wait()
 }
 
-func awaitBlockedClient(t *testing.T, s *redistest.Server) {
+// awaitBusyLane waits until one lane of m is busy, and a number of calls wait for it.
+func awaitBusyLane(t *testing.T, m *redis.Redis, wantQueued int) {
 	t.Helper()
 	eventually(t, func() error {
-		clients := s.Do("INFO", "clients")
-		return errorUnless(strings.Contains(clients, "blocked_clients:1\r"), clients)
+		busy, queued := m.CallerLanes()
+		return errorUnless(busy == 1 && queued == wantQueued, fmt.Sprintf("%d lanes are busy, and %d calls are queued", busy, queued))
 	})
 }
 
@@ -148,13 +149,11 @@ func runAsOneBatch(t *testing.T, s *redistest.Server, m *redis.Redis, calls ...f
 	s.Do("CLIENT", "PAUSE", "600000", "WRITE")
 	var all sync.WaitGroup
 	all.Go(func() { m.Get(t.Context(), key) })
-	awaitBlockedClient(t, s)
+	awaitBusyLane(t, m, 0)
 	for _, call := range calls {
 		all.Go(call)
 	}
-	eventually(t, func() error {
-		return errorUnless(m.QueuedCalls() == len(calls), fmt.Sprintf("%d calls are queued", m.QueuedCalls()))
-	})
+	awaitBusyLane(t, m, len(calls))
 	s.Do("CLIENT", "UNPAUSE")
 	all.Wait()
 }
@@ -190,11 +189,11 @@ func TestBatch_CallRunsAfterItsCallerHasGivenUp(t *testing.T) {
 	var read sync.WaitGroup
 	defer read.Wait()
 	read.Go(func() { m.Get(t.Context(), keyOf(1)) })
-	awaitBlockedClient(t, s)
+	awaitBusyLane(t, m, 0)
 	ctx, cancel := context.WithCancel(t.Context())
 	var remove sync.WaitGroup
 	remove.Go(func() { m.Delete(ctx, key) })
-	eventually(t, func() error { return errorUnless(m.QueuedCalls() == 1, "the delete is not queued") })
+	awaitBusyLane(t, m, 1)
 	cancel()
 	remove.Wait()
 	s.Do("CLIENT", "UNPAUSE")
@@ -214,7 +213,7 @@ func TestBatch_CloseReleasesTheWaitingCallers(t *testing.T) {
 			}
 		})
 	}
-	eventually(t, func() error { return errorUnless(m.QueuedCalls() == 199, "not all reads are queued") })
+	awaitBusyLane(t, m, 199)
 	if err := m.Close(t.Context()); err != nil {
 		t.Error(err)
 	}

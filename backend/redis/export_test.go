@@ -35,14 +35,18 @@ func (r *Redis) OpenConns(ctx context.Context, n int) error {
 	return nil
 }
 
-// QueuedCalls returns how many scripts wait for their lane.
-func (r *Redis) QueuedCalls() (n int) {
+// CallerLanes returns how many lanes are busy, and how many scripts wait for them. It leaves out the
+// lanes of the background, whose reads begin at any time.
+func (r *Redis) CallerLanes() (busy, queued int) {
 	r.lanes.mu.Lock()
 	defer r.lanes.mu.Unlock()
-	for _, queue := range r.lanes.waiting {
-		n += len(queue)
+	for l, queue := range r.lanes.waiting {
+		if !l.isBackground {
+			busy++
+			queued += len(queue)
+		}
 	}
-	return n
+	return busy, queued
 }
 
 // WithoutResync returns o without the regular reads, which could hide a lost message or disturb a count.
