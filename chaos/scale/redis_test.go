@@ -58,8 +58,9 @@ func measureRedisFleet(t *testing.T, n int) []measuredFigure {
 	s.record("memory of an instance, KiB", (memoryInUse()-before)*1024/float64(n))
 	s.record("memory of Redis, MiB", redisInfoValue(t, server, "used_memory")/(1<<20))
 	used := processCPUTime(t)
-	time.Sleep(10 * time.Second)
-	s.record("at rest: processor time of an instance, ms/s", s.secondsPerNode(processCPUTime(t)-used)*1000/10)
+	const restSeconds = 35 // Each instance reads its token again within 30 s, which can open a connection.
+	time.Sleep(restSeconds * time.Second)
+	s.record("at rest: processor time of an instance, ms/s", s.secondsPerNode(processCPUTime(t)-used)*1000/restSeconds)
 	s.record("connections of an instance", (redisInfoValue(t, server, "connected_clients")-1)/float64(n))
 	if _, _, err := f.nodes[0].sources[0].Invalidate(t.Context()); err != nil {
 		t.Error(err)
