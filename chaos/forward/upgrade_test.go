@@ -60,7 +60,8 @@ func TestSetting_ListAndQueueAreSharedWithTheLatestRelease(t *testing.T) {
 			testsite.Await(t, catchUpTimeout, func() error { return archive.CheckHas(testsite.UIDs(wanted)) })
 			m.awaitQueued(server, 0)
 			m.awaitListed(1)
-			time.Sleep(20 * time.Second) // No automatic resend begins in the first 15 s after a start.
+			// A wrong resend gets time to show, because automatic ones begin only 15 s after a start.
+			time.Sleep(20 * time.Second)
 			if left := m.awaitListed(1).Studies[0]; left.Study != heldStudy || left.State != "held" || left.Instances != 1 {
 				t.Errorf("the list has %+v, want the refused image of study %s", left, heldStudy)
 			}
