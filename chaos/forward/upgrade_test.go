@@ -3,6 +3,7 @@
 package forward
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -31,31 +32,39 @@ func TestSetting_ListAndQueueAreSharedWithTheLatestRelease(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newSite(t)
-			s.Settings["StableAge"] = 5 // The last studies are not yet due when Orthanc stops.
 			archive := s.AddServer(server, true)
 			if c.isShared {
 				s.StartDatabase()
 			}
 			m := s.newMember("orthanc", nil)
-			m.UsePlugin(c.first)
-			m.Start()
+			start := func(plugin string, stableAge time.Duration) {
+				m.UsePlugin(plugin)
+				m.Config.Settings["StableAge"] = stableAge.Seconds()
+				m.Start()
+			}
+			start(c.first, settingStableAge)
 
 			const size, waitingStudies = 2, 6
 			images := studies(waitingStudies+4, size)
 			refused, dropped, wanted := images[:size], images[size:2*size], images[2*size:]
+			waiting, queued := wanted[:waitingStudies*size], wanted[waitingStudies*size:]
 			archive.SetMode(t, stow.Refusing)
 			heldStudy := store(t, m, refused)[0].ParentStudy
 			m.awaitListed(1)
 			archive.SetMode(t, stow.Down)
 			droppedStudy := store(t, m, dropped)[0].ParentStudy
-			store(t, m, wanted[:waitingStudies*size])
+			store(t, m, waiting)
 			m.awaitListed(waitingStudies + 2)
-			must(t, m.Post(t.Context(), "/dicomweb-oauth/unsent/drop", admin.UnsentSelection{Study: droppedStudy}, nil))
-			store(t, m, wanted[waitingStudies*size:])
 			m.Terminate()
 
-			m.UsePlugin(c.second)
-			m.Start()
+			start(c.first, time.Hour) // The last studies stay in the queue, however slow the machine is.
+			m.awaitListed(waitingStudies + 2)
+			must(t, m.Post(t.Context(), "/dicomweb-oauth/unsent/drop", admin.UnsentSelection{Study: droppedStudy}, nil))
+			store(t, m, queued)
+			m.awaitArriving(len(queued))
+			m.Terminate()
+
+			start(c.second, settingStableAge)
 			archive.SetMode(t, stow.Healthy)
 			testsite.Await(t, catchUpTimeout, func() error { return archive.CheckHas(testsite.UIDs(wanted)) })
 			m.awaitQueued(server, 0)
@@ -76,4 +85,16 @@ func TestSetting_ListAndQueueAreSharedWithTheLatestRelease(t *testing.T) {
 			}
 		})
 	}
+}
+
+// awaitArriving waits until the queue has this number of images that are not yet due.
+func (m *member) awaitArriving(images int) {
+	m.site.T.Helper()
+	testsite.Await(m.site.T, catchUpTimeout, func() error {
+		status, err := m.queue(server)
+		if err == nil && status.ArrivingInstances != images {
+			err = fmt.Errorf("%s: %d images are not yet due, want %d", m.Name, status.ArrivingInstances, images)
+		}
+		return err
+	})
 }
