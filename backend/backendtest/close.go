@@ -10,9 +10,9 @@ import (
 )
 
 var closeCases = []testCase{
-	{name: "Close_IsIdempotentAndEndsService", run: closedBackendRejectsCalls},
+	{name: "Close_IsIdempotentAndLaterCallsFail", run: closedBackendRejectsCalls},
 	{name: "Close_EndsFlightsInTime", run: closeEndsFlights},
-	{name: "Close_LeavesOthersServing", shared: true, run: closeDoesNotAffectOtherMembers},
+	{name: "Close_DoesNotAffectOtherMembers", shared: true, run: closeDoesNotAffectOtherMembers},
 }
 
 func (h Harness) closeNow(t testing.TB, b backend.Backend) {

@@ -10,11 +10,11 @@ import (
 )
 
 var deleteCases = []testCase{
-	{name: "Delete_WhatIsUnderWayIsNotBornDead", run: deleteDuringAFill},
-	{name: "Delete_TheSameBytesAgainAreANewAcquisition", run: providerRepeatsDeletedToken},
-	{name: "Delete_TellsWhoeverWatches", run: deleteNotifiesWatchers},
-	{name: "Delete_EndsWhatOthersHold", shared: true, run: deleteRemovesEntryOnAllMembers},
-	{name: "Clear_EndsWhatWasFilledElsewhere", shared: true, run: clearAfterFleetWideFill},
+	{name: "Delete_SparesTheTokenOfARunningRequest", run: deleteDuringAFill},
+	{name: "Delete_RepeatedTokenIsANewAcquisition", run: providerRepeatsDeletedToken},
+	{name: "Delete_NotifiesWatchers", run: deleteNotifiesWatchers},
+	{name: "Delete_RemovesTheEntryOnAllMembers", shared: true, run: deleteRemovesEntryOnAllMembers},
+	{name: "Clear_RemovesTokensThatOtherMembersAcquired", shared: true, run: clearAfterFleetWideFill},
 }
 
 func deleteDuringAFill(t *testing.T, h Harness) {

@@ -19,22 +19,22 @@ const callers = 200
 const latency = 100 * time.Millisecond
 
 var fillCases = []testCase{
-	{name: "Fill_ManyCallersOneAcquisition", run: manyCallersOneAcquisition},
-	{name: "Fill_LiveEntryCostsNoCall", run: liveEntryCostsNoCall},
-	{name: "Fill_KeepsTheFillsEntry", run: fillStoresTheGrantedEntry},
-	{name: "Fill_LateComplainerAdoptsNewToken", run: lateCallerGetsTheNewerEntry},
-	{name: "Fill_JoinedFlightOfAnOlderStaleIsNotEnough", run: staleFlightResultCausesAnotherAcquisition},
+	{name: "Fill_ConcurrentCallersCostOneRequest", run: manyCallersOneAcquisition},
+	{name: "Fill_LiveEntryCostsNoRequest", run: liveEntryCostsNoCall},
+	{name: "Fill_StoresTheGrantedEntry", run: fillStoresTheGrantedEntry},
+	{name: "Fill_LateCallerGetsTheNewerEntry", run: lateCallerGetsTheNewerEntry},
+	{name: "Fill_StaleResultOfAJoinedFlightCausesAnotherRequest", run: staleFlightResultCausesAnotherAcquisition},
 	{name: "Fill_GenerationsGrow", run: generationsGrow},
 	{name: "Fill_RepeatedTokenKeepsItsID", run: repeatedTokenKeepsID},
-	{name: "Fill_CallerWhoGivesUpLeavesTheFlight", run: flightOutlivesCancelledCaller},
+	{name: "Fill_FlightOutlivesACancelledCaller", run: flightOutlivesCancelledCaller},
 	{name: "Fill_CancelledCallerStartsNothing", run: cancelledCallerStartsNothing},
 	{name: "Fill_PanicIsAnErrorForEveryWaiter", run: panicIsAnError},
 	{name: "Fill_KeysDoNotWaitForEachOther", run: keysAreIndependent},
-	{name: "Fill_ExpiredIsAcquiredAgain", run: expiredIsAcquiredAgain},
-	{name: "Fill_ColdFleetOneAcquisition", shared: true, run: coldFleetOneAcquisition},
-	{name: "Fill_SameStaleOnEveryMemberOneAcquisition", shared: true, run: sameStaleOneAcquisition},
-	{name: "Fill_OtherMembersTokenCostsNoCall", shared: true, run: othersTokenCostsNoCall},
-	{name: "Fill_AnswerThatComesLateIsAToken", long: true, run: lateResponseIsUsed},
+	{name: "Fill_ExpiredTokenIsRequestedAgain", run: expiredIsAcquiredAgain},
+	{name: "Fill_ColdFleetCostsOneRequest", shared: true, run: coldFleetOneAcquisition},
+	{name: "Fill_RenewalOnAllMembersCostsOneRequest", shared: true, run: sameStaleOneAcquisition},
+	{name: "Fill_TokenOfAnotherMemberCostsNoRequest", shared: true, run: othersTokenCostsNoCall},
+	{name: "Fill_LateResponseIsUsed", long: true, run: lateResponseIsUsed},
 }
 
 // fillConcurrently calls Fill n times at once on every member, and returns each call's result.

@@ -14,15 +14,15 @@ import (
 
 var storeCases = []testCase{
 	{name: "Get_EmptyIsAMiss", run: emptyIsAMiss},
-	{name: "Set_GetReturnsTheVeryBytes", run: getReturnsExactlyTheSetBytes},
-	{name: "Set_ReplacesByANewerAcquisition", run: setReplaces},
-	{name: "Set_RefusesWhatCannotBeKept", run: setRejectsInvalidEntries},
-	{name: "Get_RemainingTimeOnlyFalls", run: remainingTTLDecreases},
+	{name: "Set_GetReturnsTheSameBytes", run: getReturnsExactlyTheSetBytes},
+	{name: "Set_ReplacesTheEntryWithANewerStamp", run: setReplaces},
+	{name: "Set_FailsForInvalidEntries", run: setRejectsInvalidEntries},
+	{name: "Get_RemainingTTLNeverGrows", run: remainingTTLDecreases},
 	{name: "Get_ExpiredIsAMiss", run: expiredIsAMiss},
-	{name: "Get_AgesByTheWholeTime", long: true, run: entryAgesByTheElapsedTime},
-	{name: "Delete_EndsWhatIsHeld", run: deleteRemovesEntry},
-	{name: "Delete_EndsWhatAFlightIsAboutToReturn", run: deleteInvalidatesFlightResult},
-	{name: "Clear_EndsEveryKey", run: clearDeletesEveryKey},
+	{name: "Get_EntryAgesByTheElapsedTime", long: true, run: entryAgesByTheElapsedTime},
+	{name: "Delete_RemovesTheEntry", run: deleteRemovesEntry},
+	{name: "Delete_InvalidatesTheResultOfAFlight", run: deleteInvalidatesFlightResult},
+	{name: "Clear_DeletesEveryKey", run: clearDeletesEveryKey},
 	{name: "Set_IsSeenByOtherMembers", shared: true, run: setIsSeenByOthers},
 	{name: "Clear_ReachesOtherMembers", shared: true, run: clearRemovesEntryOnAllMembers},
 }
