@@ -47,8 +47,8 @@ func (r *suiteRunner) describeEvents() string {
 		for _, g := range r.ledger.Grants {
 			add(g.Arrived, fmt.Sprintf("token for node %d", g.Node+1))
 		}
-		for _, at := range r.ledger.Refusals {
-			add(at, "refused token request")
+		for _, refusal := range r.ledger.Refusals {
+			add(refusal.At, fmt.Sprintf("refused token request (%s)", refusal.Kind))
 		}
 	}
 	slices.Sort(events)

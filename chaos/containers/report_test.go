@@ -19,10 +19,6 @@ import (
 // maxPrinted limits how many failed or slow requests are printed.
 const maxPrinted = 20
 
-// verdictNoNode excuses a failure that cannot be attributed to a node, because none responded to
-// the balancer.
-const verdictNoNode history.Verdict = "excused: no node answered the balancer"
-
 // judgedOp is a request with its verdict.
 type judgedOp struct {
 	clientOp
@@ -54,7 +50,8 @@ func (r *suiteRunner) evaluateRun(ctx context.Context) {
 		Backend: r.w.backend, Seed: r.seed, Started: r.began, Lifetime: tokenLifetime.Seconds(),
 		Faults: len(r.injector.Faults()), Requests: requests, Acquisitions: len(ledger.Grants), Extra: len(extras),
 		Hardware:  report.Hardware(),
-		Transfers: map[string]report.Tally{}, Controls: map[string]report.Tally{}, Excused: map[string]int{},
+		Transfers: map[string]report.Tally{}, Controls: map[string]report.Tally{}, Excused: map[history.Verdict]int{},
+		BackoffChecked: true,
 	}
 	for _, kind := range []string{stow, qido, retrieve} {
 		run.Transfers[kind] = r.summarizeOps(all, kind, archive)
@@ -63,7 +60,7 @@ func (r *suiteRunner) evaluateRun(ctx context.Context) {
 	run.Tokens = r.summarizeOps(all, tokenOnly, archive)
 	for _, o := range all {
 		if o.isTransfer() && o.Failed != "" && !o.isProductFailure() {
-			run.Excused[string(o.verdict)]++
+			run.Excused[o.verdict]++
 		}
 	}
 	run.Quiet = r.summarizeQuietPeriod(ledger, extras)
@@ -117,7 +114,7 @@ func (r *suiteRunner) verdictFor(j *history.Judge, o clientOp) history.Verdict {
 	for _, m := range j.Time.During(o.Begun-history.Pace, o.Over) {
 		for n := range orthancCount {
 			if m.Life[n] == 0 || m.Disturbed(n) {
-				return verdictNoNode
+				return history.Unanswered
 			}
 		}
 	}

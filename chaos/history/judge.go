@@ -28,14 +28,10 @@ const Pace = 250 * time.Millisecond
 // request that passes the token on subtracts its whole duration from the remaining lifetime.
 const Hops = 5 * time.Second
 
-const (
-	// backoffTail is how long the fleet may back off from the provider after a refusal.
-	backoffTail = 30 * time.Second
-	// settleTime is how long two nodes must have been connected to count as one component. The
-	// margin is needed because a node decides to acquire a token a moment before the provider
-	// records the request.
-	settleTime = time.Second
-)
+// settleTime is how long two nodes must have been connected to count as one component. The margin
+// is needed because a node decides to acquire a token a moment before the provider records the
+// request.
+const settleTime = time.Second
 
 // Op is one request of a client, with its result.
 type Op struct {
@@ -84,9 +80,7 @@ func (j *Judge) sourcesAt(node int, key string, at time.Duration) (r tokenSource
 			r.componentToken = r.componentToken || g.HeldIn(all, m, at)
 		}
 	}
-	r.provider = m.IdP == 0 && m.canReachProvider(node, all) && !slices.ContainsFunc(j.Book.Refusals, func(t time.Duration) bool {
-		return t <= at && at-t < backoffTail
-	})
+	r.provider = m.IdP == 0 && m.canReachProvider(node, all)
 	return r
 }
 
@@ -97,11 +91,12 @@ type Verdict string
 const (
 	Fine       Verdict = "fine"
 	Excused    Verdict = "excused: node down"
+	Unanswered Verdict = "excused: no node answered the balancer"
 	Unreached  Verdict = "excused: archive out of reach"
 	Denied     Verdict = "excused: its server refuses by itself"
 	Paced      Verdict = "excused: its server did not take the last replacement"
 	Unlendable Verdict = "excused: no provider, no token"
-	Recovering Verdict = "within 10 s of recovery"
+	Recovering Verdict = "waiting to retry" // A source has been back for less than 10 s, or a documented backoff runs.
 	Broken     Verdict = "FAILED"
 	Slow       Verdict = "SLOW"
 )
@@ -134,16 +129,18 @@ func (j *Judge) nodeNetworkDisturbed(o Op) bool {
 
 // judgeFailure checks the promise Available. A failure is the product's fault only if one and the
 // same source, a node or the provider, could have supplied a token for the last 10 s. If the node's
-// own token expires just as a peer comes back, no single source was available for that long.
+// own token expires just as a peer comes back, no single source was available for that long. The
+// provider does not count as a source during the backoff after a refusal.
 func (j *Judge) judgeFailure(o Op) Verdict {
 	provider, holders := j.sourcesAt(o.Node, o.Key, o.Over).provider, j.tokenHolders(o, o.Over)
 	switch {
 	case len(holders) > 0:
-	case !provider:
+	case !provider, j.Book.isWithinRetryAfter(o.Key, o.Over):
 		return Unlendable
 	case j.Book.rejectedDuringCooldown(o):
 		return Paced
 	}
+	provider = provider && !j.mayWaitToRetry(o, o.Over)
 	for at := o.Over; at >= max(0, o.Over-AvailableBound); at -= Pace {
 		provider = provider && j.sourcesAt(o.Node, o.Key, at).provider
 		still := j.tokenHolders(o, at)
@@ -203,7 +200,12 @@ func (j *Judge) judgeLatency(o Op) Verdict {
 	}
 	for at := o.Begun; at <= o.Over; at += Pace {
 		r := j.sourcesAt(o.Node, o.Key, at)
-		if o.Took() > AvailableBound && !r.componentToken && !r.provider || o.Took() <= AvailableBound && !r.ownToken {
+		hadSource := r.ownToken
+		if o.Took() > AvailableBound {
+			mayRequest := r.provider && !j.mayWaitToRetry(o, at)
+			hadSource = r.componentToken || mayRequest
+		}
+		if !hadSource {
 			return Fine
 		}
 	}

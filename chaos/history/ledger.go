@@ -37,9 +37,9 @@ type Holder struct {
 // for concurrent use.
 type Book struct {
 	Grants    []*Grant
-	Refusals  []time.Duration // times of the provider's responses other than grants
-	Regressed []string        // descriptions of revoked tokens that were presented again after their replacement
-	Expired   []string        // descriptions of tokens that were presented after their expiry
+	Refusals  []Refusal
+	Regressed []string // descriptions of revoked tokens that were presented again after their replacement
+	Expired   []string // descriptions of tokens that were presented after their expiry
 
 	timeline   *Timeline
 	byToken    map[string]*Grant

@@ -120,22 +120,22 @@ func (e *externalServices) serveToken(w http.ResponseWriter, r *http.Request) {
 	e.mu.Lock()
 	e.tokenRequests++
 	e.mu.Unlock()
-	tee := &teeWriter{ResponseWriter: w}
-	defer func() { e.recordGrant(g, tee.body.Bytes()) }() // The call is deferred because a scripted reset makes the handler panic.
+	tee := &teeWriter{statusWriter: statusWriter{ResponseWriter: w}}
+	defer func() { e.recordTokenResponse(g, tee) }() // The call is deferred because a scripted reset makes the handler panic.
 	idp.ServeHTTP(tee, r)
 }
 
-func (e *externalServices) recordGrant(g *history.Grant, body []byte) {
+func (e *externalServices) recordTokenResponse(g *history.Grant, response *teeWriter) {
 	var answer struct {
 		AccessToken string `json:"access_token"`
 		ExpiresIn   int    `json:"expires_in"` // for a repeated token, its remaining lifetime
 	}
-	_ = json.Unmarshal(body, &answer) // a refusal has no token
+	_ = json.Unmarshal(response.body.Bytes(), &answer) // a refusal has no token
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	g.Served, g.Token = e.timeline.Now(), answer.AccessToken
 	if g.Token == "" {
-		e.ledger.Refusals = append(e.ledger.Refusals, g.Served)
+		e.ledger.Refused(g.Key, g.Served, response.status, response.Header().Get("Retry-After"))
 		return
 	}
 	g.Life = time.Duration(answer.ExpiresIn) * time.Second
@@ -147,8 +147,9 @@ func (e *externalServices) recordGrant(g *history.Grant, body []byte) {
 	}
 }
 
+// teeWriter records the status and the body of a response.
 type teeWriter struct {
-	http.ResponseWriter
+	statusWriter
 	body bytes.Buffer
 }
 

@@ -3,6 +3,7 @@ package report
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,6 +17,27 @@ const (
 	readmePath  = "../../README.md"
 )
 
+func TestFaultTable_ShowsEveryFailureOfTheStoredReport(t *testing.T) {
+	begin, end := markers("make chaos")
+	before, _, after, found := cutBetween(readPage(t, figuresPath), begin, end)
+	if !found {
+		t.Fatalf("%s has no table of the faults", Page)
+	}
+	page := before + begin + loadStoredReport(t).renderMarkdown() + end + after
+	doctest.CheckFile(t, figuresPath, page)
+
+	faults := findTable(t, page, "make chaos")
+	withVerdict := 0.0
+	for _, row := range faults.rows {
+		if strings.HasPrefix(row[0], "…") {
+			withVerdict += faults.total(row[0])
+		}
+	}
+	if failed := faults.total(rowFailed); withVerdict != failed {
+		t.Errorf("the rows of the verdicts have %.0f of %.0f failures", withVerdict, failed)
+	}
+}
+
 // The page begins with a table that is calculated from the generated tables, and the README repeats
 // some of its figures.
 func TestHeadline_AgreesWithTheTables(t *testing.T) {
@@ -28,8 +50,9 @@ func TestHeadline_AgreesWithTheTables(t *testing.T) {
 	transfers := findTable(t, page, "make bench, transfers")
 
 	fleetSizes := formatRange("%.0f", gossip.numbers("Instances in a gossip fleet, with one token"))
-	tokenRequests := formatRange("%.0f", gossip.numbers("Token requests per token lifetime"))
-	failed := sum(faults.numbers("Transfers that failed because of the plugin"))
+	tokenRequests := formatRange("%g", gossip.numbers("Token requests per renewal"))
+	failed := fmt.Sprintf("%.0f of %.0f", faults.total(rowFailed), faults.total(rowTransfers))
+	failedControls := fmt.Sprintf("%.0f of %.0f", faults.total(rowFailedControls), faults.total(rowControls))
 	addedMemory := idle.numbers("Orthanc with the plugin", "Memory (MiB)")[0] - idle.numbers("Orthanc without the plugin", "Memory (MiB)")[0]
 	const rate, throughput = "Requests per second", "Throughput (MB/s)"
 	const nginx, bareProxy = "nginx, 128 KiB buffers", "`httputil.ReverseProxy`"
@@ -38,28 +61,46 @@ func TestHeadline_AgreesWithTheTables(t *testing.T) {
 	addRow := func(name, anchor, result string) {
 		headline += fmt.Sprintf("| [%s](#%s) | %s |\n", name, anchor, result)
 	}
-	addRow("Token requests per token lifetime", "large-fleets", tokenRequests+", for "+fleetSizes+" simulated instances")
-	addRow("Transfers that failed because of the plugin, under faults", "real-orthancs-under-faults",
-		fmt.Sprintf("%.0f of %.0f", failed, sum(faults.numbers("Transfers"))))
-	addRow("Memory that the plugin adds to an idle Orthanc", "resource-use-of-an-idle-instance", fmt.Sprintf("%.0f MiB", addedMemory))
-	addRow("Queries per second through Orthanc", "query-an-archive-through-orthanc",
+	addRow("Token requests per renewal", "large-fleets", tokenRequests+", for "+fleetSizes+" simulated instances without faults")
+	addRow("Failed transfers under faults", "real-orthancs-under-faults", failed+", and "+failedControls+" without OAuth")
+	addRow("Memory that the plugin adds to an idle Orthanc", "resource-use-of-an-idle-instance", fmt.Sprintf("%.0f MiB, with one archive and no fleet", addedMemory))
+	addRow("Queries per second through Orthanc, to an https archive on the same machine", "query-an-archive-through-orthanc",
 		formatRange("%.0f", orthanc.ratios(rate, "Orthanc without the plugin"))+" times as many as without the plugin, because it reuses connections")
-	addRow("Throughput of a sidecar for large studies", "transfer-large-studies-through-a-proxy",
+	addRow("Throughput of a sidecar for large studies, within one machine", "transfer-large-studies-through-a-proxy",
 		formatRange("%.2f", transfers.ratios(throughput, nginx))+" times that of nginx with large buffers")
 	addRow("Small queries per second through a sidecar, with 8 and 64 connections", "send-small-queries-through-a-proxy",
 		formatRange("%.2f", queries.ratios(rate, nginx))+" times as many as nginx, and "+
 			formatRange("%.2f", queries.ratios(rate, bareProxy))+" times as many as Go's own proxy, which checks nothing")
 	doctest.CheckSection(t, figuresPath, "headline", headline)
 
-	readme := readPage(t, readmePath)
-	for _, figure := range []string{fleetSizes + " simulated instances", fmt.Sprintf("about %.0f MiB", addedMemory)} {
-		if !strings.Contains(readme, figure) {
-			t.Errorf("the figures in the README should say %q", figure)
-		}
+	readme := fmt.Sprintf("- **%s token request** renews the token of a whole fleet, with %s simulated instances and no faults.\n", tokenRequests, fleetSizes) +
+		fmt.Sprintf("- While containers, networks, the identity provider and Redis failed around three real Orthancs, **%s transfers failed**, and %s without OAuth. %s\n",
+			failed, failedControls, describeFailures(t, faults)) +
+		fmt.Sprintf("- The plugin adds about %.0f MiB to the memory of an idle Orthanc with one archive.\n", addedMemory)
+	doctest.CheckSection(t, readmePath, "figures", readme)
+}
+
+// describeFailures summarizes the failures that neither Orthanc nor its network explains. It
+// distinguishes their verdicts only if the judge has checked the backoffs of all runs.
+func describeFailures(t *testing.T, faults pageTable) string {
+	t.Helper()
+	noProvider := faults.total(rowNoProvider)
+	waiting := faults.total(rowWaiting)
+	unexplained := faults.total(rowUnexplained)
+	if loadStoredReport(t).describeUncheckedBackoffs() != "" {
+		return fmt.Sprintf("Of the %.0f, %.0f failed while the provider had a fault or the plugin waited to retry.", faults.total(rowFailed), noProvider+waiting)
 	}
-	if tokenRequests != "1" || failed != 0 {
-		t.Errorf("the README claims one token request and no failed transfer, but the tables have %s and %.0f", tokenRequests, failed)
+	return fmt.Sprintf("Of the %.0f, %.0f failed while the provider had a fault, %.0f while the plugin waited to retry, and %.0f without an explanation.",
+		faults.total(rowFailed), noProvider, waiting, unexplained)
+}
+
+func loadStoredReport(t *testing.T) Report {
+	t.Helper()
+	stored, err := Load(filepath.Dir(figuresPath))
+	if err != nil {
+		t.Fatal(err)
 	}
+	return stored
 }
 
 func readPage(t *testing.T, path string) string {
@@ -137,8 +178,10 @@ func (p pageTable) parseNumber(cell string) float64 {
 	return value
 }
 
-func sum(values []float64) (total float64) {
-	for _, value := range values {
+// total returns the sum of the numbers in a row.
+func (p pageTable) total(label string) (total float64) {
+	p.t.Helper()
+	for _, value := range p.numbers(strings.Trim(label, "*")) {
 		total += value
 	}
 	return total

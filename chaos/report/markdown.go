@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"orthanc-oauth/chaos/history"
 )
 
 // renderMarkdown returns the report as a table with one column per backend.
@@ -25,7 +27,46 @@ func (r Report) renderMarkdown() string {
 		}
 		out.WriteString("\n")
 	}
-	return out.String() + "\n" + r.describeSubjects()
+	return out.String() + "\n" + r.describeSubjects() + r.describeUncheckedBackoffs()
+}
+
+// describeUncheckedBackoffs says what the verdicts mean in runs without [Run.BackoffChecked]. It
+// returns "" if there is no such run.
+func (r Report) describeUncheckedBackoffs() string {
+	var names []string
+	for _, backend := range Backends {
+		if run, ok := r.Runs[backend]; ok && !run.BackoffChecked {
+			names = append(names, "`"+backend+"`")
+		}
+	}
+	if names == nil {
+		return ""
+	}
+	return "\n**These runs (" + strings.Join(names, ", ") + ") were judged more leniently than described below.** " +
+		"For 30 s after any refused token request, a failure counted as *no provider* even if the provider worked, and for 10 s more as *waiting to retry*. " +
+		"Both rows can therefore include failures that belong in a later row. The report lacks the times that are needed to judge them again.\n"
+}
+
+// These labels are those of the rows from which the headline figures are calculated.
+const (
+	rowTransfers      = "Transfers"
+	rowFailed         = "**Failed transfers**"
+	rowNoProvider     = "… no provider"
+	rowWaiting        = "… waiting to retry"
+	rowUnexplained    = "… unexplained"
+	rowControls       = "Transfers without OAuth"
+	rowFailedControls = "**Failed transfers without OAuth**"
+)
+
+// countExcused returns the function for a cell that counts the failures with certain verdicts.
+func countExcused(verdicts ...history.Verdict) func(Run) string {
+	return func(run Run) string {
+		count := 0
+		for _, verdict := range verdicts {
+			count += run.Excused[verdict]
+		}
+		return fmt.Sprint(count)
+	}
 }
 
 // describeSubjects says which versions and which machine were measured. It names the backends only
@@ -53,9 +94,15 @@ var tableRows = []struct {
 	cell func(run Run) string
 }{
 	{"Faults injected", func(run Run) string { return fmt.Sprint(run.Faults) }},
-	{"Transfers", func(run Run) string { all, _ := run.Total(); return fmt.Sprint(all) }},
-	{"**Transfers that failed because of the plugin**", func(run Run) string { return fmt.Sprintf("**%d**", run.Ours()) }},
-	{"Transfers that failed because of the fault itself", func(run Run) string { _, failed := run.Total(); return fmt.Sprint(failed - run.Ours()) }},
+	{rowTransfers, func(run Run) string { all, _ := run.Total(); return fmt.Sprint(all) }},
+	{rowFailed, func(run Run) string { _, failed := run.Total(); return fmt.Sprintf("**%d**", failed) }},
+	{"… Orthanc down", countExcused(history.Excused, history.Unanswered)},
+	{"… network fault", countExcused(history.Unreached)},
+	{rowNoProvider, countExcused(history.Unlendable)},
+	{rowWaiting, countExcused(history.Recovering)},
+	{rowUnexplained, func(run Run) string { return fmt.Sprint(run.Ours()) }},
+	{rowControls, func(run Run) string { all, _ := run.ControlTotal(); return fmt.Sprint(all) }},
+	{rowFailedControls, func(run Run) string { _, failed := run.ControlTotal(); return fmt.Sprintf("**%d**", failed) }},
 	{"Tokens issued", func(run Run) string { return fmt.Sprint(run.Acquisitions) }},
 	{"Unnecessary tokens per fault", func(run Run) string { return fmt.Sprintf("%.2f", run.MeanExtra()) }},
 	{"Longest delay of a transfer (s)", func(run Run) string { return fmt.Sprintf("%.2f", run.Stall().Seconds) }},

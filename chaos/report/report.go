@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"orthanc-oauth/chaos/history"
 )
 
 // Backends lists the compared backends in the order of the table columns.
@@ -34,7 +36,12 @@ type Run struct {
 	Transfers map[string]Tally `json:"transfers"` // by kind of transfer
 	Controls  map[string]Tally `json:"controls"`  // the same transfers to the same archive without OAuth
 	Tokens    Tally            `json:"tokens"`    // results of POST .../token at each node
-	Excused   map[string]int   `json:"excused"`   // failed transfers that the faults explain, by reason
+
+	// Excused counts the failed transfers that broke no guarantee, by verdict.
+	Excused map[history.Verdict]int `json:"excused"`
+	// BackoffChecked is true if the judge compared each wait with the documented backoff. Otherwise
+	// it took the provider to be down for 30 s after any refusal, and allowed 10 s more.
+	BackoffChecked bool `json:"backoff_checked"`
 
 	Quiet        Quiet `json:"quiet"`
 	Requests     int   `json:"token_requests"`
@@ -61,8 +68,13 @@ func (r Run) Ours() (n int) {
 }
 
 // Total returns the number of transfers and how many of them failed for any reason.
-func (r Run) Total() (all, failed int) {
-	for _, t := range r.Transfers {
+func (r Run) Total() (all, failed int) { return sumTallies(r.Transfers) }
+
+// ControlTotal is like Total for the transfers without OAuth.
+func (r Run) ControlTotal() (all, failed int) { return sumTallies(r.Controls) }
+
+func sumTallies(tallies map[string]Tally) (all, failed int) {
+	for _, t := range tallies {
 		all += t.Count
 		failed += t.Failed
 	}
@@ -91,7 +103,7 @@ type Kind struct {
 	Name         string  `json:"name"`
 	Rows         string  `json:"rows"` // row numbers in the fault tables of chaos/faults.md
 	Count        int     `json:"count"`
-	Failed       int     `json:"failed"` // transfers that failed because of the fault
+	Failed       int     `json:"failed"` // failed transfers that broke no guarantee
 	Ours         int     `json:"ours"`   // transfers that failed because of the product
 	Acquisitions int     `json:"acquisitions"`
 	Extra        int     `json:"extra"` // unnecessary acquisitions; each counts for only one fault

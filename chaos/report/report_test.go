@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"orthanc-oauth/chaos/history"
 )
 
 // exampleRun returns a run with failures caused by the product and by a fault.
@@ -14,10 +16,10 @@ func exampleRun(backend string) Run {
 	return Run{
 		Backend: backend, Seed: 7, Started: time.Unix(0, 0), Duration: 400, Lifetime: 45,
 		Versions: map[string]string{"orthanc-oauth": "1.2.3", "orthanc": "1.10.1+dfsg-2+deb12u1"}, Hardware: "2 cores",
-		Faults: 4, Extra: 1, MostExtra: 1, Acquisitions: 3, Requests: 5,
-		Transfers: map[string]Tally{"stow": {Count: 10, Failed: 3, Ours: 1, Median: 0.5, Stall: Stall{Seconds: 1.25, At: 60, During: "kill <node>"}}},
+		Faults: 4, Extra: 1, MostExtra: 1, Acquisitions: 3, Requests: 5, BackoffChecked: true,
+		Transfers: map[string]Tally{"stow": {Count: 30, Failed: 21, Ours: 1, Median: 0.5, Stall: Stall{Seconds: 1.25, At: 60, During: "kill <node>"}}},
 		Controls:  map[string]Tally{"stow": {Count: 9, Failed: 2, Median: 0.4, Stall: Stall{Seconds: 0.75}}},
-		Excused:   map[string]int{"excused: node down": 2},
+		Excused:   map[history.Verdict]int{history.Excused: 2, history.Unanswered: 6, history.Unreached: 3, history.Unlendable: 4, history.Recovering: 5},
 		Quiet:     Quiet{Seconds: 60, Acquisitions: 6, PerPeriod: 3},
 		Kinds:     []Kind{{Name: "kill <one>", Rows: "1-3", Count: 4, Failed: 2, Ours: 1, Acquisitions: 3, Extra: 1, Stall: 1.25}},
 	}
@@ -28,8 +30,14 @@ func TestReport_PutsTheBackendsSideBySide(t *testing.T) {
 	text := r.renderMarkdown()
 	for _, want := range []string{
 		"| Faults injected | 4 | not run | 4 |",
-		"| **Transfers that failed because of the plugin** | **1** | not run | **1** |",
-		"| Transfers that failed because of the fault itself | 2 | not run | 2 |",
+		"| **Failed transfers** | **21** | not run | **21** |",
+		"| … Orthanc down | 8 | not run | 8 |",
+		"| … network fault | 3 | not run | 3 |",
+		"| … no provider | 4 | not run | 4 |",
+		"| … waiting to retry | 5 | not run | 5 |",
+		"| … unexplained | 1 | not run | 1 |",
+		"| Transfers without OAuth | 9 | not run | 9 |",
+		"| **Failed transfers without OAuth** | **2** | not run | **2** |",
 		"| Unnecessary tokens per fault | 0.25 | not run | 0.25 |",
 		"| Longest delay of a transfer (s) | 1.25 | not run | 1.25 |",
 		"| Longest delay of a transfer without OAuth (s) | 0.75 | not run | 0.75 |",
@@ -38,6 +46,17 @@ func TestReport_PutsTheBackendsSideBySide(t *testing.T) {
 		if !strings.Contains(text, want) {
 			t.Errorf("%q is missing in:\n%s", want, text)
 		}
+	}
+}
+
+func TestReport_WarnsOnlyOfRunsThatWereJudgedLeniently(t *testing.T) {
+	r := Report{Runs: map[string]Run{"gossip": exampleRun("gossip")}}
+	if text := r.renderMarkdown(); strings.Contains(text, "leniently") {
+		t.Errorf("a needless warning:\n%s", text)
+	}
+	r.Runs["redis"] = Run{}
+	if text := r.renderMarkdown(); !strings.Contains(text, "(`redis`) were judged more leniently") {
+		t.Errorf("no warning:\n%s", text)
 	}
 }
 

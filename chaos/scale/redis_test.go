@@ -54,7 +54,7 @@ func measureRedisFleet(t *testing.T, n int) []measuredFigure {
 	}
 	took := f.timeOnAllNodes(f.useAllTokens)
 	s.record("cold: last served after the provider's 100 ms, ms", float64((took - providerLatency).Milliseconds()))
-	s.record("cold: acquisitions a token", float64(f.tokenRequests.Load()))
+	s.record("cold: token requests", float64(f.tokenRequests.Load()))
 	s.record("memory of an instance, KiB", (memoryInUse()-before)*1024/float64(n))
 	s.record("memory of Redis, MiB", redisInfoValue(t, server, "used_memory")/(1<<20))
 	used := processCPUTime(t)

@@ -178,7 +178,7 @@ func (m *fleetMeasurement) measureColdStart() {
 const maxAcquisitionsPerLifetime = 3
 
 // measureLifetime measures one token lifetime under load, during which the given number of nodes
-// restart one after the other.
+// restart one after the other. Its callers choose periods that contain exactly one renewal.
 func (m *fleetMeasurement) measureLifetime(when string, restarts int) {
 	used, requests, sent, late := processCPUTime(m.t), m.tokenRequests.Load(), m.sent.totalBytes(), m.delayedUses.Load()
 	m.runWithLoad(tokenLifetime, func() {
@@ -244,7 +244,7 @@ func TestTable_BriefHasTheLargestOfAllPhases(t *testing.T) {
 	for _, n := range []int{10, 50} {
 		all.add(n, []measuredFigure{{"cold: acquisitions a token", 1}, {"later: acquisitions a token", float64(n) / 10}, {"later: not on the page", 7}})
 	}
-	const want = "| instances | 10 | 50 |\n|---|---|---|\n| Token requests per token lifetime | 1 | "
+	const want = "| instances | 10 | 50 |\n|---|---|---|\n| Token requests per renewal | 1 | "
 	if got := all.formatBrief(); got != want+"5 |\n" {
 		t.Errorf("got\n%s", got)
 	}

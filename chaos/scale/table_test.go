@@ -79,7 +79,8 @@ func (t *resultTable) growthExponent(cells []float64) string {
 // its suffix.
 var briefRows = []struct{ name, suffix string }{
 	{"Time until all instances are connected (s)", "start: until all see all, s"},
-	{"Token requests per token lifetime", "acquisitions a token"},
+	{"Token requests per renewal", "acquisitions a token"},
+	{"Token requests for the first token", "cold: token requests"},
 	{"Requests that waited for a renewal", "uses that waited for a token"},
 	{"Added wait for the first token (ms)", "cold: last served after the provider's 100 ms, ms"},
 	{"Time until all have a replacement token (ms)", "a newer token: all have it after, ms"},

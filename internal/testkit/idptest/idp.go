@@ -118,7 +118,9 @@ func (i *IdP) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	req := readTokenRequest(w, r)
 	entry := i.recordArrival(remoteHost(r), req)
-	defer i.recordEnd(entry)
+	recorder := &statusRecorder{ResponseWriter: w}
+	w = recorder
+	defer i.recordEnd(entry, recorder)
 	w.Header().Set("Date", i.now().UTC().Format(http.TimeFormat))
 	response := i.nextResponse()
 	if response.Hold != nil {

@@ -2,6 +2,7 @@ package idptest
 
 import (
 	"maps"
+	"net/http"
 	"time"
 )
 
@@ -28,7 +29,32 @@ type Request struct {
 	Style  string        `json:"style"` // basic, post, both, none
 	Answer string        `json:"answer,omitempty"`
 	Token  string        `json:"token,omitempty"` // the Fingerprint of the granted token
+
+	// These fields are set when the request ends.
+	Status     int    `json:"status,omitempty"` // 0 if there was no response
+	RetryAfter string `json:"retry_after,omitempty"`
 }
+
+// statusRecorder notes the status of a response.
+type statusRecorder struct {
+	http.ResponseWriter
+	status int
+}
+
+// WriteHeader implements http.ResponseWriter.
+func (s *statusRecorder) WriteHeader(status int) {
+	s.status = status
+	s.ResponseWriter.WriteHeader(status)
+}
+
+// Write implements http.ResponseWriter.
+func (s *statusRecorder) Write(p []byte) (int, error) {
+	s.status = statusOr(s.status, http.StatusOK)
+	return s.ResponseWriter.Write(p)
+}
+
+// Unwrap lets http.ResponseController flush and hijack the connection.
+func (s *statusRecorder) Unwrap() http.ResponseWriter { return s.ResponseWriter }
 
 // maxRequests limits the list of recorded requests. Counting continues beyond it.
 const maxRequests = 1 << 16
@@ -75,11 +101,13 @@ func (i *IdP) recordToken(entry *Request, token string) {
 	entry.Token = Fingerprint(token)
 }
 
-func (i *IdP) recordEnd(entry *Request) {
+func (i *IdP) recordEnd(entry *Request, response *statusRecorder) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.ledger.counts.Open--
 	entry.Took = time.Since(entry.At)
+	entry.Status = response.status
+	entry.RetryAfter = response.Header().Get("Retry-After")
 }
 
 // Counts returns the counts of token requests so far.
