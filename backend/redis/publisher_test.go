@@ -77,7 +77,7 @@ func TestPublisher_FailureChangesNoResultOrStatus(t *testing.T) {
 
 func TestPublisher_AnnouncesTheLastChangeBeforeClose(t *testing.T) {
 	t.Parallel()
-	s := redistest.Start(t)
+	s := redistest.StartPlain(t)
 	leaving, other := newMember(t, configFor(s)), newMember(t, configFor(s))
 	knownFloor := watchFloor(other)
 	first := mustFill(t, leaving, backend.Stamp{}, (&fakeProvider{}).fill)
@@ -92,7 +92,7 @@ func TestPublisher_AnnouncesTheLastChangeBeforeClose(t *testing.T) {
 
 func TestDelete_ReportsThatRedisWasNotReached(t *testing.T) {
 	t.Parallel()
-	m, _ := newCutOffMember(t, redistest.Start(t))
+	m, _ := newCutOffMember(t, redistest.StartPlain(t))
 	ctx, report := backend.WithDeleteReport(t.Context())
 	if _, err := m.Delete(ctx, key); err == nil || len(report.Unconfirmed()) != 1 {
 		t.Errorf("error %v, unconfirmed: %v", err, report.Unconfirmed())
@@ -101,7 +101,7 @@ func TestDelete_ReportsThatRedisWasNotReached(t *testing.T) {
 
 func TestClear_DeletesEveryKeyLocallyIfItsTimeRunsOut(t *testing.T) {
 	t.Parallel()
-	m := newMember(t, configFor(redistest.Start(t)))
+	m := newMember(t, configFor(redistest.StartPlain(t)))
 	keys := []string{key, strings.Repeat("b", 64), strings.Repeat("c", 64)}
 	for _, k := range keys {
 		if _, err := m.Fill(t.Context(), k, backend.Want{}, (&fakeProvider{}).fill); err != nil {

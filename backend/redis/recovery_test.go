@@ -17,7 +17,7 @@ import (
 // machine misses one chance.
 func TestRecovery_CallerWithoutATokenCausesAnEarlyProbe(t *testing.T) {
 	t.Parallel()
-	m := newMember(t, configFor(redistest.Start(t)))
+	m := newMember(t, configFor(redistest.StartPlain(t)))
 	var probes atomic.Int32
 	var isBack atomic.Bool
 	var probedAt time.Time
@@ -51,7 +51,7 @@ func TestRecovery_CallerWithoutATokenCausesAnEarlyProbe(t *testing.T) {
 // A node has no caller while another node's backoff is running. Its own failure afterwards must not
 // begin the outage anew, or a large fleet would send a burst of requests for each of its nodes.
 func TestRecovery_IdleNodeContinuesTheOutageOfTheFleet(t *testing.T) {
-	s := redistest.Start(t)
+	s := redistest.StartPlain(t)
 	idle, busy := newMember(t, configFor(s)), newMember(t, configFor(s))
 	_, _ = busy.Fill(t.Context(), key, backend.Want{}, func(context.Context) (backend.Seal, error) {
 		return nil, &backend.Refusal{Code: "AUTH-003", Reach: backend.ProviderDown, RetryAfter: time.Minute}

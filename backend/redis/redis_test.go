@@ -61,7 +61,8 @@ func getAsNewMember(t *testing.T, cfg redis.Config) (backend.Entry, error) {
 }
 
 func TestRedis_KeepsTheContract(t *testing.T) {
-	s := redistest.Start(t)
+	t.Parallel()
+	s := redistest.StartPlain(t)
 	stores := 0
 	harness := backendtest.Harness{
 		Shared: true,

@@ -13,7 +13,7 @@ import (
 // continues from their count, and all three report when the budget is nearly used up.
 func TestBudget_IsFleetWideAndReportedInStatus(t *testing.T) {
 	t.Parallel()
-	s := redistest.Start(t)
+	s := redistest.StartPlain(t)
 	w := newTestEnv(t)
 	settings := redisSettings(s, nil)
 	settings["TokenBudget"] = map[string]any{"PerMonth": 2}

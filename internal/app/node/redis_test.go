@@ -192,7 +192,7 @@ func rollingRestart(t *testing.T, fleet []*Node, section func(i int) map[string]
 // node on the new backend.
 func TestMigration_RollingRestartCostsOneAcquisitionPerKey(t *testing.T) {
 	t.Parallel()
-	s := redistest.Start(t)
+	s := redistest.StartPlain(t)
 	w := newTestEnv(t)
 	file := secretFile(t, oldSecret)
 	memory := func(int) map[string]any { return w.configSection(file, nil) }

@@ -23,7 +23,7 @@ func forEachBackend(t *testing.T, test func(t *testing.T, w *testEnv, start flee
 			w, secret := newTestEnv(t), secretFile(t, oldSecret)
 			var settings map[string]any
 			if name == "redis" {
-				settings = redisSettings(redistest.Start(t), nil)
+				settings = redisSettings(redistest.StartPlain(t), nil)
 			}
 			var fleet []*Node
 			var peers []string

@@ -1,5 +1,5 @@
 // Package redistest runs real redis-server processes for tests. Each listens on loopback and on a
-// Unix socket, and has its own folder.
+// Unix socket, and has its own folder. [StartPlain] substitutes an embedded server in make test.
 package redistest
 
 import (
@@ -31,6 +31,7 @@ type Server struct {
 
 	t        testing.TB
 	password string // the password with which Do authenticates
+	isPlain  bool   // See StartPlain.
 	occupied []net.Conn
 	dir      string
 	args     []string
@@ -328,6 +329,9 @@ func (s *Server) Vacate() {
 // a fault.
 func (s *Server) Do(args ...string) string {
 	s.t.Helper()
+	if s.isPlain && slices.Contains(administrativeCommands, args[0]) {
+		s.t.Fatalf("%s needs a real Redis: use Start instead of StartPlain", args[0])
+	}
 	out, err := s.sendCommands(s.t.Context(), s.withAuth(args)...)
 	if err != nil {
 		s.t.Fatalf("redis %s: %v", args[0], err)
