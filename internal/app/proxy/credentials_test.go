@@ -28,13 +28,17 @@ func TestCredentials_AreReplacedInAForwardedError(t *testing.T) {
 		"escaped": func(w http.ResponseWriter, r *http.Request) {
 			io.WriteString(w, strings.ReplaceAll(echo(r), "/", `\/`))
 		},
+		"as in a URL": func(w http.ResponseWriter, r *http.Request) {
+			io.WriteString(w, strings.ReplaceAll(echo(r), markedToken, url.QueryEscape(markedToken)))
+		},
+		"identity": func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, echo(r)) },
 		"in chunks": func(w http.ResponseWriter, r *http.Request) {
 			for _, b := range []byte(echo(r)) {
 				w.Write([]byte{b})
 				http.NewResponseController(w).Flush()
 			}
 		},
-		"compressed": func(w http.ResponseWriter, r *http.Request) {
+		"gzip": func(w http.ResponseWriter, r *http.Request) {
 			compressor := gzip.NewWriter(w)
 			io.WriteString(compressor, echo(r))
 			compressor.Close()
@@ -43,8 +47,8 @@ func TestCredentials_AreReplacedInAForwardedError(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := newFixtureWithMarkedToken(t, func(w http.ResponseWriter, req *http.Request) {
 				w.Header().Set("Warning", `299 pacs "saw `+req.Header.Get("Authorization")+`"`)
-				if name == "compressed" {
-					w.Header().Set("Content-Encoding", "gzip")
+				if name == "gzip" || name == "identity" {
+					w.Header().Set("Content-Encoding", name)
 				}
 				w.WriteHeader(http.StatusBadRequest)
 				writeBody(w, req)
@@ -71,6 +75,17 @@ func TestCredentials_IncludeConfiguredKeysAndTheProxyPassword(t *testing.T) {
 	wantEqual(t, "body", body, "key [redacted], flag true, proxy [redacted]")
 }
 
+func TestCredentials_AreReplacedInATrailer(t *testing.T) {
+	r := newFixtureWithMarkedToken(t, func(w http.ResponseWriter, req *http.Request) {
+		w.Header().Set("Trailer", "Error")
+		w.WriteHeader(http.StatusBadRequest)
+		io.WriteString(w, "failed")
+		w.Header().Set("Error", req.Header.Get("Authorization"))
+	})
+	resp, _ := r.get("/pacs/studies")
+	wantEqual(t, "trailer", resp.Trailer.Get("Error"), "Bearer [redacted]")
+}
+
 func TestCredentials_OtherResponsesPassByteForByte(t *testing.T) {
 	for status, body := range map[int]string{
 		http.StatusOK:       "Bearer " + markedToken + "1",
@@ -90,8 +105,12 @@ func TestCredentials_AreNotStoredWithAFailure(t *testing.T) {
 	for _, status := range []int{202, 400, 401, 403, 409, 500} {
 		r := newFixtureWithMarkedToken(t, func(w http.ResponseWriter, req *http.Request) {
 			w.WriteHeader(status)
-			io.WriteString(w, "wrong header "+req.Header.Get("Authorization"))
+			io.WriteString(w, "wrong header "+req.Header.Get("Authorization")+", saw tok3nA and tok3nB")
 		})
+		up := (*r.proxy.upstreams.Load())["pacs"].Upstream
+		up.Headers = map[string]string{"Key": "tok3nA"}
+		up.ProxyUser = url.UserPassword("user", "tok3nB")
+		must(t, r.proxy.SetUpstreams([]Upstream{up}))
 		r.do(r.newRequest(http.MethodPost, "/pacs/studies", strings.NewReader("a study")))
 		eventually(t, func() error { // A response arrives before it is recorded.
 			if r.proxy.Record("pacs").LastFailure == nil {

@@ -45,13 +45,13 @@ func TestSplitPath_RefusesPathTraversal(t *testing.T) {
 		"..%e2%88%95x", "..%e2%81%84x", "..%c2%a5x", "%ef%bc%852e%ef%bc%852e/x", "..%ef%bc%9bx/y", "..%ef%bc%9fx", "..%ef%bc%83x", "..%e3%80%80/x", "..%c2%a0/x",
 		".%e2%80%8c./x", "..%ef%bb%bf/x", "%ef%b8%b0/x", "..%e2%81%87", "..%cd%be/x",
 		// A stray percent sign stops some servers from unescaping, but not all.
-		"%252e%252e/%25zz", "%252e%252e/100%25", "%25%32e%25%32e/x", "%25u002e%25u002e/x", "..%25u2215x", "%25u002E%25uff0e",
+		"%252e%252e/%25zz", "%252e%252e/100%25", "%25%32e%25%32e/x", "%25u002e%25u002e/x", "..%25u2215x", "%25u002E%25uff0e", "%25U002e%25U002e/x",
 	} {
 		if _, _, err := splitPath("/pacs/" + rest); !errors.Is(err, errDotSegment) {
 			t.Errorf("%s: got %v, want %v", rest, err, errDotSegment)
 		}
 	}
-	for _, rest := range []string{"%00", "a%0d%0aX-Evil:%201", "%2500", "%c0%ae%c0%ae/x", "..%00"} {
+	for _, rest := range []string{"%00", "a%0d%0aX-Evil:%201", "%2500", "%c0%ae%c0%ae/x", "..%00", "..%7f"} {
 		if _, _, err := splitPath("/pacs/" + rest); !errors.Is(err, errControlCharacter) {
 			t.Errorf("%s: got %v, want %v", rest, err, errControlCharacter)
 		}

@@ -39,7 +39,7 @@ func TestIdentity_HeadersAndQueryTokensAreStripped(t *testing.T) {
 	wantEqual(t, "configured", got.Header.Get("X-Remote-User")+", "+got.Header.Get("Api-Key"), "orthanc, of the archive")
 	wantEqual(t, "query", got.URL.RawQuery, "a=%zz&&tokens=1&PatientName=x")
 	for _, name := range strippedHeaders {
-		if strings.Contains(strings.Join(got.Header[name], ""), "canary") {
+		if strings.Contains(strings.Join(got.Header.Values(name), ""), "canary") {
 			t.Errorf("%s reached the archive", name)
 		}
 	}
@@ -69,6 +69,18 @@ func TestIdentity_HeadersOfOrthancsOwnClientAreForwarded(t *testing.T) {
 		wantEqual(t, "relayed "+name, got.Header.Get(name), "")
 	}
 	wantEqual(t, "relayed query", got.URL.RawQuery, "")
+}
+
+// Orthanc's authorization plugin keeps its old names until Orthanc restarts.
+func TestIdentity_OldAndNewTokenNamesAreStrippedAfterAReload(t *testing.T) {
+	var got *http.Request
+	r := newFixture(t, func(_ http.ResponseWriter, req *http.Request) { got = req }, asSidecar("old"))
+	r.proxy.AddTokenNames([]string{"new"})
+	req := requestWith(r, "Old", "New")
+	req.URL.RawQuery = "old=canary&new=canary&limit=1"
+	r.do(req)
+	wantEqual(t, "headers", got.Header.Get("Old")+got.Header.Get("New"), "")
+	wantEqual(t, "query", got.URL.RawQuery, "limit=1")
 }
 
 var gatewayKeys = []string{"api-key", "CF-Access-Client-Id", "CF-Access-Client-Secret", "Remote-AET"}
