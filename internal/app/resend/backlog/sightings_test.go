@@ -49,7 +49,11 @@ func TestWrites(t *testing.T) {
 func TestApplySightings(t *testing.T) {
 	own := func(f *fixture) { f.fail(NotHeld, "a.1"); f.write() }
 	foreign := func(f *fixture) { f.importWaiting("a.1", false) }
-	rewound := func(f *fixture) { own(f); f.FindMissingLabels(nil, func(string) bool { return true }, true) }
+	failOver := func(f *fixture) { f.FindMissingLabels(nil, func(string) bool { return true }, true) }
+	rewound := func(f *fixture) { own(f); failOver(f) }
+	heldAndRewound := func(hold Hold) func(*fixture) {
+		return func(f *fixture) { f.fail(hold, "a.1"); f.write(); failOver(f) }
+	}
 	alone := func(f *fixture) { f.SetCapabilities(orthanc.Capabilities{Labels: true}); own(f) }
 	unlabelled := Sighting{Info: &orthanc.Instance{FileUUID: "file"}}
 	see := func(prepare func(*fixture), seen Sighting, confirmations int) func(*fixture) {
@@ -68,6 +72,10 @@ func TestApplySightings(t *testing.T) {
 		{"held by another Orthanc", see(own, Sighting{Info: &orthanc.Instance{FileUUID: "file", Labels: []string{"held-refused-" + pacs.Hash}}}, 0), ""},
 		{"overwritten", see(own, Sighting{Info: &orthanc.Instance{FileUUID: "new"}}, 0), "waiting a.1"},
 		{"unlabelled by a user", see(alone, unlabelled, 0), "waiting a.1"},
+		{"not labelled yet", see(func(f *fixture) { f.fail(NotHeld, "a.1") }, unlabelled, 0), "waiting a.1"},
+		{"lost in a failover, and listed by another Orthanc", see(func(f *fixture) { foreign(f); failOver(f) }, Sighting{}, 0), "lost a.1"},
+		{"refused, and unlabelled by a failover", see(heldAndRewound(HoldRefused), unlabelled, 0), "failover a.1"},
+		{"for another tenant, and unlabelled by a failover", see(heldAndRewound(HoldOwnHeaders), unlabelled, 0), "headers a.1"},
 		{"unlabelled by a failover", see(rewound, unlabelled, 0), "failover a.1"},
 	})
 }

@@ -1,47 +1,16 @@
 package jobs
 
 import (
-	"encoding/json"
-	"strings"
 	"testing"
-	"testing/synctest"
-	"time"
 
-	"orthanc-oauth/internal/app/resend/archives"
 	"orthanc-oauth/internal/app/resend/journal"
 	"orthanc-oauth/internal/app/resend/orthanc"
-	"orthanc-oauth/internal/app/resend/proof"
-	"orthanc-oauth/internal/app/resend/runloop"
 )
-
-// oneJob is an Orthanc that has one job, or has forgotten it.
-type oneJob struct {
-	orthanc.API
-	job *orthanc.Job
-}
-
-func (o *oneJob) Do(orthanc.Request) (orthanc.Response, error) {
-	if o.job == nil {
-		return orthanc.Response{}, orthanc.ErrNotFound
-	}
-	body, err := json.Marshal(o.job)
-	return orthanc.Response{Body: body}, err
-}
-
-func newTracker(api orthanc.API) *Tracker {
-	rt := runloop.NewRuntime(api, nil, "")
-	servers := archives.NewRegistry(rt.Journal, false)
-	servers.Set(time.Time{}, []archives.Server{{Name: "pacs"}})
-	uploads := proof.NewLog()
-	return NewTracker(rt, servers, NewTable(rt, uploads), uploads)
-}
 
 func TestTracker_HowAJobEnds(t *testing.T) {
 	for _, c := range []struct {
-		name string
-		// A state is what polling finds, and "!" adds Orthanc's event of that state. A duration passes.
-		events string
-		want   End
+		name, events string
+		want         End
 	}{
 		{"a success", "Pending Running Success !", EndSucceeded},
 		{"a failure", "Running Failure !", EndFailed},
@@ -55,37 +24,81 @@ func TestTracker_HowAJobEnds(t *testing.T) {
 		{"a stop", "Running stop", EndInterrupted},
 		{"a stop during a pause", "Paused stop", EndPaused},
 		{"a stop during a cancel", "Pending cancel stop", EndVanished},
+		{"a stop cancels a queued job", "Pending cancelQueue cancelled", EndInterrupted},
+		{"a user has cancelled it first", "Pending cancel cancelQueue cancelled", EndCancelled},
+		{"the job has started before the stop's cancel", "Pending cancelQueue Running", NotEnded},
+		{"and then succeeds", "Pending cancelQueue Running Success", EndSucceeded},
+		{"a user cancels a running job during a stop", "Running cancelQueue cancelled", EndCancelled},
+		{"a stop pushes a job out of the history", "Pending cancelQueue forgotten", EndInterrupted},
+		{"a success that is reported after the job has vanished", "Running Success forgotten 2s !", EndSucceeded},
+		{"a settled job is not followed again", "Running Failure ! settle 2m", NotEnded},
+		{"unless it has been resubmitted", "Running Failure ! settle 1s Failure !", EndFailed},
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			api := &oneJob{}
-			tracker := newTracker(api)
-			var state orthanc.JobState
-			for event := range strings.FieldsSeq(c.events) {
-				var reported orthanc.JobState
-				switch pause, err := time.ParseDuration(event); {
-				case err == nil:
-					time.Sleep(pause)
-				case event == "!":
-					reported = state
-				case event == "forgotten":
-					api.job = nil
-				case event == "cancel":
-					tracker.noteCancelRequestLocked("job")
-				case event == "stop":
-					tracker.jobs.EndAllAtStopLocked()
-				default:
-					state = orthanc.JobState(event)
-					api.job = &orthanc.Job{Type: orthanc.StowJobType, State: state, CompletionTime: time.Now().UTC().Format(orthanc.TimeLayout)}
-					api.job.Content.Server = "pacs"
-				}
-				tracker.RefreshJob("job", reported)
-			}
-			got := NotEnded
-			if tracker.jobs.EndedCount() > 0 {
-				got = tracker.jobs.FirstEnded().End()
-			}
-			if got != c.want {
+		play(t, c.events, func(t *testing.T, h *history) {
+			if got := lastEnd(h.jobs); got != c.want {
 				t.Errorf("%s: the end is %v, want %v", c.name, got, c.want)
+			}
+		})
+	}
+}
+
+// The images of an interrupted job are sent again. Those of a paused or vanished job are held, and
+// those of a cancelled job are dropped.
+func TestTracker_WhatTheNextProcessMakesOfAJobAfterACrash(t *testing.T) {
+	for events, want := range map[string]End{
+		"Pending":                          EndInterrupted,
+		"Pending Paused":                   EndPaused,
+		"Paused Pending":                   EndInterrupted,
+		"Pending cancel":                   EndVanished,
+		"Pending cancel 3s":                EndInterrupted,
+		"Pending cancelled":                EndCancelled,
+		"Pending forgotten":                EndVanished,
+		"Pending Running forgotten":        EndInterrupted,
+		"Running Failure !":                EndInterrupted,
+		"Running Failure ! settle":         NotEnded,
+		"Running Success ! settle":         NotEnded,
+		"Running Failure ! Pending settle": EndInterrupted,
+		"Pending forwarded":                NotEnded, // Package forward repeats the order itself.
+	} {
+		play(t, events, func(t *testing.T, h *history) {
+			if got := lastEnd(h.restart()); got != want {
+				t.Errorf("after %q, the end is %v, want %v", events, got, want)
+			}
+		})
+	}
+}
+
+// An operator's resend waits for such a job. It would otherwise report success without its images.
+func TestTable_KnowsWhichJobsWillAddImagesToTheBacklog(t *testing.T) {
+	for events, want := range map[string]int{
+		"Running":                  0,
+		"Running Failure":          1,
+		"Running Failure !":        1,
+		"Pending forgotten 2s":     1,
+		"Running Failure ! settle": 0,
+		"Running Success !":        0,
+		"Pending cancelled":        0,
+	} {
+		play(t, events, func(t *testing.T, h *history) {
+			if got := len(h.jobs.BeingReadLocked()); got != want {
+				t.Errorf("after %q, %d jobs are being read, want %d", events, got, want)
+			}
+		})
+	}
+}
+
+// Without its upload, a job cannot prove its delivery, and its images would be sent again.
+func TestTable_KeepsTheUploadOfAJobUntilItIsSettled(t *testing.T) {
+	for _, events := range []string{
+		"Running upload 1h prune Success !",
+		"Running upload Paused 1h prune Running Success !",
+		"Running upload Paused Pending 1h prune Running Success !",
+		"Running Paused 1s Running upload 1s Paused 1h prune Running Success !",
+		"Running upload Success ! 1h prune",
+	} {
+		play(t, events, func(t *testing.T, h *history) {
+			if evidence := h.uploads.Gather(*h.jobs.FirstEnded().Facts(), nil, false, nil); !evidence.IsDelivered("a.1") {
+				t.Errorf("after %q, the image does not count as delivered", events)
 			}
 		})
 	}

@@ -29,6 +29,7 @@ func TestArrival_OfDeletedImagesNeedsAnUploadOfAsManyImages(t *testing.T) {
 		{"two uploads", situation{job: job(succeeded), uploads: []sent{{images: "a?"}, {images: "b?", resumes: "1"}}, deleted: "a b"}, ""},
 		{"another archive", situation{job: job(succeeded), uploads: []sent{{images: "a? b?", to: otherArchive}}, deleted: "a b"}, ""},
 		{"before the job", situation{job: job(succeeded), uploads: []sent{{images: "a? b?", isEarly: true}}, deleted: "a b"}, ""},
+		{"only the deleted image is uncertain", situation{job: job(succeeded), uploads: []sent{{images: "a b?"}}, deleted: "b"}, "a b"},
 		{"another job's upload", situation{job: job(succeeded), uploads: []sent{{images: "a? b?", isClaimed: true}}, deleted: "a b"}, ""},
 		{
 			"the job's own upload has skipped the image",
@@ -61,4 +62,14 @@ func TestArrival_AnUploadCountsForTheDeletedImagesOfOnlyOneJob(t *testing.T) {
 			p.wantArrived(t, test.arrived)
 		})
 	}
+}
+
+func TestArrival_AGuessByTimeDoesNotLetAForeignUploadCoverASkippedImage(t *testing.T) {
+	given := situation{job: job(succeeded), uploads: []sent{{images: "a"}, {images: "c? d?"}}, deleted: "b"}
+	given.play(t, "a job with unknown content has guessed this job's upload", func(t *testing.T, p *playedSituation) {
+		other := *p
+		withUnknownContent(&other.facts)
+		other.gather().Guess()
+		p.wantArrived(t, "a")
+	})
 }
