@@ -13,6 +13,7 @@ import (
 	"syscall"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/term"
 
 	"orthanc-oauth/cmd/orthanc-oauth-lab/internal/demo"
 	"orthanc-oauth/internal/testkit/idptest"
@@ -88,17 +89,18 @@ Exit code: 0 if every step had the expected result, otherwise 1.`,
 }
 
 func newPlaygroundCommand() *cobra.Command {
-	var opts demo.PlaygroundOptions
+	opts := demo.PlaygroundOptions{Link: "build/playground"}
 	cmd := &cobra.Command{
 		Use:   "playground",
-		Short: "Run a fleet of three Orthancs to try things on",
+		Short: "Run a fleet of three Orthancs or sidecars to try things on",
 		Long: `The playground starts three Orthancs, an archive and an identity provider on
 this machine, and prints commands to try. It reports every request to the
 identity provider. On Ctrl-C, it stops all its processes and deletes its
 temporary files. It uses neither the configuration nor the data of an installed
-Orthanc.
+Orthanc. With --sidecars, it runs sidecars instead, and needs no Orthanc.
 
-Start it with "make playground", which installs and builds what it needs.`,
+Start it with "make playground", which installs and builds what it needs.
+docs/tutorial.md explains each step.`,
 		Example: `  make playground
   make playground BACKEND=redis`,
 		Args: cobra.NoArgs,
@@ -106,15 +108,20 @@ Start it with "make playground", which installs and builds what it needs.`,
 			if opts.Plugin, err = filepath.Abs(opts.Plugin); err != nil { // Each Orthanc has a different working directory.
 				return err
 			}
+			if opts.Binary, err = filepath.Abs(opts.Command); err != nil {
+				return err
+			}
 			opts.Out = cmd.OutOrStdout()
+			opts.IsTerminal = term.IsTerminal(int(os.Stdout.Fd()))
 			return demo.RunPlayground(cmd.Context(), opts)
 		},
 	}
 	f := cmd.Flags()
 	f.StringVar(&opts.Backend, "backend", "gossip", "gossip, redis or memory")
-	f.StringVar(&opts.Config, "config", "deploy/playground/orthanc.json", "the Orthancs' configuration")
+	f.StringVar(&opts.Config, "config", "deploy/playground/orthanc.json", "the instances' configuration")
+	f.BoolVar(&opts.Sidecars, "sidecars", false, "run sidecars instead of real Orthancs")
 	f.StringVar(&opts.Plugin, "plugin", "build/libOrthancDicomWebOAuth.so", "path of the plugin")
-	f.StringVar(&opts.Command, "binary", "build/orthanc-oauth", "path of orthanc-oauth in the printed commands")
+	f.StringVar(&opts.Command, "binary", "build/orthanc-oauth", "path of orthanc-oauth, for commands and sidecars")
 	return cmd
 }
 

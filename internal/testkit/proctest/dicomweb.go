@@ -120,19 +120,21 @@ func (o *Orthanc) Query(ctx context.Context, server string, study Study) (int, e
 
 // Stow sends a study to a server.
 func (s *Sidecar) Stow(ctx context.Context, server string, study Study) error {
-	var body bytes.Buffer
-	parts := multipart.NewWriter(&body)
+	body, contentType := StowBody(study)
+	_, err := s.Data.Do(ctx, http.MethodPost, "/"+url.PathEscape(server)+"/studies", contentType, bytes.NewReader(body))
+	return err
+}
+
+// StowBody encodes a study as the body of a STOW-RS request.
+func StowBody(study Study) (body []byte, contentType string) {
+	var buffer bytes.Buffer
+	parts := multipart.NewWriter(&buffer)
 	for _, d := range study.Instances {
-		part, err := parts.CreatePart(textproto.MIMEHeader{"Content-Type": {"application/dicom"}})
-		if err != nil {
-			return fmt.Errorf("make body: %w", err)
-		}
-		_, _ = part.Write(d.Raw) // Writing to memory cannot fail.
+		part, _ := parts.CreatePart(textproto.MIMEHeader{"Content-Type": {"application/dicom"}}) // Writing to memory cannot fail.
+		_, _ = part.Write(d.Raw)
 	}
 	_ = parts.Close()
-	contentType := `multipart/related; type="application/dicom"; boundary=` + parts.Boundary()
-	_, err := s.Data.Do(ctx, http.MethodPost, "/"+url.PathEscape(server)+"/studies", contentType, &body)
-	return err
+	return buffer.Bytes(), `multipart/related; type="application/dicom"; boundary=` + parts.Boundary()
 }
 
 // Retrieve fetches a study from a server and returns how many of its instances arrived intact.

@@ -42,6 +42,12 @@ func (f *Fleet) StartSidecar(ctx context.Context, cfg SidecarConfig) (*Sidecar, 
 	if err != nil {
 		return nil, err
 	}
+	return f.StartSidecarFromFile(ctx, cfg, file, dataPort, adminPort)
+}
+
+// StartSidecarFromFile is like StartSidecar for a configuration file that exists. The ports must be those in
+// that file. Section and Users are not used.
+func (f *Fleet) StartSidecarFromFile(ctx context.Context, cfg SidecarConfig, file string, dataPort, adminPort int) (*Sidecar, error) {
 	p, err := f.Start(Spec{Name: cfg.Name, Path: cfg.Binary, Args: []string{"serve", file}, Env: cfg.Env})
 	if err != nil {
 		return nil, err

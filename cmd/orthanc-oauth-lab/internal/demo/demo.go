@@ -71,7 +71,7 @@ func (o Options) validate(tools proctest.Tools) error {
 	case gossipBackend, memoryBackend:
 	case redisBackend:
 		if tools.Redis == "" {
-			return errors.New("the redis backend needs redis-server; install it with: apt-get install redis-server")
+			return errors.New("the redis backend needs the program redis-server, which is not in PATH; install Redis (on Debian: apt-get install redis-server), or use the gossip backend")
 		}
 	default:
 		return fmt.Errorf("unknown backend %q; use gossip, redis or memory", o.Backend)
@@ -80,7 +80,7 @@ func (o Options) validate(tools proctest.Tools) error {
 		return nil
 	}
 	if missing := tools.MissingPackages(o.Backend == redisBackend); len(missing) > 0 {
-		return fmt.Errorf("real Orthancs need these Debian packages: %s; run `make demo` or `make playground`, which install them", strings.Join(missing, " "))
+		return fmt.Errorf("real Orthancs need these Debian packages: %s; run `make demo-orthancs` or `make playground-orthancs`, which install them", strings.Join(missing, " "))
 	}
 	if _, err := os.Stat(o.Plugin); err != nil {
 		return fmt.Errorf("cannot find the plugin: %w; run `make build` to build it", err)

@@ -7,5 +7,5 @@
 // a small DICOMweb server. Every step checks the behaviour that it shows, and the numbers of token
 // requests are those that the identity provider has counted.
 //
-// The playground starts a fleet of real Orthancs too, but keeps it running and leaves the steps to the user.
+// The playground starts the same kinds of fleet, but keeps it running and leaves the steps to the user.
 package demo

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"os/exec"
 	"sync"
 	"sync/atomic"
 
@@ -17,35 +18,51 @@ import (
 
 // PlaygroundOptions configures RunPlayground.
 type PlaygroundOptions struct {
-	Config  string // the path of the orthanc.json from which the Orthancs start
-	Plugin  string // the absolute path of libOrthancDicomWebOAuth.so
-	Command string // how the printed commands call orthanc-oauth
+	Config  string // the path of the orthanc.json from which the instances start
 	Backend string // gossip, redis or memory
-	Out     io.Writer
+
+	Sidecars bool   // run sidecars instead of Orthancs
+	Plugin   string // the absolute path of libOrthancDicomWebOAuth.so, for Orthancs
+	Binary   string // the absolute path of orthanc-oauth, for sidecars
+
+	Command string // how the printed commands call orthanc-oauth
+	Link    string // where to create a link to the temporary folder, which the printed commands use
+
+	Out        io.Writer
+	IsTerminal bool // Out is a terminal
 }
 
-// playground is a fleet of Orthancs that runs until the user stops it.
+// playgroundDeployment is the part of the playground that differs between Orthancs and sidecars.
+type playgroundDeployment interface {
+	instanceKind() string
+	startArchive(ctx context.Context) (idptest.GateConfig, error)
+	// adaptConfig turns the playground's orthanc.json into the instances' configuration. It follows startArchive.
+	adaptConfig(config string) (string, error)
+	// startFromFile starts the instance with index i. Env has the variables that both kinds of instance need.
+	startFromFile(ctx context.Context, i int, file string, env []string) (instance, error)
+	// clientSettings may be called once an instance has started.
+	clientSettings() clientSettings
+}
+
+// playground is a fleet of Orthancs or sidecars that runs until the user stops it.
 type playground struct {
 	*progressPrinter
-	opts  PlaygroundOptions
-	ports playgroundPorts
-	tools proctest.Tools
-	fleet *proctest.Fleet
+	opts       PlaygroundOptions
+	ports      playgroundPorts
+	tools      proctest.Tools
+	fleet      *proctest.Fleet
+	deployment playgroundDeployment
 
 	tokenRequests atomic.Int64
 
 	configFiles map[string]string // by backend
-	study       proctest.Study
-
-	// sendRequestFile has the body of a request that sends the study. Its ID is the same in every Orthanc.
-	sendRequestFile string
 
 	// changeMu is held while an instance is killed or started. It guards members.
 	changeMu sync.Mutex
 	members  [initialInstances]*fleetMember
 }
 
-// RunPlayground starts three Orthancs, an identity provider and an archive, and prints commands to try. It
+// RunPlayground starts three instances, an identity provider and an archive, and prints commands to try. It
 // runs until ctx is done, and leaves no process or file behind.
 func RunPlayground(ctx context.Context, opts PlaygroundOptions) error {
 	return runPlayground(ctx, opts, defaultPlaygroundPorts())
@@ -53,14 +70,14 @@ func RunPlayground(ctx context.Context, opts PlaygroundOptions) error {
 
 func runPlayground(ctx context.Context, opts PlaygroundOptions, ports playgroundPorts) error {
 	p := &playground{progressPrinter: newProgressPrinter(opts.Out, false), opts: opts, ports: ports, tools: proctest.FindTools()}
-	if err := (Options{Orthanc: true, Plugin: opts.Plugin, Backend: opts.Backend}).validate(p.tools); err != nil {
+	if err := (Options{Orthanc: !opts.Sidecars, Plugin: opts.Plugin, Backend: opts.Backend}).validate(p.tools); err != nil {
 		return err
 	}
 	config, err := os.ReadFile(opts.Config)
 	if err != nil {
-		return fmt.Errorf("read the Orthancs' configuration: %w; run `make playground` in the root of the repository", err)
+		return fmt.Errorf("read the playground's configuration: %w; run `make playground` in the root of the repository", err)
 	}
-	if err := ports.checkFree(ctx); err != nil {
+	if err := ports.checkFree(ctx, opts.Sidecars); err != nil {
 		return err
 	}
 	if p.fleet, err = proctest.New(ctx, proctest.Options{}); err != nil {
@@ -72,23 +89,24 @@ func runPlayground(ctx context.Context, opts PlaygroundOptions, ports playground
 		return err
 	}
 	p.printText("\nStopped all processes and deleted the temporary files.\n")
+	if opts.Sidecars {
+		p.printText("This playground ran sidecars in place of real Orthancs.\n")
+	}
 	return nil
 }
 
 // serve starts everything, and waits until ctx is done. It returns earlier only if the start fails.
-func (p *playground) serve(ctx context.Context, config string) error {
-	p.printf("", "starting three Orthancs with CacheBackend %s", p.opts.Backend)
+func (p *playground) serve(ctx context.Context, config string) (err error) {
+	if p.deployment, err = p.newDeployment(); err != nil {
+		return err
+	}
+	p.printf("", "starting three %ss with CacheBackend %s", p.deployment.instanceKind(), p.opts.Backend)
+	gateConfig, err := p.deployment.startArchive(ctx)
+	if err != nil {
+		return err
+	}
 	client := idptest.Client{ID: "radiology", Secrets: []string{newSecret()}}
 	if err := p.writeFiles(ctx, config, client); err != nil {
-		return err
-	}
-	deployment, err := newOrthancDeployment(p.fleet, p.tools, p.opts.Plugin)
-	if err != nil {
-		return err
-	}
-	p.study = deployment.studies()[0]
-	gateConfig, err := deployment.startArchive(ctx)
-	if err != nil {
 		return err
 	}
 	provider := idptest.New(idptest.Options{Clients: []idptest.Client{client}})
@@ -110,33 +128,52 @@ func (p *playground) serve(ctx context.Context, config string) error {
 	if err != nil {
 		return err
 	}
-	p.printText(p.guide(leader))
+	if err := linkFolder(p.fleet.Dir(), p.opts.Link); err != nil {
+		return err
+	}
+	defer func() { _ = os.Remove(p.opts.Link) }() // The next playground replaces a link that remains.
+	if err := p.showGuide(leader); err != nil {
+		return err
+	}
 	<-ctx.Done()
 	return nil
 }
 
-// startFleet starts all instances, and stores the study in each. It returns the index of the leader, or 0 if
-// the backend has none.
+func (p *playground) newDeployment() (playgroundDeployment, error) {
+	if p.opts.Sidecars {
+		return &playgroundSidecars{sidecarDeployment: newSidecarDeployment(p.fleet, p.opts.Binary), ports: p.ports, adminToken: newSecret()}, nil
+	}
+	orthancs, err := newOrthancDeployment(p.fleet, p.tools, p.opts.Plugin)
+	if err != nil {
+		return nil, err
+	}
+	return &playgroundOrthancs{orthancDeployment: orthancs, ports: p.ports}, nil
+}
+
+// showGuide writes the files that the user's commands read, and prints the commands.
+func (p *playground) showGuide(leader int) error {
+	g := guide{opts: p.opts, ports: p.ports, client: p.deployment.clientSettings(), victim: leader}
+	files := g.client.curlFiles(p.fleet.Dir())
+	files[stepsFile] = formatSteps(g.steps())
+	if err := writeAll(p.fleet, files); err != nil {
+		return err
+	}
+	p.printText(g.welcome())
+	if _, err := exec.LookPath("curl"); err != nil {
+		p.printText("The steps need the program curl, which is missing. Install it first.\n")
+	}
+	return nil
+}
+
+// startFleet starts all instances. It returns the index of the leader, or 0 if the backend has none.
 func (p *playground) startFleet(ctx context.Context) (leader int, err error) {
 	p.changeMu.Lock()
 	defer p.changeMu.Unlock()
 	g, startCtx := errgroup.WithContext(ctx)
-	var studyIDs [initialInstances]string
 	for i := range p.members {
-		g.Go(func() error {
-			orthanc, err := p.startInstance(startCtx, i, p.opts.Backend)
-			if err == nil {
-				studyIDs[i], err = orthanc.ImportStudy(startCtx, p.study)
-			}
-			return err
-		})
+		g.Go(func() error { return p.startInstance(startCtx, i, p.opts.Backend) })
 	}
 	if err := g.Wait(); err != nil {
-		return 0, err
-	}
-	// A synchronous request can fail on a busy machine, although its job succeeds.
-	request := fmt.Appendf(nil, `{"Resources": [%q], "Synchronous": false}`, studyIDs[0])
-	if p.sendRequestFile, err = p.fleet.WriteFile("send.json", request); err != nil {
 		return 0, err
 	}
 	if p.opts.Backend != gossipBackend {
@@ -150,27 +187,25 @@ func (p *playground) startFleet(ctx context.Context) (leader int, err error) {
 	return leader, err
 }
 
-// startInstance starts an Orthanc and waits until it can send. The caller must hold changeMu.
-func (p *playground) startInstance(ctx context.Context, i int, backend string) (*proctest.Orthanc, error) {
+// startInstance starts an instance and waits until it can send. The caller must hold changeMu.
+func (p *playground) startInstance(ctx context.Context, i int, backend string) error {
 	name := instanceName(i)
-	orthanc, err := p.fleet.StartOrthancFromFile(ctx, proctest.OrthancConfig{
-		Tools: p.tools, Name: name, Port: p.ports.http[i], Env: p.variablesOf(i),
-	}, p.configFiles[backend])
+	started, err := p.deployment.startFromFile(ctx, i, p.configFiles[backend], p.variablesOf(i))
 	if err != nil {
-		return nil, err
+		return err
 	}
-	p.members[i] = &fleetMember{instance: &orthancInstance{orthanc}, name: name}
+	p.members[i] = &fleetMember{instance: started, name: name}
 	err = proctest.Eventually(ctx, waitTimeout, func(ctx context.Context) error {
-		if _, err := orthanc.Do(ctx, http.MethodGet, "/dicomweb-oauth/live?ready", "", nil); err != nil {
+		if _, err := started.admin().Do(ctx, http.MethodGet, "/dicomweb-oauth/live?ready", "", nil); err != nil {
 			return err
 		}
-		return p.members[i].ready(ctx)
+		return started.ready(ctx)
 	})
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", name, err)
+		return fmt.Errorf("%s: %w", name, err)
 	}
-	p.printf(name, "started with CacheBackend %s (process %d)", backend, orthanc.Pid)
-	return orthanc, nil
+	p.printf(name, "started with CacheBackend %s (process %d)", backend, started.pid())
+	return nil
 }
 
 // reportTokenRequests prints a line for each request to the identity provider. Doctor also sends requests

@@ -9,30 +9,37 @@ import (
 	"strconv"
 
 	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
 )
 
 // playgroundPorts holds the ports of the playground. They are fixed, because its orthanc.json names them.
 type playgroundPorts struct {
 	control, provider, archive int
 	http, gossip               [initialInstances]int
+	dicomweb                   [initialInstances]int // Only sidecars use them.
 }
 
 func defaultPlaygroundPorts() playgroundPorts {
 	return playgroundPorts{
 		control: 8050, provider: 8058, archive: 8059,
-		http:   [...]int{8051, 8052, 8053},
-		gossip: [...]int{8061, 8062, 8063},
+		http:     [...]int{8051, 8052, 8053},
+		gossip:   [...]int{8061, 8062, 8063},
+		dicomweb: [...]int{8071, 8072, 8073},
 	}
 }
 
 // checkFree returns an error that names the first port in use. Without it, the playground could mistake
 // another Orthanc for its own.
-func (ports playgroundPorts) checkFree(ctx context.Context) error {
+func (ports playgroundPorts) checkFree(ctx context.Context, forSidecars bool) error {
 	inUse := func(protocol string, port int, err error) error {
-		return fmt.Errorf("the playground needs %s port %d: %w; stop the other playground, or the program that `ss -tulpn` lists for this port", protocol, port, err)
+		return fmt.Errorf("the playground needs %s port %d: %w; stop the other playground, or the program that `ss -tulpn` or `lsof -i -P` lists for this port", protocol, port, err)
 	}
 	var lc net.ListenConfig
-	for _, port := range slices.Concat([]int{ports.control, ports.provider, ports.archive}, ports.http[:], ports.gossip[:]) {
+	tcpPorts := slices.Concat([]int{ports.control, ports.provider, ports.archive}, ports.http[:], ports.gossip[:])
+	if forSidecars {
+		tcpPorts = append(tcpPorts, ports.dicomweb[:]...)
+	}
+	for _, port := range tcpPorts {
 		listener, err := lc.Listen(ctx, "tcp", loopback(port))
 		if err != nil {
 			return inUse("TCP", port, err)
@@ -71,10 +78,12 @@ func (p *playground) writeFiles(ctx context.Context, config string, client idpte
 	if !gossipSettings.MatchString(config) {
 		return fmt.Errorf(`%s must have "CacheBackend": "gossip", followed by "Gossip"; to use another backend, run make playground BACKEND=redis or BACKEND=memory`, p.opts.Config)
 	}
-	for name, secret := range map[string]string{"archive.secret": client.Secrets[0], "gossip.key": newSecret()} {
-		if _, err := p.fleet.WriteFile(name, []byte(secret)); err != nil {
-			return err
-		}
+	config, err := p.deployment.adaptConfig(config)
+	if err != nil {
+		return err
+	}
+	if err := writeAll(p.fleet, map[string]string{"archive.secret": client.Secrets[0], "gossip.key": newSecret()}); err != nil {
+		return err
 	}
 	variants := map[string]string{
 		gossipBackend: config,
@@ -107,7 +116,15 @@ func (p *playground) variablesOf(i int) []string {
 		"HTTP_PORT=" + strconv.Itoa(p.ports.http[i]),
 		"GOSSIP_PORT=" + strconv.Itoa(p.ports.gossip[i]),
 		"FOLDER=" + p.fleet.Dir(),
-		"DICOMWEB_PLUGIN=" + p.tools.DicomWeb,
-		"OAUTH_PLUGIN=" + p.opts.Plugin,
 	}
+}
+
+// writeAll writes files into the fleet's folder. The keys of contents are their names.
+func writeAll(fleet *proctest.Fleet, contents map[string]string) error {
+	for name, content := range contents {
+		if _, err := fleet.WriteFile(name, []byte(content)); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -9,7 +9,7 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// controlRoutes lets the user kill and start instances. An Orthanc that the user started from a shell would
+// controlRoutes lets the user kill and start instances. An instance that the user started from a shell would
 // outlive the playground. A start lasts until ctx is done, even if the user stops waiting for it.
 func (p *playground) controlRoutes(ctx context.Context) http.Handler {
 	mux := http.NewServeMux()
@@ -68,7 +68,7 @@ func (p *playground) restart(ctx context.Context, i int, backend string) (string
 		process.Stop()
 		p.printf(process.Name, "stopped")
 	}
-	if _, err := p.startInstance(ctx, i, backend); err != nil {
+	if err := p.startInstance(ctx, i, backend); err != nil {
 		return "", err
 	}
 	return instanceName(i) + " is running with CacheBackend " + backend, nil

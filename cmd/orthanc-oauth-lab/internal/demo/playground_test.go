@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -25,8 +26,8 @@ import (
 const playgroundConfig = "../../../../deploy/playground/orthanc.json"
 
 // configOnFreePorts returns a copy of the playground's configuration in which free ports replace the default
-// ones, so that the test can run next to a playground.
-func configOnFreePorts(t *testing.T) (file string, ports playgroundPorts) {
+// ones, so that the test can run next to a playground. The replacer does the same to any other text.
+func configOnFreePorts(t *testing.T) (file string, ports playgroundPorts, replacer *strings.Replacer) {
 	t.Helper()
 	raw, err := os.ReadFile(playgroundConfig)
 	if err != nil {
@@ -35,7 +36,7 @@ func configOnFreePorts(t *testing.T) (file string, ports playgroundPorts) {
 	ports = defaultPlaygroundPorts()
 	all := []*int{&ports.control, &ports.provider, &ports.archive}
 	for i := range initialInstances {
-		all = append(all, &ports.http[i], &ports.gossip[i])
+		all = append(all, &ports.http[i], &ports.gossip[i], &ports.dicomweb[i])
 	}
 	var replacements []string
 	for _, port := range all {
@@ -43,36 +44,50 @@ func configOnFreePorts(t *testing.T) (file string, ports playgroundPorts) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		replacements = append(replacements, loopback(*port), loopback(free))
+		replacements = append(replacements, strconv.Itoa(*port), strconv.Itoa(free))
 		*port = free
 	}
+	replacer = strings.NewReplacer(replacements...)
 	file = filepath.Join(t.TempDir(), "orthanc.json")
-	if err := os.WriteFile(file, []byte(strings.NewReplacer(replacements...).Replace(string(raw))), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(replacer.Replace(string(raw))), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return file, ports
+	return file, ports, replacer
 }
 
-// playgroundUser reads the output of a running playground, and pastes its commands.
+// playgroundUser reads the output of a running playground, and pastes the commands of the tutorial.
 type playgroundUser struct {
-	t     *testing.T
-	ports playgroundPorts
-	out   *logtest.Buffer
-	steps []string     // the commands of each numbered step
-	stop  func() error // acts like Ctrl-C
+	t         *testing.T
+	ports     playgroundPorts
+	out       *logtest.Buffer
+	opts      PlaygroundOptions
+	checkout  string // the folder in which the commands run
+	movePorts *strings.Replacer
+	victim    string       // the instance that the playground says to kill
+	stop      func() error // acts like Ctrl-C
 }
 
-func startPlayground(t *testing.T, backend string) *playgroundUser {
+func startPlayground(t *testing.T, backend string, withSidecars bool) *playgroundUser {
 	t.Helper()
 	requireTools(t)
 	testenv.RequireCommand(t, "curl")
 	binary, plugin := fleettest.RequireProduct(t)
-	config, ports := configOnFreePorts(t)
-	u := &playgroundUser{t: t, ports: ports, out: new(logtest.Buffer)}
+	config, ports, movePorts := configOnFreePorts(t)
+	u := &playgroundUser{t: t, ports: ports, movePorts: movePorts, checkout: t.TempDir(), out: new(logtest.Buffer)}
+	u.opts = PlaygroundOptions{
+		Config: config, Backend: backend, Sidecars: withSidecars, Plugin: plugin, Binary: binary,
+		Command: "build/orthanc-oauth", Link: filepath.Join(u.checkout, "build", "playground"), Out: u.out,
+	}
+	if err := linkFolder("the folder of a killed playground", u.opts.Link); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Symlink(binary, filepath.Join(u.checkout, u.opts.Command)); err != nil {
+		t.Fatal(err)
+	}
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() {
-		done <- runPlayground(ctx, PlaygroundOptions{Config: config, Plugin: plugin, Command: "'" + binary + "'", Backend: backend, Out: u.out}, ports)
+		done <- runPlayground(ctx, u.opts, ports)
 		cancel()
 	}()
 	u.stop = sync.OnceValue(func() error {
@@ -83,9 +98,7 @@ func startPlayground(t *testing.T, backend string) *playgroundUser {
 	if err := u.awaitLines(ctx, "Press Ctrl-C", 1); err != nil {
 		t.Fatal(err, u.stop())
 	}
-	for _, step := range regexp.MustCompile(`(?m)^\d\. .*\n((?:`+commandIndent+`.*\n)+)`).FindAllStringSubmatch(u.out.String(), -1) {
-		u.steps = append(u.steps, step[1])
-	}
+	u.victim = regexp.MustCompile(`/kill/(\S+)`).FindStringSubmatch(u.out.String())[1]
 	return u
 }
 
@@ -98,14 +111,19 @@ func (u *playgroundUser) awaitLines(ctx context.Context, text string, count int)
 	})
 }
 
-// paste runs the commands of a step in a new shell, and returns their output.
-func (u *playgroundUser) paste(number int) string {
+// paste runs the commands below a heading of the tutorial in a new shell, behind a proxy that does not work. It checks
+// how often their output matches a pattern.
+func (u *playgroundUser) paste(heading, pattern string, count int) {
 	u.t.Helper()
-	out, err := exec.CommandContext(u.t.Context(), "sh", "-ec", u.steps[number-1]).CombinedOutput() //nolint:gosec // The playground has printed the commands.
-	if err != nil {
-		u.t.Fatalf("step %d: %v\n%s\n%s", number, err, out, u.out)
+	commands := u.movePorts.Replace(tutorialCommands(u.t, heading, u.opts.Sidecars))
+	commands = strings.ReplaceAll(commands, instanceName(tutorialLeader)+"\n", u.victim+"\n")
+	shell := exec.CommandContext(u.t.Context(), "sh", "-c", commands) //nolint:gosec // The commands are those of the tutorial.
+	shell.Dir = u.checkout
+	shell.Env = append(shell.Environ(), "http_proxy=http://"+loopback(u.ports.control))
+	out, err := shell.CombinedOutput() // A send to the killed instance is meant to fail.
+	if got := len(regexp.MustCompile(pattern).FindAll(out, -1)); got != count {
+		u.t.Fatalf("step %s: want %q %d times, got it %d times (error: %v) in\n%s\n%s", heading, pattern, count, got, err, out, u.out)
 	}
-	return string(out)
 }
 
 // wantCounts waits for a number of uploads, and checks how many token requests they have needed.
@@ -122,6 +140,10 @@ func (u *playgroundUser) wantCounts(uploads, tokenRequests int) {
 // wantNothingLeft stops the playground, and checks that its processes, ports and files are gone.
 func (u *playgroundUser) wantNothingLeft() {
 	u.t.Helper()
+	folder, err := os.Readlink(u.opts.Link)
+	if err != nil {
+		u.t.Fatal(err)
+	}
 	if err := u.stop(); err != nil {
 		u.t.Error(err)
 	}
@@ -131,56 +153,64 @@ func (u *playgroundUser) wantNothingLeft() {
 			u.t.Errorf("process %d is still running", pid)
 		}
 	}
-	if err := u.ports.checkFree(u.t.Context()); err != nil {
+	if err := u.ports.checkFree(u.t.Context(), true); err != nil {
 		u.t.Error(err)
 	}
-	folder := regexp.MustCompile(`Logs: (.*)`).FindStringSubmatch(u.out.String())[1]
-	if _, err := os.Stat(folder); err == nil {
-		u.t.Errorf("%s still exists", folder)
+	for _, path := range []string{folder, u.opts.Link} {
+		if _, err := os.Lstat(path); err == nil {
+			u.t.Errorf("%s still exists", path)
+		}
 	}
 }
 
-func TestPlayground_ItsCommandsShowTheSharing(t *testing.T) {
+func TestPlayground_TheTutorialShowsTheSharing(t *testing.T) {
 	for backend, requests := range map[string]struct{ atFirst, afterRestart int }{gossipBackend: {1, 1}, redisBackend: {1, 1}, memoryBackend: {3, 4}} {
-		t.Run(backend, func(t *testing.T) {
-			u := startPlayground(t, backend)
-			u.paste(1)
-			u.wantCounts(3, requests.atFirst)
-			keys := u.paste(2)
-			victim := regexp.MustCompile(`/kill/(\S+)`).FindStringSubmatch(u.steps[2])[1]
-			if backend == gossipBackend && strings.Count(keys, " "+victim+"\n") != initialInstances {
-				t.Errorf("the playground kills %s, which is not the leader:\n%s", victim, keys)
-			}
-			if out := u.paste(3); !strings.Contains(out, victim+" has been killed") {
-				t.Errorf("the kill prints %q", out)
-			}
-			u.wantCounts(4, requests.atFirst)
-			u.paste(4)
-			u.wantCounts(5, requests.afterRestart)
-			metrics := u.paste(5)
-			for _, name := range []string{"cache_hits", "cache_misses", "cache_errors", "token_acquisitions"} {
-				if !strings.Contains(metrics, "orthanc_oauth_"+name+"_total{") {
-					t.Errorf("no %s in\n%s", name, metrics)
+		for kind, withSidecars := range map[string]bool{"orthancs": false, "sidecars": true} {
+			t.Run(backend+"/"+kind, func(t *testing.T) {
+				u := startPlayground(t, backend, withSidecars)
+				u.paste("1.", "HTTP 200", 3)
+				u.wantCounts(3, requests.atFirst)
+				u.paste("2.", " idp ", requests.atFirst)
+				if backend == gossipBackend {
+					u.paste("2.", " "+u.victim+"\n", 3) // The victim is the leader.
 				}
-			}
-			want := `No check failed, but .*` + loopback(u.ports.http[2]) + `.* cannot share tokens .* CacheBackend is memory`
-			if out := u.paste(6); !regexp.MustCompile(want).MatchString(out) {
-				t.Errorf("want %s in\n%s", want, out)
-			}
-			u.wantNothingLeft()
-		})
+				u.paste("Open the web page", "(?m)^http://.*/dicomweb-oauth/ui/", 1)
+				u.paste("3.", "HTTP 200", 2)
+				u.wantCounts(5, requests.atFirst)
+				u.paste("4.", "HTTP 200", 3)
+				u.wantCounts(8, requests.afterRestart)
+				u.paste("5.", "(?s)cache_errors_total.*cache_hits_total.*cache_misses_total.*token_acquisitions_total", 1)
+				u.paste("6.", `No check failed, but .*`+loopback(u.ports.http[2])+`.* cannot share tokens .* CacheBackend is memory`, 1)
+				u.wantCounts(8, requests.afterRestart+1)
+				u.wantNothingLeft()
+			})
+		}
+	}
+}
+
+func TestPlayground_SidecarsRequireTheirLogins(t *testing.T) {
+	u := startPlayground(t, memoryBackend, true)
+	for port, path := range map[int]string{u.ports.http[0]: "/dicomweb-oauth/servers", u.ports.dicomweb[0]: "/archive/studies"} {
+		anonymous := proctest.Client{Base: "http://" + loopback(port), HTTP: http.DefaultClient}
+		if err := anonymous.Get(t.Context(), path, nil); !strings.Contains(fmt.Sprint(err), "401") {
+			t.Errorf("%s without a login: got %v", path, err)
+		}
+	}
+	token, err := os.ReadFile(filepath.Join(u.opts.Link, adminTokenFile))
+	if err != nil || strings.Contains(u.out.String(), string(token)) {
+		t.Errorf("the admin token must be only in its file: %v", err)
 	}
 }
 
 func TestPlayground_NamesAPortInUse(t *testing.T) {
-	_, ports := configOnFreePorts(t)
+	_, ports, _ := configOnFreePorts(t)
 	var lc net.ListenConfig
 	conn, err := lc.ListenPacket(t.Context(), "udp", loopback(ports.gossip[2]))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	if err := ports.checkFree(t.Context()); !strings.Contains(fmt.Sprint(err), fmt.Sprint("UDP port ", ports.gossip[2])) {
+	if err := ports.checkFree(t.Context(), false); !strings.Contains(fmt.Sprint(err), fmt.Sprint("UDP port ", ports.gossip[2])) {
 		t.Errorf("got %v", err)
 	}
 	listener, err := lc.Listen(t.Context(), "tcp", loopback(ports.http[1]))
@@ -188,7 +218,7 @@ func TestPlayground_NamesAPortInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer listener.Close()
-	if err := ports.checkFree(t.Context()); !strings.Contains(fmt.Sprint(err), fmt.Sprint("TCP port ", ports.http[1])) {
+	if err := ports.checkFree(t.Context(), false); !strings.Contains(fmt.Sprint(err), fmt.Sprint("TCP port ", ports.http[1])) {
 		t.Errorf("got %v", err)
 	}
 }
