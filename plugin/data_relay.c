@@ -1,12 +1,15 @@
 //go:build orthanc && cgo
 
 #include <string.h>
+#include <strings.h>
 #include "abi.h"
 #include "_cgo_export.h"
 
 /* The relay serves the Python plugin's route on Orthanc's own port. Orthanc delivers request bodies
    in chunks, so an upload may have any size. Orthanc's opaque reader pointer holds our cgo
    handle. */
+
+#define RELAY_ROOT "/oauth-dicom-web/servers/"
 
 typedef OrthancPluginServerChunkedRequestReader reader;
 
@@ -19,7 +22,11 @@ static __thread int fromNetwork;
 /* Forms cannot be relayed: Orthanc splits a form into its parts, posts each part separately, and
    responds with 200 whatever the results were. */
 static int isForm(uint32_t count, const char *const *keys, const char *const *values) {
-  return oauthHasContentType("multipart/form-data", count, keys, values);
+  static const char form[] = "multipart/form-data";
+  for (uint32_t i = 0; i < count; i++) {
+    if (strcasecmp(keys[i], "content-type") == 0 && strncasecmp(values[i], form, sizeof form - 1) == 0) return 1;
+  }
+  return 0;
 }
 
 /* Returns 0 to refuse a request. If it returns 1, Orthanc still consults all other filters. */

@@ -216,6 +216,11 @@ func (p *orthancProcess) stopCleanly(t *testing.T) {
 	if err := p.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
+	p.awaitCleanExit(t)
+}
+
+func (p *orthancProcess) awaitCleanExit(t *testing.T) {
+	t.Helper()
 	select {
 	case <-p.Done():
 	case <-time.After(waitfor.HangTimeout):

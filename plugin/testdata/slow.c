@@ -35,9 +35,20 @@ static OrthancPluginErrorCode onChange(OrthancPluginChangeType change, OrthancPl
   return OrthancPluginErrorCode_Success;
 }
 
+/* This route replaces the list of DICOMweb servers if DicomWeb.Root is /web/ and the DICOMweb plugin is
+   loaded later. It waits while a file named "hold-servers" is in the working directory. This project's plugin
+   reads the list during its stop, which then waits as it would for a slow database. */
+static OrthancPluginErrorCode listServers(OrthancPluginRestOutput *output, const char *url,
+                                          const OrthancPluginHttpRequest *request) {
+  waitWhileExists("hold-servers");
+  OrthancPluginAnswerBuffer(orthanc, output, "{}", 2, "application/json");
+  return OrthancPluginErrorCode_Success;
+}
+
 ORTHANC_PLUGINS_API int32_t OrthancPluginInitialize(OrthancPluginContext *context) {
   orthanc = context;
   OrthancPluginRegisterOnChangeCallback(context, onChange);
+  OrthancPluginRegisterRestCallbackNoLock(context, "/web/servers", listServers);
   return 0;
 }
 

@@ -1,0 +1,53 @@
+package main
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/util/taskgroup"
+)
+
+// quickStopTimeout is how long a backgroundStop may keep Orthanc from closing its ports. An idle
+// plugin stops within this time, and then does not depend on the order of Orthanc's later steps.
+const quickStopTimeout = 250 * time.Millisecond
+
+// backgroundStop lets a slow stop of the plugin continue while Orthanc closes its ports.
+//
+// Orthanc ends Lua, calls the plugins' stop callbacks, and closes its ports only when those have
+// returned. A Lua script therefore misses every image that arrives while our callback runs. So the
+// callback returns early, submits an empty job, and the next change callback waits for the stop. From
+// 1.12.2 on, Orthanc reports the job from another thread, closes its ports meanwhile, and waits for that
+// thread before it ends its jobs and closes its database.
+type backgroundStop struct {
+	log  *slog.Logger
+	done chan struct{}
+}
+
+// newBackgroundStop returns nil if the stop must stay inside Orthanc's stop callback. Only a site's own
+// Lua script gains from leaving it, because Forward and forward.lua catch up after the start. A Python
+// script rules it out, because the Python plugin can abort at the exit if an event follows its own stop.
+func newBackgroundStop(conf *config.Config, log *slog.Logger) *backgroundStop {
+	if conf.Orthanc.PythonScript != "" || !conf.HasCustomLuaScript() {
+		return nil
+	}
+	return &backgroundStop{log: log, done: make(chan struct{})}
+}
+
+// Begin runs stop in a goroutine, and waits for it up to quickStopTimeout.
+func (s *backgroundStop) Begin(stop func()) (isStillRunning bool) {
+	taskgroup.New(s.log).Go("stop", func(context.Context) {
+		defer close(s.done)
+		stop()
+	})
+	select {
+	case <-s.done:
+		return false
+	case <-time.After(quickStopTimeout):
+		return true
+	}
+}
+
+// Wait follows Begin, and returns when the stop has ended.
+func (s *backgroundStop) Wait() { <-s.done }
