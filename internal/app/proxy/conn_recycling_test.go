@@ -25,8 +25,10 @@ type movingArchive struct {
 	addrs       [2]netip.Addr
 	served      [2]atomic.Int32 // the number of requests for each host
 	dialled     atomic.Int32
-	header      http.Header // added to each response
-	size        int64       // the size of each upload; 0 to send queries instead
+	header      http.Header   // added to each response
+	size        int64         // the size of each upload; 0 to send queries instead
+	roundTrip   time.Duration // between the proxy and the archive
+	keepAlive   time.Duration // the archive closes a connection that is idle for so long; 0 for never
 }
 
 func withMovingArchive(t *testing.T, header http.Header, test func(t *testing.T, m *movingArchive)) {
@@ -44,6 +46,8 @@ func (m *movingArchive) run(t *testing.T, test func(t *testing.T, m *movingArchi
 		for i := range m.addrs {
 			h := network.Host(fmt.Sprintf("10.0.1.%d", i+1))
 			m.addrs[i] = h.Addr()
+			network.SetDelay(env.host.Addr().String(), h.Addr().String(), m.roundTrip/2)
+			network.SetDelay(h.Addr().String(), env.host.Addr().String(), m.roundTrip/2)
 			l, err := h.Listen(t.Context(), netip.AddrPortFrom(h.Addr(), 80))
 			must(t, err)
 			s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
@@ -53,6 +57,7 @@ func (m *movingArchive) run(t *testing.T, test func(t *testing.T, m *movingArchi
 			}))
 			must(t, s.Listener.Close())
 			s.Listener = l
+			s.Config.IdleTimeout = m.keepAlive
 			s.Start()
 			t.Cleanup(s.Close)
 		}
@@ -72,7 +77,7 @@ func (m *movingArchive) run(t *testing.T, test func(t *testing.T, m *movingArchi
 // sendRequestsFor sends three requests a second for the duration d.
 func (m *movingArchive) sendRequestsFor(d time.Duration) {
 	m.t.Helper()
-	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(idleConnTimeout / 3) {
+	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(time.Second / 3) {
 		m.sendRequest()
 	}
 }
@@ -107,4 +112,20 @@ func TestConnections_AreRecycledAndExpireWhenIdle(t *testing.T) {
 		m.sendRequest()
 		wantEqual(t, "connections after a rest", m.dialled.Load(), made+1)
 	})
+}
+
+// The archive closes idle connections after one second, as Orthanc does. The news of that takes half a round
+// trip, and an upload that is sent in the meantime fails.
+func TestConnections_NoUploadMeetsAnArchiveThatClosesIdleOnes(t *testing.T) {
+	for _, roundTrip := range []time.Duration{40 * time.Millisecond, 280 * time.Millisecond} {
+		t.Run(roundTrip.String(), func(t *testing.T) {
+			archive := &movingArchive{size: 1000, roundTrip: roundTrip, keepAlive: time.Second}
+			archive.run(t, func(_ *testing.T, m *movingArchive) {
+				for pause := 505 * time.Millisecond; pause < 1100*time.Millisecond; pause += 10 * time.Millisecond {
+					m.sendRequest()
+					time.Sleep(pause)
+				}
+			})
+		})
+	}
 }
