@@ -31,6 +31,13 @@ func (c *checker) trackTrustedFile(at keyPath, name string, secret bool) {
 	}
 }
 
+// trackTrustedFolder is like trackTrustedFile, for a folder all of whose files are read.
+func (c *checker) trackTrustedFolder(name string) {
+	if path, err := filepath.Abs(name); name != "" && err == nil {
+		c.trustedFiles = append(c.trustedFiles, safefile.File{Path: path, Folder: true})
+	}
+}
+
 // requiredFiles returns the files that have been registered so far, except those of an AWS profile,
 // whose place depends on the user who runs the process.
 func (c *checker) requiredFiles() (paths []string) {
@@ -126,13 +133,14 @@ func (c *checker) warnFilePermissions() {
 func (c *checker) trackConfigAndCAFiles() {
 	file, _ := c.opts.Getenv("SSL_CERT_FILE")
 	folders, _ := c.opts.Getenv("SSL_CERT_DIR")
-	for _, name := range append(filepath.SplitList(folders), file) {
-		c.trackTrustedFile(keyPath{}, name, publicFile)
+	for _, name := range filepath.SplitList(folders) {
+		c.trackTrustedFolder(name)
 	}
+	c.trackTrustedFile(keyPath{}, file, publicFile)
 	for _, name := range c.opts.SourcePaths {
 		names := []string{name}
 		if isFolder(name) {
-			c.trackTrustedFile(keyPath{}, name, publicFile)
+			c.trackTrustedFolder(name)
 			names, _ = jsonFiles(name) // the folder was readable a moment ago
 		}
 		for _, name := range names {

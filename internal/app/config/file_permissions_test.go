@@ -60,3 +60,19 @@ func TestParse_WarnsOfWorldWritableFiles(t *testing.T) {
 		must(t, os.Chmod(path, info.Mode()))
 	}
 }
+
+// A chmod of the folder or the device would lock the service out, or damage the machine.
+func TestParse_AdvisesNoChmodForAPathThatIsNoFile(t *testing.T) {
+	testenv.SkipOnWindows(t, "Windows has ACLs instead of file modes")
+	configFolder, sharedFolder := t.TempDir(), t.TempDir()
+	must(t, os.Chmod(configFolder, 0o755))
+	must(t, os.Chmod(sharedFolder, 0o777|os.ModeSticky))
+	for _, path := range []string{configFolder, sharedFolder, os.DevNull} {
+		for _, text := range []string{withServer(``, `"EncryptionKeyFile": "`+path+`", `), withServer(`"VerifySSL": "`+path+`", `, ``)} {
+			cfg, err := Parse([]byte(text), Options{SourcePaths: []string{configFolder}})
+			if !strings.Contains(fmt.Sprint(err), "is not a regular file") || strings.Contains(fmt.Sprint(cfg.Warnings), "chmod") {
+				t.Errorf("%s: the error is %v, and the warnings are %v", text, err, cfg.Warnings)
+			}
+		}
+	}
+}

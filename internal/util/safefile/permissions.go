@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -18,6 +19,19 @@ import (
 type File struct {
 	Path   string
 	Secret bool // the file contains a secret, so read access matters too
+	Folder bool // the path should be a folder, all of whose files are read
+}
+
+// hasWrongType reports whether the path is a device, a pipe, or a folder in place of a file.
+func (f File) hasWrongType() bool {
+	info, err := os.Stat(f.Path)
+	if err != nil {
+		return false
+	}
+	if f.Folder {
+		return !info.IsDir()
+	}
+	return !info.Mode().IsRegular()
 }
 
 // Exposure describes the access that users other than the owner have to a file, or to one of its
@@ -34,9 +48,12 @@ type Exposure struct {
 
 // FindExposures checks the files and their parent folders, and returns an Exposure for each one
 // that gives other users too much access. If a mount hangs, it returns nothing; that problem is
-// reported when the files are read.
+// reported when the files are read. So is a path of the wrong type, which it skips, because a fix
+// for a path such as /tmp or /dev/null would damage the machine.
 func FindExposures(files []File) []Exposure {
-	return runWithStatTimeout(func() []Exposure { return findExposures(files) })
+	return runWithStatTimeout(func() []Exposure {
+		return findExposures(slices.DeleteFunc(slices.Clone(files), File.hasWrongType))
+	})
 }
 
 // IsMissing reports whether a path is known not to exist. A path that is inaccessible or on a hung

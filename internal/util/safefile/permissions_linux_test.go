@@ -50,7 +50,7 @@ func TestFindExposures_ChecksModes(t *testing.T) {
 		must(t, os.Chown(path, c.user, c.group))
 		must(t, os.Chmod(path, c.mode))
 		for secret, want := range map[bool]string{false: c.file, true: c.secret} {
-			if got := strings.Join(describeExposures(dir, File{path, secret}), "\n"); got != want {
+			if got := strings.Join(describeExposures(dir, File{Path: path, Secret: secret}), "\n"); got != want {
 				t.Errorf("%o of %d:%d, secret %v:\ngot  %s\nwant %s", c.mode, c.user, c.group, secret, got, want)
 			}
 		}
@@ -127,7 +127,7 @@ func TestFindExposures_ChecksParentFolders(t *testing.T) {
 	}
 	// Every file in a configuration folder is read, so the sticky bit does not make it safe.
 	must(t, os.Chmod(filepath.Join(dir, "up"), 0o777|fs.ModeSticky))
-	if got := describeExposures(dir, File{Path: filepath.Join(dir, "up")}); len(got) != 1 {
+	if got := describeExposures(dir, File{Path: filepath.Join(dir, "up"), Folder: true}); len(got) != 1 {
 		t.Errorf("a folder that is read: %q", got)
 	}
 }
