@@ -351,3 +351,13 @@ func TestCheck_WarnsAboutOurSettingAtTheTopLevel(t *testing.T) {
 		}
 	}
 }
+
+func TestRun_ErrorsHideAPasswordInAMisplacedURL(t *testing.T) {
+	t.Parallel()
+	const url = "rediss://default:canary@127.0.0.1:1"
+	for _, args := range [][]string{{url}, {"check", url}, {"init", "generic", "--name", url}} {
+		if got := runCommand(t, "", args...); got.code == exitOK || strings.Contains(got.out+got.errOut, "canary") {
+			t.Errorf("%q: %+v", args, got)
+		}
+	}
+}

@@ -175,7 +175,11 @@ func (n normalizer) normalizeValue(value any, p *schemaProperty, at keyPath) (_ 
 		return value, false
 	}
 	if ok = p.acceptsValue(value); !ok {
-		n.addInvalidValue(at, p.describeValue(value), p.describeAllowed())
+		allowed := p.describeAllowed()
+		if p == sectionSchema.Properties["Redis"] {
+			allowed += adviseOnRedisAddress(valueOr(value, ""))
+		}
+		n.addInvalidValue(at, p.describeValue(value), allowed)
 		return value, false
 	}
 	switch v := value.(type) {

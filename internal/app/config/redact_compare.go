@@ -58,10 +58,19 @@ func redactTree(value any, p *schemaProperty) any {
 
 // HideQuery returns a URL without its query, which may hold an API key.
 func HideQuery(text string) string {
-	if before, _, found := strings.Cut(text, "?"); found {
-		return before + "?..."
+	before, query, found := strings.Cut(text, "?")
+	switch {
+	case !found:
+		return text
+	case strings.Contains(query, "@") && !isHTTPURL(text): // The question mark may be part of a password.
+		return secret.Redacted
 	}
-	return text
+	return before + "?..."
+}
+
+func isHTTPURL(text string) bool {
+	_, isValid := parseHTTPURL(text)
+	return isValid
 }
 
 // Fingerprint returns 8 hexadecimal digits that are equal on all instances with the same

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"orthanc-oauth/internal/secret"
 	"orthanc-oauth/internal/util/sanitize"
 )
 
@@ -50,7 +51,7 @@ func WriteJSON(w io.Writer, value any) error {
 func PrintErrors(cmd *cobra.Command, err error) {
 	joined, ok := err.(interface{ Unwrap() []error })
 	if !ok {
-		cmd.PrintErrf("error: %s\n", sanitize.Line(err.Error()))
+		cmd.PrintErrf("error: %s\n", sanitize.Line(secret.HideQuotedPasswords(err.Error())))
 		return
 	}
 	for _, err := range joined.Unwrap() {
