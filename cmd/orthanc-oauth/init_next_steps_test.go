@@ -97,7 +97,7 @@ func TestInitForward_RecommendsWorkersUnlessOrthancHasEnough(t *testing.T) {
 	}
 }
 
-func TestInit_SaysToRemoveAResubmittingScript(t *testing.T) {
+func TestInit_SaysWhereUploadsAreRetriedAndWhichScriptToRemove(t *testing.T) {
 	t.Parallel()
 	e := newInitEnv(t)
 	for _, step := range []struct {
@@ -109,8 +109,11 @@ func TestInit_SaysToRemoveAResubmittingScript(t *testing.T) {
 		{[]string{"--update", "--forward"}, true},
 		{[]string{"--update", "--forward=false"}, false},
 	} {
-		if got := e.runInit(initSecret, step.args...); got.code != exitOK || strings.Contains(got.out, "resubmits failed jobs") != step.want {
-			t.Errorf("%v: %+v", step.args, got)
+		got := e.runInit(initSecret, step.args...)
+		for _, text := range []string{"resubmits failed jobs", "retried only with Orthanc's DICOMweb plugin 1.18", "Debian 12, retry nothing", "verify archive"} {
+			if got.code != exitOK || strings.Contains(got.out, text) != step.want {
+				t.Errorf("%v: %q: %+v", step.args, text, got)
+			}
 		}
 	}
 }
