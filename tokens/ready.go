@@ -42,14 +42,8 @@ func (m *Manager) awaitAllKeys(ctx context.Context) error {
 		return errors.New("the calling program must call Start first")
 	}
 	sources := m.Sources()
-	// All keys are derived before the first is registered, because each registration is gossiped to
-	// the whole fleet.
-	for _, s := range sources {
-		if s.cred.Load() == nil && m.isCurrent(s) {
-			if err := m.derivations.await(ctx, s.derivation, forConfiguration); err != nil {
-				return err
-			}
-		}
+	if err := m.awaitDerivations(ctx, sources, forConfiguration); err != nil {
+		return err
 	}
 	for _, s := range sources {
 		if !m.isCurrent(s) {
