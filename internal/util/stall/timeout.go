@@ -42,6 +42,7 @@ type Timer struct {
 
 	mu       sync.Mutex
 	deadline deadline
+	follower follower
 	timer    *time.Timer
 	ended    bool // the timer has fired or was stopped
 }
@@ -61,14 +62,15 @@ func (m *Meter) AfterFunc(d time.Duration, f func()) *Timer {
 	return t
 }
 
-// expireOrRearm reports whether the timer has expired. If stalls have postponed the deadline, it
-// waits for the rest instead.
+// expireOrRearm reports whether the timer has expired. If stalls or progress have postponed the
+// deadline, it waits for the rest instead.
 func (t *Timer) expireOrRearm() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.ended {
 		return false
 	}
+	t.applyProgressLocked()
 	t.deadline.postpone()
 	if left := time.Until(t.deadline.at); left > 0 {
 		t.timer.Reset(left)
@@ -83,6 +85,7 @@ func (t *Timer) Reset(d time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.ended {
+		t.applyProgressLocked() // Earlier progress must not override the new deadline later.
 		t.deadline = t.deadline.meter.newDeadline(time.Now().Add(d))
 		t.timer.Reset(d)
 	}
