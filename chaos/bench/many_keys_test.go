@@ -30,6 +30,7 @@ const (
 	colRenewalRequests = "Token requests when all are renewed at once"
 	colRestartRequests = "Token requests during a rolling restart"
 	colFailedCalls     = "Failed calls"
+	colCPUPerKey       = "Processor time for each token (ms)"
 )
 
 const (
@@ -46,9 +47,10 @@ const (
 func benchManyKeys(t *testing.T) *reportSection {
 	out := &reportSection{
 		title: "Request 1,000 tokens in five instances at once", wide: true, programs: []string{redisVersion(t)},
-		columns: []string{colFirstRequests, colRenewalRequests, colRestartRequests, colFailedCalls},
+		columns: []string{colFirstRequests, colRenewalRequests, colRestartRequests, colFailedCalls, colCPUPerKey},
 		about: "Five processes share 1,000 tokens, and each process needs all of them at the same moment. The identity provider responds after 500 ms. " +
-			"In the restart, one process after the other stops, starts, waits for `Manager.Ready` and uses all tokens. Each figure is the median of three runs.",
+			"In the restart, one process after the other stops, starts, waits for `Manager.Ready` and uses all tokens. " +
+			"The processor time is that of all five processes and of Redis, when the tokens are first needed. Each figure is the median of three runs.",
 	}
 	for _, backendName := range []string{"Gossip", "Redis"} {
 		c := &benchComparison{name: backendName, noWarmup: true, goals: []benchGoal{
@@ -78,7 +80,9 @@ func measureManyKeys(t *testing.T, usesRedis bool) measurements {
 		results[column] = float64(f.requests.Swap(0))
 		t.Logf("%s: %v, in %.1f s", column, results[column], took.Seconds())
 	}
+	usedBefore := f.processorTime(t)
 	measure(colFirstRequests, func() { f.useAllTokens(t, f.nodes...) })
+	results[colCPUPerKey] = float64((f.processorTime(t) - usedBefore).Milliseconds()) / manyKeys
 	time.Sleep(firstLifetime*2/3 - 2*time.Second)
 	f.hasRenewals.Store(true)
 	measure(colRenewalRequests, func() {
@@ -104,7 +108,8 @@ type manyKeysFleet struct {
 	env      *benchEnv
 	nodes    []*manyKeysNode
 	idpURL   string
-	redisArg string // the address of Redis, or "" for gossip
+	redisArg string            // the address of Redis, or "" for gossip
+	redis    *proctest.Process // nil for gossip
 
 	hasRenewals atomic.Bool // the provider grants the tokens of the second lifetime
 	requests    atomic.Int64
@@ -128,6 +133,7 @@ func startManyKeysFleet(t *testing.T, usesRedis bool) *manyKeysFleet {
 		server, err := f.env.StartRedis(t.Context(), proctest.FindTools(), "redis")
 		must(t, err)
 		f.redisArg = server.Addr()
+		f.redis = server.Process
 	}
 	for range manyKeysNodes {
 		f.nodes = append(f.nodes, &manyKeysNode{controlPort: freePort(t), gossipPort: freePort(t)})
@@ -137,6 +143,18 @@ func startManyKeysFleet(t *testing.T, usesRedis bool) *manyKeysFleet {
 	}
 	time.Sleep(5 * time.Second) // The gossip members find each other.
 	return f
+}
+
+// processorTime returns the processor time that the running nodes and Redis have used.
+func (f *manyKeysFleet) processorTime(t *testing.T) (total time.Duration) {
+	if f.redis != nil {
+		total, _ = processGroupCPUAndMemory(t, f.redis)
+	}
+	for _, n := range f.nodes {
+		used, _ := processGroupCPUAndMemory(t, n.process)
+		total += used
+	}
+	return total
 }
 
 // The tokens begin with these words, which tell a node their lifetime.
