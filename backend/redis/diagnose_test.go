@@ -113,3 +113,10 @@ func TestState_RecognizesAProxyThatHangsUpAtHello(t *testing.T) {
 		})
 	}
 }
+
+// A managed Redis that waits for TLS never responds to plain text, so the only symptom is a timeout.
+func TestHint_ForATimeoutSaysToTurnOnSSL(t *testing.T) {
+	if hint := redis.Hint("timeout"); !strings.Contains(hint, "Redis.SSL to true") {
+		t.Errorf("got %q", hint)
+	}
+}

@@ -47,6 +47,10 @@ func TestParse_BadInputs(t *testing.T) {
 		{"key without a near match", withServer(``, `"Proxy": {"Frobnicate": 1}, `), []string{`DicomWeb.OAuth.Proxy: unknown key "Frobnicate"; allowed: ReplayBytes, ReplayTotalBytes, TimeoutSeconds`}},
 		{"server key in the section", withServer(``, `"ClientSecret": "hush", `), []string{`DicomWeb.OAuth: unknown key "ClientSecret"; move it into an entry of Servers`}},
 		{"Redis key in the section", withServer(``, `"MasterName": "m", `), []string{`DicomWeb.OAuth: unknown key "MasterName"; move it into Redis`}},
+		{"keys of other Redis clients", withServer(``, `"CacheBackend": "redis", "Redis": {"Host": "r", "TLS": true, "Url": "redis://r"}, `), []string{
+			`DicomWeb.OAuth.Redis: unknown key "TLS"; to connect with TLS, set Redis.SSL to true`,
+			`DicomWeb.OAuth.Redis: unknown key "Url"; use Redis.Host, Redis.Port and Redis.PasswordFile instead, and set Redis.SSL to true for a rediss:// address`,
+		}},
 		{"Port in the section", withServer(``, `"Port": 7946, `), []string{`DicomWeb.OAuth: unknown key "Port"; move it into Redis; with gossip, use Gossip.BindPort`}},
 		{"keys of Redis in Gossip", withServer(``, `"Gossip": {"CAFile": "x", "Host": "h", "Password": "hush", "port": 1}, `), []string{
 			`DicomWeb.OAuth.Gossip: unknown key "CAFile"; use Gossip.TLS.CAFile`,
