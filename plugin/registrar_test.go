@@ -166,7 +166,7 @@ func TestRun_WarnsOnceAndKeepsTryingWithoutTheDICOMwebPlugin(t *testing.T) {
 			t.Error("the status says so still")
 		}
 	})
-	if lines := o.logLinesWith("check Plugins and DicomWeb.Enable"); len(lines) != 1 {
+	if lines := o.logLinesWith("check Plugins and DicomWeb.Enable"); len(lines) != 1 || len(o.logLinesWith("DICOM_WEB_PLUGIN_ENABLED")) != 1 {
 		t.Errorf("warnings: %q, want one", lines)
 	}
 }
