@@ -180,7 +180,7 @@ func TestPlayground_TheTutorialShowsTheSharing(t *testing.T) {
 				u.paste("4.", "HTTP 200", 3)
 				u.wantCounts(8, requests.afterRestart)
 				u.paste("5.", "(?s)cache_errors_total.*cache_hits_total.*cache_misses_total.*token_acquisitions_total", 1)
-				u.paste("6.", `No check failed, but .*`+loopback(u.ports.http[2])+`.* cannot share tokens .* CacheBackend is memory`, 1)
+				u.paste("6.", `No check failed, but .*`+loopback(u.ports.http[2])+`.* cannot share tokens .* CacheBackend is memory there(, and orthanc-3 is disconnected from gossip)?\.`, 1)
 				u.wantCounts(8, requests.afterRestart+1)
 				u.wantNothingLeft()
 			})

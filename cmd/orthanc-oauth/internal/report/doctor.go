@@ -35,6 +35,26 @@ type DoctorResult struct {
 // Succeeded implements apiclient.Result.
 func (r DoctorResult) Succeeded() bool { return r.Error == "" && r.OK }
 
+// findings returns the findings of all groups, so that the caller can change them.
+func (r DoctorResult) findings() (all []*doctor.Finding) {
+	if r.Report == nil {
+		return nil
+	}
+	for _, g := range r.Groups {
+		for i := range g.Findings {
+			all = append(all, &g.Findings[i])
+		}
+	}
+	return all
+}
+
+func instancesOf(results []DoctorResult) (instances []StatusResult) {
+	for _, result := range results {
+		instances = append(instances, result.Instance)
+	}
+	return instances
+}
+
 // stateOff selects the mark of a finding with IsOff, which must not look like a feature that works.
 // A pipe keeps the mark of the finding's State, because scripts read that column.
 const stateOff doctor.State = "off"
@@ -72,6 +92,7 @@ func failureLabel(result DoctorResult) string {
 // PrintDoctor prints the findings of the instances, with the given marks for their states, and ends with one
 // verdict for all of them. A terminal gets a summary, and a pipe every finding.
 func PrintDoctor(w io.Writer, results []DoctorResult, marks map[doctor.State]string) error {
+	rewordOfflineFindings(results)
 	summary := summarizeDoctor(results)
 	if terminal.Width(w) > 0 {
 		return showDoctor(w, summary, marks)

@@ -38,11 +38,7 @@ func WarnAboutSeparateTokens(results []DoctorResult, fetchAgain func() []DoctorR
 }
 
 func sharingObstaclesOf(results []DoctorResult) []sharingObstacle {
-	var instances []StatusResult
-	for _, result := range results {
-		instances = append(instances, result.Instance)
-	}
-	return findSharingObstacles(instances)
+	return findSharingObstacles(instancesOf(results))
 }
 
 func noteSharingObstacles(results []DoctorResult) {

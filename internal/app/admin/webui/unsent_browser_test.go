@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/transfers"
 )
@@ -278,14 +279,35 @@ func TestUnsent_DiscardedStudiesDoNotLookDelivered(t *testing.T) {
 	}
 }
 
-func TestUnsent_AlwaysSaysThatNoListCanExist(t *testing.T) {
-	b, s := openTab(t), healthyScene()
-	s.backlog.hasNoList = true
-	_, at := serveScene(t, s)
-	b.loadPage(at, desktop)
-	for selector, want := range map[string]string{"#words": "has no list of unsent studies", "#unsent-note": "orthanc-oauth verify", "#unsent-limits": "upgrade the DICOMweb plugin"} {
-		if got := b.visible(selector); !strings.Contains(got, want) {
-			t.Errorf("%s says %q", selector, got)
-		}
+func TestUnsent_SaysOnceThatNoListCanExistAndAdvisesOnlyIfOneIsNeeded(t *testing.T) {
+	for name, c := range map[string]struct {
+		change  func(*nodeScene)
+		advises bool
+	}{
+		"nothing has failed":  {change: func(*nodeScene) {}},
+		"nothing was sent":    {change: func(s *nodeScene) { s.servers = []admin.ServerStatus{{Name: "azure"}} }},
+		"a member is offline": {change: func(s *nodeScene) { s.takeLastMemberOffline(time.Hour) }},
+		"Resend":              {func(s *nodeScene) { s.backlog.isManual = false }, true},
+		"Forward":             {func(s *nodeScene) { s.servers[0].Forward = new(admin.ForwardStatus) }, true},
+		"a failed job":        {func(s *nodeScene) { s.backlog.untracked = 1 }, true},
+		"a failed upload":     {func(s *nodeScene) { s.servers[0].LastFailedUpload = healthyScene().servers[2].LastFailure }, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b, s := openTab(t), healthyScene()
+			s.servers = s.servers[:1]
+			s.failures = nil
+			s.backlog.hasNoList = true
+			s.backlog.isManual = true
+			c.change(s)
+			_, at := serveScene(t, s)
+			b.loadPage(at, desktop)
+			text := eval[string](b, "document.body.innerText")
+			if strings.Count(text, "has no list of unsent studies") != 1 || strings.Contains(text, "upgrade the DICOMweb plugin") != c.advises {
+				t.Errorf("the page says:\n%s", text)
+			}
+			if headings := b.visible("h2"); !c.advises && headings != "Servers|Instances" {
+				t.Errorf("the sections are %s", headings)
+			}
+		})
 	}
 }

@@ -9,7 +9,7 @@ function showFindings(list, findings) {
     row.dataset.level = level;
     fillRow(row, {
       state: label, name: finding.name, group: finding.group === finding.name ? '' : finding.group,
-      seen: finding.seen, do: finding.do ? 'Fix: ' + finding.do : '',
+      seen: finding.minor ? finding.brief : finding.seen, do: finding.do && !finding.minor ? 'Fix: ' + finding.do : '',
     });
   });
 }
