@@ -33,6 +33,23 @@ func TestWrites(t *testing.T) {
 			f.importWaiting("a.1", false)
 			f.want("the writes", f.write(), "[-unsent]")
 		}, ""},
+		{"another Orthanc may list a dropped image again", func(f *fixture) {
+			f.fail(NotHeld, "a.1")
+			f.Drop(f.group("a"), []string{"a.1"})
+			f.write()
+			f.importWaiting("a.1", false)
+		}, "waiting a.1"},
+		{"an image that has lost its label since the search is not imported", func(f *fixture) {
+			f.Import([]LabelRef{{waitingLabel, "a.1"}}, locate("a.1"), func(string, string) SharedGroup { return SharedGroup{} }, false)
+		}, ""},
+		{"the label decides the archive, whatever the metadata says", func(f *fixture) {
+			instances := locate("a.1")
+			instances["a.1"].Labels = []string{waitingLabel}
+			var shared SharedGroup
+			shared.To = other
+			f.Import([]LabelRef{{waitingLabel, "a.1"}}, instances, func(string, string) SharedGroup { return shared }, false)
+			f.want("the destination", f.group("a").To(), pacs)
+		}, "waiting a.1"},
 		{"a database without labels gets no writes", func(f *fixture) {
 			f.SetCapabilities(orthanc.Capabilities{})
 			f.fail(NotHeld, "a.1")
@@ -71,6 +88,10 @@ func TestApplySightings(t *testing.T) {
 		{"delivered by another Orthanc", see(own, unlabelled, 1), ""},
 		{"held by another Orthanc", see(own, Sighting{Info: &orthanc.Instance{FileUUID: "file", Labels: []string{"held-refused-" + pacs.Hash}}}, 0), ""},
 		{"overwritten", see(own, Sighting{Info: &orthanc.Instance{FileUUID: "new"}}, 0), "waiting a.1"},
+		{"overwritten, listed again and then delivered by another Orthanc", see(func(f *fixture) {
+			own(f)
+			f.ApplySightings([]Sighting{{ID: "a.1", Info: &orthanc.Instance{FileUUID: "new", Labels: []string{waitingLabel}}}})
+		}, Sighting{Info: &orthanc.Instance{FileUUID: "new"}}, 1), ""},
 		{"unlabelled by a user", see(alone, unlabelled, 0), "waiting a.1"},
 		{"not labelled yet", see(func(f *fixture) { f.fail(NotHeld, "a.1") }, unlabelled, 0), "waiting a.1"},
 		{"lost in a failover, and listed by another Orthanc", see(func(f *fixture) { foreign(f); failOver(f) }, Sighting{}, 0), "lost a.1"},
