@@ -127,7 +127,8 @@ func (l *virtualLink) relay(conn net.Conn) {
 	go l.deliverReplies(client, late)
 	for subscribed := false; ; {
 		command, err := readRESP(commands)
-		if err != nil || l.breaks.Load() != breaks {
+		isBroken := !subscribed && l.breaks.Load() != breaks
+		if err != nil || isBroken {
 			return
 		}
 		subscribed = subscribed || strings.Contains(command, "\nsubscribe\r")
@@ -149,7 +150,9 @@ func (l *virtualLink) relay(conn net.Conn) {
 	}
 }
 
-// breakConns closes each open connection at its next command. New ones work normally.
+// breakConns closes each pooled connection at its next command. New ones work normally. Subscriptions
+// stay open, because a member probes Redis at a random time after it has lost its subscription, and
+// that probe could take the only new connection away from a flight.
 func (l *virtualLink) breakConns() { l.breaks.Add(1) }
 
 // readRESP returns the next value of the Redis protocol, unparsed.
