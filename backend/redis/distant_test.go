@@ -268,16 +268,39 @@ func TestDistant_TransferAfterAQuietPeriodSharesItsToken(t *testing.T) {
 	})
 }
 
+// awaitPings returns while the next pings are under way.
+func (l *virtualLink) awaitPings(t *testing.T) {
+	before := l.pings.Load()
+	for began := time.Now(); l.pings.Load() == before; time.Sleep(l.roundTrip / 5) {
+		if time.Since(began) > time.Minute {
+			t.Error("no ping")
+			return
+		}
+	}
+	synctest.Wait()
+}
+
+// Both members have started together, so their pings are due at the same time.
+func TestDistant_TokenThatArrivesWhenPingsAreDueIsShared(t *testing.T) {
+	withDistantFleet(t, longRoundTrip, redis.Options{}.WithoutResync(), func(t *testing.T, f *distantFleet) {
+		time.Sleep(time.Minute)
+		f.link.awaitPings(t)
+		time.Sleep(14500 * time.Millisecond) // The pings are 15 s apart.
+		p := &fakeProvider{}
+		mustFill(t, f.a, backend.Stamp{}, func(ctx context.Context) (backend.Seal, error) {
+			f.link.awaitPings(t)
+			return p.fill(ctx)
+		})
+		mustFill(t, f.b, backend.Stamp{}, p.fill)
+		p.wantCalls(t, 1)
+		f.wantNoWarning(t)
+	})
+}
+
 func TestDistant_TransferDuringThePingsOpensNoConnection(t *testing.T) {
 	withDistantFleet(t, longRoundTrip, redis.Options{}, func(t *testing.T, f *distantFleet) {
 		time.Sleep(time.Minute)
-		before := f.link.pings.Load()
-		for began := time.Now(); f.link.pings.Load() == before; time.Sleep(longRoundTrip / 5) {
-			if time.Since(began) > time.Minute {
-				t.Fatal("no ping")
-			}
-		}
-		synctest.Wait() // until all pings are under way
+		f.link.awaitPings(t)
 		mustFill(t, f.a, backend.Stamp{}, (&fakeProvider{}).fill)
 		f.wantNoWarning(t)
 	})
