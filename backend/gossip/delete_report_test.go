@@ -56,6 +56,10 @@ func TestDeleteReport_NamesWhoHasNotConfirmed(t *testing.T) {
 				c.fault(f, f.nodes[2])
 				wantUnconfirmed(t, mustDeleteWithReport(t, f.nodes[0].gossip), c.want...)
 				wantDeleted(t, 1, f.nodes[:2]...)
+				mayStillBeUsed := c.want != nil && !c.want[0].LacksKey
+				if log := f.nodes[0].warnings.String(); strings.Contains(log, "may still use") != mayStillBeUsed {
+					t.Errorf("the token may still be used: %t; warnings:\n%s", mayStillBeUsed, log)
+				}
 			})
 		})
 	}
