@@ -135,5 +135,12 @@ func TestGuide_CommandsWork(t *testing.T) {
 		}
 		return nil
 	})
-	fleet.mustRunBlock(t, fresh, "", page["Check it"][0])
+	fleet.mustRunBlock(t, fresh, "", page["From one machine"][0])
+
+	// The page runs this command on each machine. Here, one command asks both instances.
+	compare := strings.Replace(page["Check it"][0], "--json", "--json $fleet", 1)
+	ids := strings.Split(strings.TrimSuffix(fleet.mustRunBlock(t, fresh, "", compare), "\n"), "\n")
+	if len(ids) != 2 || ids[0] != ids[1] {
+		t.Errorf("want the same token_id twice, got %q", ids)
+	}
 }

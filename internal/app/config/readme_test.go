@@ -46,7 +46,7 @@ func TestReadme_ExamplesAreAccepted(t *testing.T) {
 			t.Errorf("%s: %d JSON blocks", doc.file, len(blocks))
 		}
 		for i, block := range blocks {
-			text := withTempSecretFiles(t, block[1])
+			text := withTempSecretFiles(t, strings.TrimSpace(block[1]))
 			if keys, found := strings.CutPrefix(text, `{"CacheBackend"`); found && !strings.Contains(text, `"Servers"`) {
 				text = withServer("", `"CacheBackend"`+strings.TrimSuffix(strings.TrimSpace(keys), "}")+", ")
 			}
