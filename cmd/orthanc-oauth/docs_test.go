@@ -63,14 +63,20 @@ func runShell(t *testing.T, dir, stdin, commands string) (string, error) {
 // of the documented /etc/orthanc.
 type sidecarFleet []*sidecarProcess
 
-func startSidecarFleet(t *testing.T, n int) (all sidecarFleet) {
+func startSidecarFleet(t *testing.T, n int) sidecarFleet {
 	t.Helper()
 	requirePOSIXShell(t) // for runBlock
 	port, err := freeport.Take()
 	must(t, err)
+	return startSidecarFleetWith(t, n, func(i int) map[string]any { return gossipSettings(i, port) })
+}
+
+// startSidecarFleetWith starts n sidecars, one after the other, with the Gossip settings that gossipOf returns.
+func startSidecarFleetWith(t *testing.T, n int, gossipOf func(i int) map[string]any) (all sidecarFleet) {
+	t.Helper()
 	key := runCommand(t, "", "keygen").out
 	for i := range n {
-		more := map[string]any{"CacheBackend": "gossip", "Gossip": gossipSettings(i, port)}
+		more := map[string]any{"CacheBackend": "gossip", "Gossip": gossipOf(i)}
 		if i > 0 {
 			more["Servers"] = all[0].section().Servers
 		}

@@ -3,6 +3,7 @@ package configfile
 import (
 	"fmt"
 	"net"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -17,7 +18,11 @@ func TestCheck_WarnsOfAPortInUseAndANonLocalAddress(t *testing.T) {
 	}
 	defer taken.Close()
 	port := taken.LocalAddr().(*net.UDPAddr).Port
-	for addr, want := range map[string]string{"127.0.0.1": fmt.Sprintf("port %d is in use", port), "192.0.2.77": "does not have the address 192.0.2.77", "127.0.0.2": ""} {
+	cases := map[string]string{"127.0.0.1": fmt.Sprintf("port %d is in use", port), "192.0.2.77": "does not have the address 192.0.2.77"}
+	if runtime.GOOS != "darwin" { // macOS has no loopback address but 127.0.0.1.
+		cases["127.0.0.2"] = ""
+	}
+	for addr, want := range cases {
 		conf := &config.Config{Backend: config.BackendGossip, Gossip: config.Gossip{BindAddr: addr, BindPort: port}}
 		AddGossipWarnings(t.Context(), conf)
 		if got := fmt.Sprint(conf.Warnings); !strings.Contains(got, want) || (want == "") != (len(conf.Warnings) == 0) {
