@@ -44,3 +44,16 @@ func TestApplySharedWrites(t *testing.T) {
 		}
 	}
 }
+
+// Only the journal says that an image was dropped just before a crash. Its label alone would have it sent.
+func TestRefresh_ReadsNoLabelsBeforeTheJournalIsLoaded(t *testing.T) {
+	errRead := errors.New("the labels were read")
+	l := newSync(&database{errs: map[string]error{"/tools/labels": errRead}}, true)
+	if err := l.Refresh(t.Context()); err != nil {
+		t.Errorf("before the journal is loaded: %v", err)
+	}
+	l.rt.MarkLoadedLocked()
+	if err := l.Refresh(t.Context()); !errors.Is(err, errRead) {
+		t.Errorf("the labels were not read afterwards either: %v", err)
+	}
+}
