@@ -48,12 +48,14 @@ func (dr *demoRun) summarize(ctx context.Context) error {
 // formatTable formats the final table as text.
 func (dr *demoRun) formatTable(rows []summaryRow, total int) string {
 	var out bytes.Buffer
-	w := tabwriter.NewWriter(&out, 0, 0, 3, ' ', tabwriter.AlignRight)
-	shared, hits := "token from a peer", func(c tokenCounters) int { return c.Peer }
+	w := tabwriter.NewWriter(&out, 0, 0, 2, ' ', tabwriter.AlignRight)
+	shared, hits := "a peer", func(c tokenCounters) int { return c.Peer }
 	if dr.opts.Backend == redisBackend {
-		shared, hits = "token from Redis", func(c tokenCounters) int { return c.Redis }
+		shared, hits = "Redis", func(c tokenCounters) int { return c.Redis }
 	}
-	_, _ = fmt.Fprintf(w, "instance\tuploads\ttoken from own cache\t%s\ttoken requests\t\n", shared)
+	// The headings take two lines, so that the table fits into 80 columns.
+	_, _ = fmt.Fprint(w, "\t\ttoken from\ttoken from\ttoken\t\n")
+	_, _ = fmt.Fprintf(w, "instance\tuploads\town cache\t%s\trequests\t\n", shared)
 	for _, r := range rows {
 		note := ""
 		if r.Killed {
