@@ -87,7 +87,10 @@ func TestManyKeys_AllAreSharedAndCleared(t *testing.T) {
 }
 
 func TestClear_ReachesAllMembersAfterManyOtherKeysWereSet(t *testing.T) {
-	withEachBackend(t, func(t *testing.T, _ string, join func() backend.Backend) {
+	withEachBackend(t, func(t *testing.T, name string, join func() backend.Backend) {
+		if name == "redis" {
+			testenv.SkipIfShort(t) // The scripts of so many keys take seconds in miniredis.
+		}
 		server := serverWithSecret(1, newFakeProvider(time.Hour))
 		first := mustOpen(t, Config{Backend: join()}, server)
 		useAllTokens(t, first)
