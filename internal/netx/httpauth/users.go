@@ -177,6 +177,10 @@ func (u *Users) joinOrRunCheck(ctx context.Context, from netip.Addr, key checkKe
 	u.mu.Lock()
 	c, inProgress := u.checks[key]
 	if !inProgress {
+		if key.table.isVerified(name, key.sum) { // The same check may have ended since the caller looked.
+			u.mu.Unlock()
+			return true, nil
+		}
 		if len(u.checks) >= maxChecks || u.checksByAddr[from] >= maxChecksPerAddr && !from.IsLoopback() {
 			u.mu.Unlock()
 			return false, ErrBusy

@@ -161,6 +161,23 @@ func TestUsers_ConcurrentRequestsOfOneUserShareOneCheck(t *testing.T) {
 	wantHashCount(t, "fifty requests", users, 1)
 }
 
+// A request misses the cache, and is then delayed until another request has finished the same check.
+func TestUsers_ADelayedRequestUsesTheCheckThatHasJustEnded(t *testing.T) {
+	hash, err := pbkdf2Hash("right", minIterations)
+	must(t, err)
+	users, err := NewUsers([]byte("ann:" + hash))
+	must(t, err)
+	request := basicAuthRequest(t, "ann", "right", remote)
+	must(t, users.Authorize(request))
+	for password, want := range map[string]bool{"right": true, "wrong": false} {
+		key := checkKey{users.table.Load(), users.digester.digest("ann", password)}
+		if ok, err := users.joinOrRunCheck(t.Context(), rateLimitAddr(request), key, "ann", password); ok != want || err != nil {
+			t.Errorf("the %s password: %v, %v", password, ok, err)
+		}
+	}
+	wantHashCount(t, "two different passwords", users, 2)
+}
+
 func TestUsers_AcceptsHtpasswdAndPasslibHashes(t *testing.T) {
 	for name, hash := range map[string]string{ // hashes of "canary word", made with crypt(3)
 		"htpasswd": "$2y$05$abcdefghijklmnopqrstuu/12EHU0R1/OMcyt/976uZABsE2ncRJi",
