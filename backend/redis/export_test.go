@@ -10,6 +10,9 @@ import (
 // RecordStall pretends that this process could not run for d.
 func (r *Redis) RecordStall(d time.Duration) { r.stalls.Record(d) }
 
+// DisableBackgroundTasks makes r use Redis only within its callers' calls. It must come before the first one.
+func (r *Redis) DisableBackgroundTasks() { r.started.Do(func() {}) }
+
 // PoolSize returns how many connections to a single server r may open.
 func (r *Redis) PoolSize() int { return r.client.(*goredis.Client).Options().PoolSize }
 
