@@ -106,7 +106,7 @@ func TestInit_ChangesNothingIfItFails(t *testing.T) {
 		"invalid value with --force":  {handWrittenFile, []string{"--force", "--scope", "a  b"}, "--scope"},
 		"invalid value with --update": {handWrittenFile, []string{"--update", "--scope", "a  b"}, "--scope"},
 		"name is taken":               {handWrittenFile, []string{"--name", "zeta"}, "choose a new name with --name"},
-		"peers instead of Redis":      {redis, []string{"--update", "--peers", "a,b"}, "leave out --peers to keep it, or remove CacheBackend"},
+		"peers instead of Redis":      {redis, []string{"--update", "--peers", "a,b"}, "leave out --peers to keep it. To switch to gossip, remove CacheBackend"},
 		"truncated file":              {handWrittenFile[:200], []string{"--update"}, "not a valid JSON object"},
 		"placeholder":                 {handWrittenFile, []string{"--force", "--peers", "PEERS"}, "replace the placeholder PEERS"},
 	} {

@@ -205,7 +205,7 @@ func (f *ConfigFile) setPeers(a Answers, replace bool) error {
 	if backend := f.section().member("CacheBackend"); backend != nil {
 		if name := strings.ToLower(stringAt(f.text, backend)); name != "gossip" && name != "memory" {
 			return errors.New("the file already sets CacheBackend to " + f.text[backend.start:backend.end] +
-				"; leave out --peers to keep it, or remove CacheBackend and the Redis settings from the file to switch to gossip")
+				"; leave out --peers to keep it. To switch to gossip, remove CacheBackend and the Redis settings from the file, and run this command again")
 		}
 	}
 	f.replaceText(setMember(f.text, f.section(), "CacheBackend", "gossip"))
