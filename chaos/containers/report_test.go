@@ -51,7 +51,6 @@ func (r *suiteRunner) evaluateRun(ctx context.Context) {
 		Faults: len(r.injector.Faults()), Requests: requests, Acquisitions: len(ledger.Grants), Extra: len(extras),
 		Hardware:  report.Hardware(),
 		Transfers: map[string]report.Tally{}, Controls: map[string]report.Tally{}, Excused: map[history.Verdict]int{},
-		BackoffChecked: true,
 	}
 	for _, kind := range []string{stow, qido, retrieve} {
 		run.Transfers[kind] = r.summarizeOps(all, kind, archive)

@@ -15,7 +15,7 @@ var (
 
 	// usualSubjectPattern matches the sentences in which the page names the version and the machine
 	// of all generated sections that name none.
-	usualSubjectPattern = regexp.MustCompile(`it was measured with version (\S+)\. The benchmarks and the large fleets ran on (.+?), and `)
+	usualSubjectPattern = regexp.MustCompile(`it was measured with version (\S+)\. Benchmarks and large fleets that name no machine ran on (.+?), and `)
 )
 
 // Hardware describes this machine's processor for the page, for example "2 cores of AMD EPYC". If

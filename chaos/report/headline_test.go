@@ -75,21 +75,16 @@ func TestHeadline_AgreesWithTheTables(t *testing.T) {
 
 	readme := fmt.Sprintf("- **%s token request** renews the token of a whole fleet, with %s simulated instances and no faults.\n", tokenRequests, fleetSizes) +
 		fmt.Sprintf("- While containers, networks, the identity provider and Redis failed around three real Orthancs, **%s transfers failed**, and %s without OAuth. %s\n",
-			failed, failedControls, describeFailures(t, faults)) +
+			failed, failedControls, describeFailures(faults)) +
 		fmt.Sprintf("- The plugin adds about %.0f MiB to the memory of an idle Orthanc with one archive.\n", addedMemory)
 	doctest.CheckSection(t, readmePath, "figures", readme)
 }
 
-// describeFailures summarizes the failures that neither Orthanc nor its network explains. It
-// distinguishes their verdicts only if the judge has checked the backoffs of all runs.
-func describeFailures(t *testing.T, faults pageTable) string {
-	t.Helper()
+// describeFailures summarizes the failures that neither Orthanc nor its network explains.
+func describeFailures(faults pageTable) string {
 	noProvider := faults.total(rowNoProvider)
 	waiting := faults.total(rowWaiting)
 	unexplained := faults.total(rowUnexplained)
-	if loadStoredReport(t).describeUncheckedBackoffs() != "" {
-		return fmt.Sprintf("Of the %.0f, %.0f failed while the provider had a fault or the plugin waited to retry.", faults.total(rowFailed), noProvider+waiting)
-	}
 	return fmt.Sprintf("Of the %.0f, %.0f failed while the provider had a fault, %.0f while the plugin waited to retry, and %.0f without an explanation.",
 		faults.total(rowFailed), noProvider, waiting, unexplained)
 }

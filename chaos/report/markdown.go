@@ -27,24 +27,7 @@ func (r Report) renderMarkdown() string {
 		}
 		out.WriteString("\n")
 	}
-	return out.String() + "\n" + r.describeSubjects() + r.describeUncheckedBackoffs()
-}
-
-// describeUncheckedBackoffs says what the verdicts mean in runs without [Run.BackoffChecked]. It
-// returns "" if there is no such run.
-func (r Report) describeUncheckedBackoffs() string {
-	var names []string
-	for _, backend := range Backends {
-		if run, ok := r.Runs[backend]; ok && !run.BackoffChecked {
-			names = append(names, "`"+backend+"`")
-		}
-	}
-	if names == nil {
-		return ""
-	}
-	return "\n**These runs (" + strings.Join(names, ", ") + ") were judged more leniently than described below.** " +
-		"For 30 s after any refused token request, a failure counted as *no provider* even if the provider worked, and for 10 s more as *waiting to retry*. " +
-		"Both rows can therefore include failures that belong in a later row. The report lacks the times that are needed to judge them again.\n"
+	return out.String() + "\n" + r.describeSubjects()
 }
 
 // These labels are those of the rows from which the headline figures are calculated.

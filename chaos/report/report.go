@@ -39,9 +39,6 @@ type Run struct {
 
 	// Excused counts the failed transfers that broke no guarantee, by verdict.
 	Excused map[history.Verdict]int `json:"excused"`
-	// BackoffChecked is true if the judge compared each wait with the documented backoff. Otherwise
-	// it took the provider to be down for 30 s after any refusal, and allowed 10 s more.
-	BackoffChecked bool `json:"backoff_checked"`
 
 	Quiet        Quiet `json:"quiet"`
 	Requests     int   `json:"token_requests"`

@@ -16,7 +16,7 @@ func exampleRun(backend string) Run {
 	return Run{
 		Backend: backend, Seed: 7, Started: time.Unix(0, 0), Duration: 400, Lifetime: 45,
 		Versions: map[string]string{"orthanc-oauth": "1.2.3", "orthanc": "1.10.1+dfsg-2+deb12u1"}, Hardware: "2 cores",
-		Faults: 4, Extra: 1, MostExtra: 1, Acquisitions: 3, Requests: 5, BackoffChecked: true,
+		Faults: 4, Extra: 1, MostExtra: 1, Acquisitions: 3, Requests: 5,
 		Transfers: map[string]Tally{"stow": {Count: 30, Failed: 21, Ours: 1, Median: 0.5, Stall: Stall{Seconds: 1.25, At: 60, During: "kill <node>"}}},
 		Controls:  map[string]Tally{"stow": {Count: 9, Failed: 2, Median: 0.4, Stall: Stall{Seconds: 0.75}}},
 		Excused:   map[history.Verdict]int{history.Excused: 2, history.Unanswered: 6, history.Unreached: 3, history.Unlendable: 4, history.Recovering: 5},
@@ -46,17 +46,6 @@ func TestReport_PutsTheBackendsSideBySide(t *testing.T) {
 		if !strings.Contains(text, want) {
 			t.Errorf("%q is missing in:\n%s", want, text)
 		}
-	}
-}
-
-func TestReport_WarnsOnlyOfRunsThatWereJudgedLeniently(t *testing.T) {
-	r := Report{Runs: map[string]Run{"gossip": exampleRun("gossip")}}
-	if text := r.renderMarkdown(); strings.Contains(text, "leniently") {
-		t.Errorf("a needless warning:\n%s", text)
-	}
-	r.Runs["redis"] = Run{}
-	if text := r.renderMarkdown(); !strings.Contains(text, "(`redis`) were judged more leniently") {
-		t.Errorf("no warning:\n%s", text)
 	}
 }
 
