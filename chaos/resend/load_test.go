@@ -20,6 +20,7 @@ import (
 )
 
 // The tests in this file fail because of a count, never because of a time. They print the times.
+// They still need an idle machine, because periodic writes count as the jobs' cost, and a slow run has more of them.
 
 var (
 	jobsFlag     = flag.Int("resend.jobs", 20_000, "jobs during the outage; a tenth of them is the baseline")
