@@ -52,7 +52,7 @@ func joinFleetAndQuery(ctx context.Context, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	manager, err := tokens.Open(tokens.Config{Backend: member}, tokens.Server{Name: "archive", URL: archiveURL, Client: provider.Config{
+	manager, err := tokens.Open(tokens.Config{Backend: member, Log: slog.Default()}, tokens.Server{Name: "archive", URL: archiveURL, Client: provider.Config{
 		TokenEndpoint: tokenURL, ClientID: "radiology", ClientSecret: provider.NewSecret(os.Getenv("CLIENT_SECRET")), Scope: "dicom",
 	}})
 	if err != nil {
