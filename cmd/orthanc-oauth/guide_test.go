@@ -77,8 +77,8 @@ func renewClientSecret(t *testing.T, fleet sidecarFleet, blocks []string) {
 	}
 }
 
-// renewGossipSecret performs the three steps in docs/operations/secrets.md, each on all instances
-// before the next.
+// renewGossipSecret runs the three keyring commands in docs/operations/secrets.md, each on all
+// instances before the next.
 func renewGossipSecret(t *testing.T, fleet sidecarFleet, blocks []string) {
 	t.Helper()
 	steps := shellBlocksByHeading(t, "secrets.md")["Replace the gossip secret"]
@@ -86,7 +86,7 @@ func renewGossipSecret(t *testing.T, fleet sidecarFleet, blocks []string) {
 	fresh := filepath.Join(fleet[0].dir, "new.key")
 	next := parseFingerprints(t, runCommand(t, "", "keyring", "show", fresh, "--json"))[0]
 	old := parseFingerprints(t, runCommand(t, "", "keyring", "show", filepath.Join(fleet[0].dir, "gossip.key"), "--json"))[0]
-	names := strings.NewReplacer("new.key", fresh, "cc8aa8dc", next, "55b8fbdd", old)
+	names := strings.NewReplacer("/etc/orthanc/new.key", fresh, "cc8aa8dc", next, "55b8fbdd", old)
 	for i, step := range regexp.MustCompile(`orthanc-oauth keyring .*`).FindAllString(strings.Join(steps, ""), -1) {
 		for _, p := range fleet {
 			fleet.mustRunBlock(t, p, "", names.Replace(step))
