@@ -372,13 +372,19 @@ func (p *orthancProcess) awaitRegistration(t *testing.T, from int) {
 // 1.minMinorVersion, because its jobs then do not list the resources that they send.
 func (p *orthancProcess) skipUnlessJobsListResources(t *testing.T, minMinorVersion int) {
 	t.Helper()
+	if minor := p.dicomWebMinorVersion(t); minor < minMinorVersion {
+		testenv.NeedsNewerOrthanc(t, "the jobs of DICOMweb plugin 1."+strconv.Itoa(minor)+" do not list what they send")
+	}
+}
+
+func (p *orthancProcess) dicomWebMinorVersion(t *testing.T) int {
+	t.Helper()
 	var web struct{ Version string }
 	if a, err := p.call(t, http.MethodGet, "/plugins/dicom-web", ""); err != nil || json.Unmarshal([]byte(a.body), &web) != nil {
 		t.Fatalf("%s, %v", a.body, err)
 	}
-	if minor, _ := strconv.Atoi(strings.TrimPrefix(web.Version, "1.")); minor < minMinorVersion {
-		testenv.NeedsNewerOrthanc(t, "the jobs of DICOMweb plugin "+web.Version+" do not list what they send")
-	}
+	minor, _ := strconv.Atoi(strings.TrimPrefix(web.Version, "1."))
+	return minor
 }
 
 // sendNewStudy creates a study, submits a job that sends the given instances and that study, and
