@@ -7,6 +7,9 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
+// LuaPrecedes defines the function with which the scripts order generations and stamps.
+const LuaPrecedes = luaPrecedes
+
 // RecordStall pretends that this process could not run for d.
 func (r *Redis) RecordStall(d time.Duration) { r.stalls.Record(d) }
 

@@ -2,9 +2,12 @@ package redis_test
 
 import (
 	"context"
+	"fmt"
+	"math/rand/v2"
 	"testing"
 
 	"orthanc-oauth/backend"
+	"orthanc-oauth/backend/redis"
 	"orthanc-oauth/internal/testkit/redistest"
 )
 
@@ -42,4 +45,27 @@ func TestScripts_DelayedCommandStoresNoExpiredTokenWithoutTime(t *testing.T) {
 	t.Parallel()
 	s := startWithoutTime(t)
 	checkDelayedCommand(t, s, newMember(t, defaultConfigFor(s)))
+}
+
+func TestScripts_OrderStringsAsGoDoes(t *testing.T) {
+	t.Parallel()
+	s := redistest.StartPlain(t)
+	random := rand.New(rand.NewPCG(1, 2))
+	newStamp := func() string {
+		return fmt.Sprintf("%016x %016x%016x", random.Uint64()>>random.IntN(64), random.Uint64(), random.Uint64())
+	}
+	pairs := [][2]string{{"", ""}, {"", "0"}, {"", "\x00"}, {"aa", "ab"}, {"B", "a"}, {"f", "\xff"}, {"a\x00a", "a\x00b"}}
+	for range 200 {
+		a := newStamp()
+		b := newStamp()
+		common := random.IntN(len(a) + 1)
+		pairs = append(pairs, [2]string{a[:16], b[:16]}, [2]string{a, a[:common] + b[common:]}, [2]string{a, a[:common]})
+	}
+	const script = redis.LuaPrecedes + `return tostring(precedes(ARGV[1], ARGV[2])) .. ' ' .. tostring(precedes(ARGV[2], ARGV[1]))`
+	for _, pair := range pairs {
+		want := fmt.Sprint(pair[0] < pair[1], pair[1] < pair[0])
+		if got := s.Do("EVAL", script, "0", pair[0], pair[1]); got != want {
+			t.Errorf("%q: got %s, want %s", pair, got, want)
+		}
+	}
 }
