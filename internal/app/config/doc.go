@@ -3,10 +3,12 @@
 // DicomWebOAuth, or the whole file.
 //
 // Parsing has three steps. First, files.go, preprocess.go and json*.go read the files the way
-// Orthanc does. Second, normalize.go validates the section against schema.json, which also holds
-// all defaults, and converts keys and values to their canonical form; legacy.go migrates the keys
-// of older deployments. Third, each object is decoded into its struct and checked, in the file that
-// declares the struct.
+// Orthanc does. Second, normalize.go validates the section against schema.json, and converts keys
+// and values to their canonical form; legacy.go migrates the keys of older deployments. Third, each
+// object is decoded into its struct and checked, in the file that declares the struct.
+//
+// A "default" in schema.json is applied from there, and counts in Config.Fingerprint. New settings
+// therefore have "x-default", which only describes a default that the Go code applies.
 //
 // An unknown key, a wrong type or an unusable value is an error that names the key, the server, the
 // value found and the values allowed. All errors are reported at once. Secrets are held as

@@ -92,7 +92,7 @@ func (n normalizer) addGoogleAccounts() {
 	for _, name := range slices.Sorted(maps.Keys(accounts)) {
 		switch account := (jsonObject{keyPath{path: googleAccountsPath, server: name}, objectAt(accounts, name)}); {
 		case account.values == nil:
-			n.addInvalidValue(account.path, unknownProperty.describeValue(accounts[name]), "an object")
+			n.addNotAnObject(account.path, accounts[name])
 		case slices.ContainsFunc(servers, func(server any) bool { return rawServerName(server) == name }):
 			n.warn(account.path, "this server is also in the OAuth section, which takes precedence; remove it here")
 		default:

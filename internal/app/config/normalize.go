@@ -46,7 +46,7 @@ func (n normalizer) convertServersToArray() {
 	for _, name := range slices.Sorted(maps.Keys(servers)) {
 		at, server := keyPath{path: n.section.path.child("Servers").path, server: name}, objectAt(servers, name)
 		if server == nil {
-			n.addInvalidValue(at, unknownProperty.describeValue(servers[name]), "an object")
+			n.addNotAnObject(at, servers[name])
 			continue
 		}
 		if own, has := server["Name"]; has && own != name {
@@ -56,6 +56,15 @@ func (n normalizer) convertServersToArray() {
 		list = append(list, server)
 	}
 	n.section.values["Servers"], n.serversByName = list, true
+}
+
+// addNotAnObject reports a value that should be an object, without repeating it.
+func (n normalizer) addNotAnObject(at keyPath, value any) {
+	if problem := explainUnparsedJSON(value); problem != "" {
+		n.addError(at, InvalidValue, "%s", problem)
+		return
+	}
+	n.addInvalidValue(at, unknownProperty.describeValue(value), "an object")
 }
 
 // checkStrings reports unset variables and removes them, as Orthanc does. It also warns about
@@ -165,8 +174,7 @@ func (n normalizer) normalizeValue(value any, p *schemaProperty, at keyPath) (_ 
 		n.addError(at, InvalidValue, "the value is a number, and Orthanc may change its digits; put it in quotes")
 		return value, false
 	}
-	wantsStructure := p.allowsType("object") || p.allowsType("array")
-	if problem := explainUnparsedJSON(value); problem != "" && wantsStructure && !p.allowsType("string") {
+	if problem := explainUnparsedJSON(value); problem != "" && p.wantsStructure() {
 		n.addError(at, InvalidValue, "%s", problem)
 		return value, false
 	}
