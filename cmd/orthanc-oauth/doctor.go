@@ -60,8 +60,10 @@ in a pipe, you get every check. A note does not change the exit status.
 To check token sharing, give the addresses of all instances. The verdict then names those
 that use the same archive and token endpoint as the others, but cannot share their tokens,
 for example because CacheBackend is memory. With Redis, doctor also compares the tokens.
-With gossip, a server that only some members have is a note if you give all addresses, the
-members share another server, and the server has no Forward. Otherwise it is a problem.
+The verdict also names a server whose Url differs between instances with gossip or Redis.
+With gossip, a server that has its own client and that only some members have is a note if you
+give all addresses, the members share another server, and the server has no Forward. Otherwise
+it is a problem.
 
 With --pre, doctor checks a configuration that is not in use yet. It runs a temporary
 instance, which requests tokens but does not join the fleet. That takes up to 15 s, or longer

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -139,5 +140,54 @@ func TestLastOfTwoInstances_ReportsItsPeerOnce(t *testing.T) {
 	probe, err := findFailure(report, "peer")
 	if err != nil || members.CausedBy != probe.Name || len(probe.Peers) != 1 || probe.Peers[0].Name != "there" {
 		t.Errorf("%+v", report)
+	}
+}
+
+func TestDoctor_CallsAPeerOfflineOnlyWhileItDoesNotRespond(t *testing.T) {
+	t.Parallel()
+	env := newDoctorEnv(t, envFault{})
+	peerPort := redistest.FreePort(t)
+	peer, _ := startNode(t, env.gossipSection(peerPort, ""))
+	n, _ := startNode(t, env.gossipSection(redistest.FreePort(t), "", "127.0.0.1:"+peerPort))
+	awaitSharedKey(t, []*Node{n, peer})
+	awaitReport := func(want, unwanted string) {
+		t.Helper()
+		eventually(t, func() error {
+			report := n.doctor.RunChecks(t.Context())
+			if text := fmt.Sprint(report.Groups); report.OK || !strings.Contains(text, want) || strings.Contains(text, unwanted) {
+				return fmt.Errorf("want a failure with %q and without %q: %s", want, unwanted, text)
+			}
+			return nil
+		})
+	}
+	closeNode(t, peer)
+	awaitReport("has been offline", "disconnected")
+	otherSecret := base64.StdEncoding.EncodeToString([]byte("another gossip secret, 32 bytes."))
+	startNode(t, env.gossipSection(peerPort, otherSecret))
+	awaitReport("has been disconnected from gossip", "offline")
+}
+
+func TestCompletePeerFinding_KeepsTheUnsentStudiesOfAPeerThatResponds(t *testing.T) {
+	t.Parallel()
+	addr := netip.MustParseAddrPort("10.0.0.2:7946")
+	view := admin.ClusterStatus{Offline: []admin.OfflineMember{{Name: "north", Address: addr.String(), Flags: &admin.MemberFlags{Held: true}}}}
+	for name, probe := range map[string]*cluster.Look{
+		"another secret": {Addr: addr, Err: errors.New("refused"), OtherKey: true},
+		"only TCP":       {Addr: addr, Packets: errors.New("timeout")},
+	} {
+		got := completePeerFinding(peerFinding(probe, true), probe, view)
+		if !strings.HasSuffix(got.Observed, "north is disconnected from gossip. It had unsent studies.") {
+			t.Errorf("%s: %+v", name, got)
+		}
+	}
+}
+
+func TestExcuseForNotSharing_AdvisesNoUpgradeOfAGoProgram(t *testing.T) {
+	t.Parallel()
+	for _, version := range []string{"", "0.3.1", "1.8.0"} {
+		note, isExcused := excuseForNotSharing(cluster.Member{Name: "viewer", Meta: cluster.Meta{Version: version}}, "pacs", "1.8.0")
+		if !isExcused || strings.Contains(note.Fix, "upgrade") || !strings.Contains(note.Fix, doctor.AdviseOnSameSettings("pacs")) {
+			t.Errorf("version %q: %+v", version, note)
+		}
 	}
 }

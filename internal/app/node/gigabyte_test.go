@@ -12,8 +12,8 @@ import (
 )
 
 // A study just below HealthImaging's size limit arrives without being held in memory. For a study
-// just above the limit, the log names the limit. The test takes half a minute; "make alone" runs
-// it.
+// just above the limit, the log names the limit. The test takes half a minute, and
+// "make chaos SUITE=alone" runs it.
 func TestNode_AGigabyteReachesHealthImaging(t *testing.T) {
 	if !testenv.InNetworkNamespace(t) {
 		return

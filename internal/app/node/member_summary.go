@@ -86,10 +86,9 @@ func parseMemberFlags(note string) *admin.MemberFlags {
 	return flags
 }
 
-// isStarting reports whether a member of this version is still deriving its keys, or has not
-// published its first summary yet.
+// isStarting reports whether a member of this version is still deriving its keys.
 func isStarting(m cluster.Member) bool {
-	return m.Meta.Note == "" || strings.HasSuffix(m.Meta.Note, startingMark)
+	return strings.HasSuffix(m.Meta.Note, startingMark)
 }
 
 // publishSummary keeps this member's cluster note up to date until ctx is done, so that other members

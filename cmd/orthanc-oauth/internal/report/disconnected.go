@@ -2,7 +2,6 @@ package report
 
 import (
 	"slices"
-	"strings"
 
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/doctor"
@@ -11,8 +10,6 @@ import (
 // Members call an instance offline once it has left their gossip. It may still be running, with another backend
 // or gossip secret. If it could be one of the instances that have just responded, a report therefore says only
 // what is certain.
-
-const disconnected = "disconnected from gossip"
 
 // rewordOfflineFindings applies rewordOffline to the findings of all reports.
 func rewordOfflineFindings(results []DoctorResult) {
@@ -43,14 +40,7 @@ func rewordOffline(text string, peers []doctor.Peer, instances []StatusResult) (
 	if !slices.ContainsFunc(instances, func(r StatusResult) bool { return slices.ContainsFunc(peers, r.mayBe) }) {
 		return text, peers
 	}
-	peers = slices.Clone(peers)
-	for i, peer := range peers {
-		peers[i].Attention = strings.Replace(peer.Attention, "offline", disconnected, 1)
-	}
-	for _, verb := range []string{" is ", " are ", " has been "} {
-		text = strings.ReplaceAll(text, verb+"offline", verb+disconnected)
-	}
-	return text, peers
+	return doctor.RewordAsDisconnected(text, peers)
 }
 
 // mayBe reports whether an instance has responded and could be the given peer. Without gossip, an instance has

@@ -26,7 +26,7 @@ func TestReports_NeverCallARespondingInstanceOffline(t *testing.T) {
 			text := admin.OfflineMember{Name: "east", Since: "2026-12-27T00:00:00Z"}.Describe()
 			instances[0].Status.Situation = []admin.Notice{{Kind: admin.NoticePeerOffline, Level: admin.LevelWarning, Text: text, Peers: []doctor.Peer{offlineEast}}}
 			for _, out := range []string{printDoctorAt(t, width, inPeers...), printDoctorAt(t, width, discovered...), printStatusAt(t, width, instances)} {
-				if strings.Contains(out, "offline") != c.isOffline || strings.Contains(unwrapped(out), disconnected) == c.isOffline {
+				if strings.Contains(out, "offline") != c.isOffline || strings.Contains(unwrapped(out), "disconnected from gossip") == c.isOffline {
 					t.Errorf("%s with %s:\n%s", c.name, c.backend, out)
 				}
 			}

@@ -23,7 +23,7 @@ func TestBanner_IsGreenOnlyIfNothingNeedsAttention(t *testing.T) {
 	}{
 		"healthy":        {func(*nodeScene) {}, "good", "Uploads are working."},
 		"lost study":     {func(s *nodeScene) { s.backlog.entries = undelivered }, "bad", "1 study (4 images) for azure is lost, and can no longer be resent."},
-		"lost job":       {func(s *nodeScene) { s.backlog.entries = []resend.Entry{{State: resend.StateLost, UnknownJobs: 3}} }, "bad", "Images from unknown studies for an unknown server are lost"},
+		"lost job":       {func(s *nodeScene) { s.backlog.entries = []resend.Entry{{State: resend.StateLost, UnknownJobs: 3}} }, "bad", "Some interrupted uploads may not have been sent."},
 		"held study":     {func(s *nodeScene) { s.backlog.entries = undelivered[1:] }, "warning", "1 study (12 images) for research is held"},
 		"waiting study":  {func(s *nodeScene) { s.backlog.entries = undelivered[2:] }, "warning", "1 study (212 images) for azure failed earlier"},
 		"untracked jobs": {func(s *nodeScene) { s.backlog.untracked = 2 }, "warning", "2 upload jobs for azure failed"},

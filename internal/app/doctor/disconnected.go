@@ -1,0 +1,42 @@
+package doctor
+
+import (
+	"slices"
+	"strings"
+)
+
+const disconnected = "disconnected from gossip"
+
+// RewordAsDisconnected returns a text and its peers without the claim that they are offline. An instance that
+// has left the fleet may still be running, for example with another gossip secret.
+func RewordAsDisconnected(text string, peers []Peer) (string, []Peer) {
+	peers = slices.Clone(peers)
+	for i, peer := range peers {
+		peers[i].Attention = strings.Replace(peer.Attention, "offline", disconnected, 1)
+	}
+	for _, verb := range []string{" is ", " are ", " has been "} {
+		text = strings.ReplaceAll(text, verb+"offline", verb+disconnected)
+	}
+	return text, peers
+}
+
+// rewordRespondingPeers keeps one check from calling a peer offline that has responded to another check.
+func (r *Report) rewordRespondingPeers() {
+	hasResponded := map[string]bool{} // by address
+	for _, g := range r.Groups {
+		for _, f := range g.Findings {
+			for _, peer := range f.Peers {
+				if strings.HasPrefix(peer.Attention, disconnected) {
+					hasResponded[peer.Address] = true
+				}
+			}
+		}
+	}
+	for _, g := range r.Groups {
+		for i := range g.Findings {
+			if f := &g.Findings[i]; slices.ContainsFunc(f.Peers, func(p Peer) bool { return hasResponded[p.Address] }) {
+				f.Observed, f.Peers = RewordAsDisconnected(f.Observed, f.Peers)
+			}
+		}
+	}
+}
