@@ -1,7 +1,10 @@
 package jobs
 
 import (
-	"encoding/json"
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -18,27 +21,6 @@ import (
 
 var pacs = archives.NewDestination("pacs", "https://pacs.example")
 
-// oneJob is an Orthanc that has one job, or has forgotten it.
-type oneJob struct {
-	job        *orthanc.Job
-	properties map[int]string
-}
-
-func (o *oneJob) Do(orthanc.Request) (orthanc.Response, error) {
-	if o.job == nil {
-		return orthanc.Response{}, orthanc.ErrNotFound
-	}
-	body, err := json.Marshal(o.job)
-	return orthanc.Response{Body: body}, err
-}
-
-func (o *oneJob) GlobalProperty(id int) (string, error) { return o.properties[id], nil }
-
-func (o *oneJob) SetGlobalProperty(id int, text string) error {
-	o.properties[id] = text
-	return nil
-}
-
 func newTracker(api orthanc.API) *Tracker {
 	rt := runloop.NewRuntime(api, nil, "")
 	rt.SetCapabilitiesLocked(orthanc.Capabilities{TracksFailedJobs: true, TracksQueuedJobs: true})
@@ -48,68 +30,213 @@ func newTracker(api orthanc.API) *Tracker {
 	return NewTracker(rt, servers, NewTable(rt, uploads), uploads)
 }
 
-// history follows one job, which sends the image a.1.
+// history follows the job "job", which sends the image a.1 of the study a.
 type history struct {
 	*Tracker
-	t     *testing.T
-	api   *oneJob
-	state orthanc.JobState
+	t      *testing.T
+	api    *fakeOrthanc
+	state  orthanc.JobState
+	server string // Orthanc does not show the content of the job while this is empty.
+
+	submission Submission
+	upload     *proof.Uploads  // It belongs to the upload that has begun last.
+	wanted     context.Context // It ends when the proxy must not repeat that upload.
 }
 
-var actions = map[string]func(*history){
-	"!":         func(h *history) { h.RefreshJob("job", h.state) }, // Orthanc sends the event of the last state.
-	"forgotten": func(h *history) { h.api.job = nil },
-	"cancel":    func(h *history) { h.noteCancelRequestLocked("job") },
-	"stop":      func(h *history) { h.jobs.EndAllAtStopLocked() },
-	"prune":     func(h *history) { _ = h.jobs.PruneUploads(h.t.Context()) },
-	"forwarded": func(h *history) { h.jobs.AttachOrderLocked(&Submission{}, nil, "job", pacs, []string{"a.1"}) },
+var image = dicomweb.Image{ID: "a.1"}
+
+// orthancActions run with the mutex of the fake Orthanc.
+var orthancActions = map[string]func(*history){
+	"Pending": func(h *history) { h.setState(orthanc.JobPending) },
+	"Running": func(h *history) { h.setState(orthanc.JobRunning) },
+	"Paused":  func(h *history) { h.setState(orthanc.JobPaused) },
+	"Success": func(h *history) { h.setState(orthanc.JobSucceeded) },
+	"Failure": func(h *history) { h.setState(orthanc.JobFailed) },
 	"cancelled": func(h *history) {
 		h.setState(orthanc.JobFailed)
-		h.api.job.ErrorCode = orthanc.ErrorCodeCancelled
+		h.api.jobs["job"].ErrorCode = orthanc.ErrorCodeCancelled
 	},
+	"forgotten": func(h *history) { delete(h.api.jobs, "job") },
+	"stepping":  func(h *history) { h.api.steppingSince = time.Now() },
+	"halted":    func(h *history) { h.api.steppingSince = time.Time{} },
+	"broken":    func(h *history) { h.api.isBroken = true },
+	"slow":      func(h *history) { h.api.latency = sweepBudget }, // A sweep then reads only one job.
+
+	// These apply from the next state on.
+	"hidden":    func(h *history) { h.server = "" },
+	"shown":     func(h *history) { h.server = pacs.Server },
+	"elsewhere": func(h *history) { h.server = "without-oauth" },
+}
+
+// lockedActions run with the engine's mutex.
+var lockedActions = map[string]func(*history){
+	"dicomweb1.7":  func(h *history) { h.rt.SetCapabilitiesLocked(orthanc.Capabilities{}) },
+	"dicomweb1.20": func(h *history) { h.rt.SetCapabilitiesLocked(orthanc.Capabilities{TracksFailedJobs: true}) },
+	"cancel":       func(h *history) { h.noteCancelRequestLocked("job") },
+	"stop":         func(h *history) { h.jobs.EndAllAtStopLocked() },
+	"forwarded":    func(h *history) { h.jobs.AttachOrderLocked(&h.submission, "order", "job", pacs, []string{image.ID}) },
+	"resent":       func(h *history) { h.jobs.AttachResendLocked(&h.submission, "batch", "job", pacs, []string{image.ID}) },
+	"matched":      func(h *history) { h.jobs.RecentLocked("job").SetUploads(h.upload) },
+	"uploadBegins": (*history).beginUpload,
+	"uploadFails": func(h *history) {
+		h.servers.RecordResult(pacs, upload.Result{Failed: true}, archives.UploadTiming{}, time.Now())
+		h.NoteFailedUploadLocked()
+	},
+	"upload": func(h *history) {
+		h.beginUpload()
+		result := upload.Result{Images: map[dicomweb.Image]upload.Outcome{image: upload.OutcomeStored}}
+		h.upload.Record(result, "", archives.UploadTiming{})
+	},
+}
+
+// actions run without a mutex.
+var actions = map[string]func(*history){
+	"track":         func(h *history) { h.rt.Tasks.Go("track", h.TrackJobs) },
+	"event":         func(h *history) { h.HandleChange("job", h.state) }, // Orthanc sends the event of the last state.
+	"!":             func(h *history) { h.RefreshJob("job", h.state) },   // The tracker handles that event.
+	"request":       func(h *history) { h.HandleRequest("job", false) },
+	"cancelRequest": func(h *history) { h.HandleRequest("job", true) },
+	"await":         func(h *history) { h.AwaitDiscovery(pacs.Hash) },
+	"pollRunning":   func(h *history) { h.PollRunningJobs(h.t.Context()) },
+	"beginStop":     func(h *history) { h.BeginStop(h.t.Context()) },
+	"discover":      func(h *history) { h.DiscoverJobs(h.t.Context(), map[string]bool{}) },
+	"prune":         func(h *history) { _ = h.jobs.PruneUploads(h.t.Context()) },
+	"othersPaused":  func(h *history) { h.addOtherJobs(5, orthanc.JobPaused) },
+	"othersQueued":  func(h *history) { h.addOtherJobs(5, orthanc.JobPending) },
 	"cancelQueue": func(h *history) {
-		h.rt.MarkStoppingLocked()
+		h.rt.WithLock(h.rt.MarkStoppingLocked)
 		h.PollOpenJobs(h.t.Context(), true)
 	},
 	"settle": func(h *history) {
 		j := h.jobs.FirstEnded()
-		h.jobs.ReleaseLocked(j)
+		h.rt.WithLock(func() { h.jobs.ReleaseLocked(j) })
 		h.jobs.DequeueEnded(j, false)
-	},
-	"upload": func(h *history) {
-		image := dicomweb.Image{ID: "a.1"}
-		result := upload.Result{Images: map[dicomweb.Image]upload.Outcome{image: upload.OutcomeStored}}
-		h.uploads.Begin(pacs, upload.Request{First: image}, time.Time{}).Record(result, "", archives.UploadTiming{})
 	},
 }
 
-// play runs events in virtual time, and then calls check. An event is one of the actions, a duration
-// that passes, or a new state of the job. The tracker polls after each event.
+// play is like playUnpolled, but has the tracker read the job after each event.
 func play(t *testing.T, events string, check func(*testing.T, *history)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
-		api := &oneJob{properties: map[int]string{}}
-		h := &history{Tracker: newTracker(api), t: t, api: api}
+	playUnpolled(t, "", func(t *testing.T, h *history) {
 		for event := range strings.FieldsSeq(events) {
-			switch pause, err := time.ParseDuration(event); {
-			case err == nil:
-				time.Sleep(pause)
-			case actions[event] != nil:
-				actions[event](h)
-			default:
-				h.setState(orthanc.JobState(event))
-			}
+			h.apply(event)
 			h.RefreshJob("job", "")
+			synctest.Wait()
 		}
 		check(t, h)
 	})
 }
 
+// playUnpolled runs events in virtual time, and then calls check. The tracker's goroutine runs only
+// after the event "track".
+func playUnpolled(t *testing.T, events string, check func(*testing.T, *history)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		api := newFakeOrthanc()
+		h := &history{Tracker: newTracker(api), t: t, api: api, server: pacs.Server, submission: NewSubmission(pacs.Hash, "a", 0)}
+		defer h.rt.Tasks.Close(t.Context())
+		h.apply(events)
+		check(t, h)
+	})
+}
+
+// apply runs events, each of which is an action or a duration that passes.
+func (h *history) apply(events string) {
+	for event := range strings.FieldsSeq(events) {
+		switch pause, err := time.ParseDuration(event); {
+		case err == nil:
+			time.Sleep(pause)
+		case orthancActions[event] != nil:
+			h.api.withLock(func() { orthancActions[event](h) })
+		case lockedActions[event] != nil:
+			h.rt.WithLock(func() { lockedActions[event](h) })
+		case actions[event] != nil:
+			actions[event](h)
+		default:
+			h.t.Fatalf("unknown event %q", event)
+		}
+		synctest.Wait()
+	}
+}
+
 func (h *history) setState(state orthanc.JobState) {
 	h.state = state
-	h.api.job = &orthanc.Job{Type: orthanc.StowJobType, State: state, CompletionTime: time.Now().UTC().Format(orthanc.TimeLayout)}
-	h.api.job.Content.Server = pacs.Server
-	h.api.job.Content.Resources.Instances = []string{"a.1"}
+	h.api.jobs["job"] = newStatus(state, h.server, "a")
+}
+
+// newStatus describes a job that names a study and also its only image, which Orthanc then lists twice.
+func newStatus(state orthanc.JobState, server, study string) *orthanc.Job {
+	status := &orthanc.Job{Type: orthanc.StowJobType, State: state}
+	if status.HasEnded() {
+		status.CompletionTime = time.Now().UTC().Format(orthanc.TimeLayout + ".000000")
+	}
+	if server != "" {
+		status.Content.Server = server
+		status.Content.Resources.Studies = []string{study}
+		status.Content.Resources.Instances = []string{study + ".1", study + ".1"}
+	}
+	return status
+}
+
+// addOtherJobs reports jobs that send other studies.
+func (h *history) addOtherJobs(count int, state orthanc.JobState) {
+	for i := range count {
+		id := fmt.Sprint("other", state, i)
+		h.api.withLock(func() { h.api.jobs[id] = newStatus(state, pacs.Server, id) })
+		h.RefreshJob(id, state)
+	}
+}
+
+func (h *history) beginUpload() {
+	h.upload = h.uploads.Begin(pacs, upload.Request{First: image}, time.Time{})
+	h.wanted = h.upload.Admit(false)
+	h.NoteUploadLocked()
+}
+
+// job returns a copy of the job, which is empty if the tracker does not know it.
+func (h *history) job() *Job {
+	h.rt.Lock()
+	defer h.rt.Unlock()
+	return new(*cmp.Or(h.jobs.OpenLocked("job"), h.jobs.RecentLocked("job"), &Job{}))
+}
+
+// ending is a history after which the job must have a certain end.
+type ending struct {
+	name, events string
+	want         End
+}
+
+// checkEndings also requires that the image of a job that has ended is known, because it could not be
+// sent again otherwise.
+func checkEndings(t *testing.T, endings []ending) {
+	t.Helper()
+	for _, c := range endings {
+		playUnpolled(t, c.events, func(t *testing.T, h *history) {
+			j := h.job()
+			if j.End() != c.want {
+				t.Errorf("%s: the end is %v, want %v", c.name, j.End(), c.want)
+			}
+			if c.want != NotEnded && !hasContent(j) {
+				t.Errorf("%s: the job is %+v", c.name, j.details)
+			}
+		})
+	}
+}
+
+func hasContent(j *Job) bool {
+	return j.To() == pacs && slices.Equal(j.Instances(), []string{image.ID}) && slices.Equal(j.Studies(), []string{"a"})
+}
+
+// checkEach plays each history, and compares what it observes afterwards.
+func checkEach[T comparable](t *testing.T, observe func(*history) T, histories map[string]T) {
+	t.Helper()
+	for events, want := range histories {
+		playUnpolled(t, events, func(t *testing.T, h *history) {
+			if got := observe(h); got != want {
+				t.Errorf("after %q: got %+v, want %+v", events, got, want)
+			}
+		})
+	}
 }
 
 // restart returns the table of a new process that has read the journal of this one.
@@ -117,6 +244,10 @@ func (h *history) restart() *Table {
 	if err := h.rt.Journal.Flush(false); err != nil {
 		h.t.Fatal(err)
 	}
+	return h.restartWithoutFlush()
+}
+
+func (h *history) restartWithoutFlush() *Table {
 	next := newTracker(nil).jobs
 	slots, _ := journal.ReadSlots(h.api)
 	for _, slot := range slots {

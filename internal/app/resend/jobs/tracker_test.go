@@ -31,6 +31,17 @@ func TestTracker_HowAJobEnds(t *testing.T) {
 		{"a user cancels a running job during a stop", "Running cancelQueue cancelled", EndCancelled},
 		{"a stop pushes a job out of the history", "Pending cancelQueue forgotten", EndInterrupted},
 		{"a success that is reported after the job has vanished", "Running Success forgotten 2s !", EndSucceeded},
+		{"a failure that is reported after the job has vanished", "Running Failure forgotten 2s !", EndFailed},
+		{"a vanished job is not followed again without a result", "Pending forgotten 2s settle 2s 2s", NotEnded},
+		{"a late event does not repeat a settled failure", "Running Failure 61s settle forgotten !", NotEnded},
+		{"nor a settled success", "Running Success 61s settle !", NotEnded},
+		{"a success whose event is still to come", "Running Success 59s", NotEnded},
+		{"a cancelled job that is resubmitted", "Pending cancelled settle 1s Running Failure !", EndFailed},
+		{"a job that a stop has ended is not followed again", "Running stop settle stop", NotEnded},
+		{"a job to another server", "elsewhere Running Failure !", NotEnded},
+		{"a job that turns out to be one", "hidden Pending elsewhere Running stop", NotEnded},
+		{"a job whose server is no longer configured", "Running elsewhere Failure !", EndFailed},
+		{"a job that cannot be read has not vanished", "Running broken 1m", NotEnded},
 		{"a settled job is not followed again", "Running Failure ! settle 2m", NotEnded},
 		{"unless it has been resubmitted", "Running Failure ! settle 1s Failure !", EndFailed},
 	} {
@@ -40,6 +51,29 @@ func TestTracker_HowAJobEnds(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestTracker_NoticesChangesByItself(t *testing.T) {
+	checkEndings(t, []ending{
+		{"events are handled before Orthanc forgets the job", "track Pending event Failure forgotten event", EndFailed},
+		{"a success despite a request to cancel", "track Running event cancelRequest Success forgotten event", EndSucceeded},
+		{"a failure without an event", "track Running event Failure 61s", EndFailed},
+		{"a cancel behind other jobs", "track othersQueued Pending event cancelled 500ms", EndCancelled},
+		{"the same in a queue that takes several sweeps", "track othersQueued Pending event slow cancelled 4s", EndCancelled},
+		{"a resubmission, which Orthanc applies after the request", "track Failure event settle request Pending 500ms stop", EndInterrupted},
+		{"content that appears with the upload", "dicomweb1.20 track hidden Running event shown Running uploadBegins Failure forgotten event", EndFailed},
+		{"content that appears before the sweep comes", "dicomweb1.20 track othersPaused hidden Pending event slow shown Running 600ms Failure forgotten event 100ms", EndFailed},
+	})
+}
+
+// An operator's resend would otherwise miss the images of a job whose event is late.
+func TestPollRunningJobs_FindsFailuresBeforeTheirEvents(t *testing.T) {
+	checkEach(t, func(h *history) int { return len(h.jobs.BeingReadLocked()) }, map[string]int{
+		"Running ! pollRunning":                      0,
+		"Running ! Failure pollRunning":              1,
+		"Pending ! Failure pollRunning":              1,
+		"othersPaused Pending ! Failure pollRunning": 1,
+	})
 }
 
 // The images of an interrupted job are sent again. Those of a paused or vanished job are held, and
@@ -58,6 +92,10 @@ func TestTracker_WhatTheNextProcessMakesOfAJobAfterACrash(t *testing.T) {
 		"Running Failure ! settle":         NotEnded,
 		"Running Success ! settle":         NotEnded,
 		"Running Failure ! Pending settle": EndInterrupted,
+		"Pending resent":                   EndInterrupted,
+		"hidden Pending":                   EndInterrupted,
+		"hidden Pending elsewhere Running": NotEnded,
+		"dicomweb1.7 hidden Pending":       NotEnded, // Its images will never be known.
 		"Pending forwarded":                NotEnded, // Package forward repeats the order itself.
 	} {
 		play(t, events, func(t *testing.T, h *history) {
@@ -71,13 +109,15 @@ func TestTracker_WhatTheNextProcessMakesOfAJobAfterACrash(t *testing.T) {
 // An operator's resend waits for such a job. It would otherwise report success without its images.
 func TestTable_KnowsWhichJobsWillAddImagesToTheBacklog(t *testing.T) {
 	for events, want := range map[string]int{
-		"Running":                  0,
-		"Running Failure":          1,
-		"Running Failure !":        1,
-		"Pending forgotten 2s":     1,
-		"Running Failure ! settle": 0,
-		"Running Success !":        0,
-		"Pending cancelled":        0,
+		"Running":                      0,
+		"Running Failure":              1,
+		"Running Failure !":            1,
+		"Pending forgotten 2s":         1,
+		"Running Failure ! settle":     0,
+		"Running Success !":            0,
+		"Pending cancelled":            0,
+		"Running resent Failure !":     0,
+		"dicomweb1.7 hidden Failure !": 0,
 	} {
 		play(t, events, func(t *testing.T, h *history) {
 			if got := len(h.jobs.BeingReadLocked()); got != want {
@@ -142,6 +182,9 @@ func TestTracker_ReadsAJobOfAnotherTypeOnce(t *testing.T) {
 	tracker.HandleChange("short", orthanc.JobPending)
 	tracker.HandleChange("short", orthanc.JobSucceeded)
 	tracker.handleEvents(t.Context())
+	if ids := tracker.jobs.openIDs(); len(ids) > 0 {
+		t.Errorf("the tracker follows %v", ids)
+	}
 	if api.reads != 2 || len(tracker.otherJobs) > 0 {
 		t.Errorf("%d reads for two jobs, and %d jobs are remembered", api.reads, len(tracker.otherJobs))
 	}
