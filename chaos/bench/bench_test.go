@@ -29,6 +29,7 @@ func TestBench(t *testing.T) {
 		{"cold", benchColdFleet, true},
 		{"many-keys", benchManyKeys, true},
 		{"recovery", benchRecovery, false},
+		{"backends", benchBackends, false},
 		{"start", benchStartup, true},
 		{"cpu-limit", benchCPULimit, true},
 		{"idle", benchIdle, true},

@@ -32,6 +32,7 @@ type benchComparison struct {
 	candidates []benchCandidate
 	goals      []benchGoal
 	noWarmup   bool                   // each round starts everything anew, so the first round counts too
+	showsRange bool                   // the rounds differ on purpose, so their range replaces their median
 	samples    []map[string][]float64 // by candidate, then by column
 }
 
@@ -79,11 +80,13 @@ func (c *benchComparison) runRounds(t *testing.T, rounds int) {
 	}
 }
 
-// addResult adds a candidate that was measured only once.
-func (c *benchComparison) addResult(name string, results measurements) {
+// addResult adds a candidate whose rounds have already been measured.
+func (c *benchComparison) addResult(name string, rounds ...measurements) {
 	sample := map[string][]float64{}
-	for column, value := range results {
-		sample[column] = []float64{value}
+	for _, results := range rounds {
+		for column, value := range results {
+			sample[column] = append(sample[column], value)
+		}
 	}
 	c.candidates, c.samples = append(c.candidates, benchCandidate{name: name}), append(c.samples, sample)
 }
@@ -120,7 +123,7 @@ func (c *benchComparison) formatCell(t *testing.T, i int, column string) (text s
 		return ""
 	}
 	s := benchmath.AssumeNothing.Summary(benchmath.NewSample(values, &benchmath.DefaultThresholds), 0.95)
-	text = formatNumber(s.Center)
+	text = c.summarize(values)
 	if lo, hi := formatNumber(s.Lo), formatNumber(s.Hi); lo != hi && !math.IsInf(s.Lo, 0) { // with too few rounds the interval is infinite
 		text += fmt.Sprintf(" (%s-%s)", lo, hi)
 	}
@@ -135,6 +138,14 @@ func (c *benchComparison) formatCell(t *testing.T, i int, column string) (text s
 		text += "; " + verdict
 	}
 	return text
+}
+
+// summarize returns the median of the rounds, or with showsRange their range.
+func (c *benchComparison) summarize(values []float64) string {
+	if c.showsRange && slices.Min(values) < slices.Max(values) {
+		return formatNumber(slices.Min(values)) + " to " + formatNumber(slices.Max(values))
+	}
+	return formatNumber(benchmath.AssumeNothing.Summary(benchmath.NewSample(values, &benchmath.DefaultThresholds), 0.95).Center)
 }
 
 func (g benchGoal) checkValue(value float64) (verdict string, missed bool) {
@@ -188,7 +199,7 @@ func (s *reportSection) formatFull(t *testing.T) string {
 	return text + "\n"
 }
 
-// formatBrief returns the section for the page, with only medians and no ratios.
+// formatBrief returns the section for the page, without intervals, goals and ratios.
 func (s *reportSection) formatBrief() string {
 	var comparisons, candidates []string
 	for _, c := range s.comparisons {
@@ -215,7 +226,7 @@ func (s *reportSection) formatBrief() string {
 				if s.wide {
 					comparison, candidate = column, line
 				}
-				cell := s.formatMedian(comparison, candidate, measure)
+				cell := s.formatFigure(comparison, candidate, measure)
 				row, found = row+cell+" |", found || cell != ""
 			}
 			if found {
@@ -226,12 +237,12 @@ func (s *reportSection) formatBrief() string {
 	return text + "\n"
 }
 
-// formatMedian returns the median of a figure, or "" if it was not measured.
-func (s *reportSection) formatMedian(comparison, candidate, measure string) string {
+// formatFigure returns the summary of a figure, or "" if it was not measured.
+func (s *reportSection) formatFigure(comparison, candidate, measure string) string {
 	for _, c := range s.comparisons {
 		for i, e := range c.candidates {
 			if values := c.samples[i][measure]; c.name == comparison && e.name == candidate && len(values) > 0 {
-				return " " + formatNumber(benchmath.AssumeNothing.Summary(benchmath.NewSample(values, &benchmath.DefaultThresholds), 0.95).Center)
+				return " " + c.summarize(values)
 			}
 		}
 	}

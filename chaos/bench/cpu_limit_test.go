@@ -28,11 +28,11 @@ import (
 
 // These are the columns of the table about CPU limits.
 const (
-	colLimitedTokens   = "Tokens requested"
-	colLimitedMedian   = "Median wait (s)"
-	colLimitedLongest  = "Longest wait (s)"
-	colLimitedFailures = "Failed queries"
-	colLimitedAlarms   = "Log lines that wrongly blame Redis or a peer"
+	colLimitedTokens  = "Tokens requested"
+	colLimitedMedian  = "Median wait (s)"
+	colLimitedLongest = "Longest wait (s)"
+	colFailedQueries  = "Failed queries"
+	colLimitedAlarms  = "Log lines that wrongly blame Redis or a peer"
 )
 
 const limitedClients = 20
@@ -55,7 +55,7 @@ func benchCPULimit(t *testing.T) *reportSection {
 		title:    "Start under a CPU limit",
 		wide:     true,
 		programs: []string{redisVersion(t)},
-		columns:  []string{colLimitedTokens, colLimitedMedian, colLimitedLongest, colLimitedFailures, colLimitedAlarms},
+		columns:  []string{colLimitedTokens, colLimitedMedian, colLimitedLongest, colFailedQueries, colLimitedAlarms},
 		about: fmt.Sprintf("Each starting sidecar has %d OAuth2 clients and runs in a cgroup with a CPU limit of 100m. "+
 			"As soon as it listens, it gets one query for each client, in random order. The queries spend nearly all of their wait on the derivation of keys. "+
 			"The instances of a warm fleet have no limit and hold all tokens. Each figure is from one run.", limitedClients),
@@ -79,7 +79,7 @@ func benchCPULimit(t *testing.T) *reportSection {
 // checkCounts fails the test for a needless token, a failed query or a false alarm.
 func (s cpuLimitScenario) checkCounts(t *testing.T, got measurements) {
 	t.Helper()
-	want := measurements{colLimitedTokens: 0, colLimitedFailures: 0, colLimitedAlarms: 0}
+	want := measurements{colLimitedTokens: 0, colFailedQueries: 0, colLimitedAlarms: 0}
 	if s.warm == 0 {
 		want[colLimitedTokens] = limitedClients
 	}
@@ -117,11 +117,11 @@ func (s cpuLimitScenario) measure(t *testing.T, cgroups cgroupParent) measuremen
 	slices.Sort(got.waits)
 	middle := len(got.waits) / 2 // the number of waits is even
 	return measurements{
-		colLimitedTokens:   float64(idp.Counts().Granted - tokensBefore),
-		colLimitedMedian:   (got.waits[middle-1] + got.waits[middle]).Seconds() / 2,
-		colLimitedLongest:  slices.Max(got.waits).Seconds(),
-		colLimitedFailures: float64(got.failures),
-		colLimitedAlarms:   float64(alarms),
+		colLimitedTokens:  float64(idp.Counts().Granted - tokensBefore),
+		colLimitedMedian:  (got.waits[middle-1] + got.waits[middle]).Seconds() / 2,
+		colLimitedLongest: slices.Max(got.waits).Seconds(),
+		colFailedQueries:  float64(got.failures),
+		colLimitedAlarms:  float64(alarms),
 	}
 }
 

@@ -1,7 +1,8 @@
 // Package bench compares the performance of orthanc-oauth with its alternatives: x/oauth2,
 // groupcache, plain Redis, nginx, HAProxy, oauth2-proxy, and Orthanc's own DICOMweb client. The
 // candidates of a comparison run the same workload in turn, so that other load on the machine
-// affects all of them. The result is the ratio within each round.
+// affects all of them. The result is the ratio within each round. The benchmark backends instead
+// compares the three cache backends with each other, side by side and under the same faults.
 //
 // The first command below writes all tables to docs/figures.md and chaos/figures.md, and the second
 // only those of the named benchmarks. The third runs one short round of most comparisons and writes

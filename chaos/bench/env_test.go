@@ -5,9 +5,11 @@ package bench
 import (
 	"context"
 	"crypto/x509"
+	"encoding/json"
 	"encoding/pem"
 	"fmt"
 	"net"
+	"net/http"
 	"os"
 	"strconv"
 	"testing"
@@ -56,10 +58,18 @@ func newBenchEnv(t *testing.T) *benchEnv {
 	env.keyPairFile = env.writeFile(t, "server.pem", serverKeyPairPEM(t, env.ca))
 	env.secretFile = env.writeFile(t, "client-secret", []byte(clientSecret))
 	idp := idptest.New(idptest.Options{Clients: providerClients()})
-	env.provider, err = idptest.Listen(idp, idptest.ServerOptions{})
-	must(t, err)
-	t.Cleanup(env.provider.Close)
+	env.provider = serve(t, idp)
 	return env
+}
+
+// serve serves a handler until the test ends. Its port is reserved, so that nothing else takes it
+// while the server is down.
+func serve(t *testing.T, handler http.Handler) *idptest.Server {
+	t.Helper()
+	server, err := idptest.Listen(handler, idptest.ServerOptions{Addr: "127.0.0.1:" + freePort(t)})
+	must(t, err)
+	t.Cleanup(server.Close)
+	return server
 }
 
 func serverKeyPairPEM(t *testing.T, ca *idptest.CA) []byte {
@@ -133,6 +143,30 @@ func (e *benchEnv) serverConfig(url string) map[string]any {
 		"Url": url, "VerifySSL": e.caFile, "TokenEndpoint": e.provider.URL + "/token",
 		"ClientId": clientID(0), "ClientSecretFile": e.secretFile,
 	}
+}
+
+// gossipSettings returns the Gossip setting of an instance whose peers are on this machine.
+func gossipSettings(name, port string, peerPorts []string) map[string]any {
+	var peers []string
+	for _, peerPort := range peerPorts {
+		peers = append(peers, "127.0.0.1:"+peerPort)
+	}
+	return map[string]any{
+		"Name": name, "BindAddr": "127.0.0.1", "BindPort": json.Number(port), "Peers": peers,
+		"SecretKey": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=",
+	}
+}
+
+func (e *benchEnv) startSharedRedis(t *testing.T, name string) *proctest.Redis {
+	t.Helper()
+	redis, err := e.StartRedis(t.Context(), proctest.FindTools(), name)
+	must(t, err)
+	return redis
+}
+
+// redisSettings returns the Redis setting for a server.
+func redisSettings(redis *proctest.Redis) map[string]any {
+	return map[string]any{"Host": redis.Host, "Port": redis.Port}
 }
 
 // processGroupCPUAndMemory returns the processor time and the memory of a process and its children.

@@ -24,14 +24,14 @@ var contributorBenchmarks = []string{"cached", "peer", "start"}
 func publishSection(t *testing.T, benchmark string, s *reportSection) {
 	t.Helper()
 	software := append([]string{"Go " + versionPattern.FindString(runtime.Version())}, s.programs...)
-	subject, err := report.UnusualSubject(*docsFlag)
+	subject, err := report.Subject(*docsFlag)
 	must(t, err)
-	method := fmt.Sprintf("Measured by `BENCH=%s`%s (%s).\n\n", benchmark, subject, strings.Join(software, ", "))
+	method := fmt.Sprintf("Measured by `BENCH=%s` with %s (%s).\n\n", benchmark, subject, strings.Join(software, ", "))
 	folder := *docsFlag
 	if slices.Contains(contributorBenchmarks, benchmark) {
 		folder = filepath.Join(folder, "..", "chaos")
 	}
-	must(t, report.Subsection(folder, "make bench", benchmark, s.formatBrief()+method))
+	must(t, report.Subsection(folder, "suite bench", benchmark, s.formatBrief()+method))
 }
 
 var versionPattern = regexp.MustCompile(`\d+\.[\d.]*\d`)

@@ -4,9 +4,7 @@ package bench
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"net"
 	"net/http"
 	"os"
 	"slices"
@@ -148,11 +146,7 @@ func (p recoveryPlan) newCandidate(t *testing.T) *recoveryCandidate {
 	c := &recoveryCandidate{nodes: 1, keys: p.keys, results: make([]measurements, len(p.outages))}
 	for _, outage := range p.outages {
 		idp := idptest.New(idptest.Options{Clients: providerClients(), Lifetime: p.lifetime})
-		// The port is reserved, so that nothing else takes it while the provider is down.
-		server, err := idptest.Listen(idp, idptest.ServerOptions{Addr: "127.0.0.1:" + freePort(t)})
-		must(t, err)
-		t.Cleanup(server.Close)
-		c.providers = append(c.providers, &outageProvider{outage, idp, server})
+		c.providers = append(c.providers, &outageProvider{outage, idp, serve(t, idp)})
 	}
 	return c
 }
@@ -179,23 +173,15 @@ func (p recoveryPlan) startFleet(t *testing.T, env *benchEnv, archive, cacheBack
 		c.bounded = true
 	}
 	if cacheBackend == "redis" {
-		redis, err := env.StartRedis(t.Context(), proctest.FindTools(), "redis")
-		must(t, err)
-		host, port, err := net.SplitHostPort(redis.Addr())
-		must(t, err)
-		section["Redis"] = map[string]any{"Host": host, "Port": json.Number(port)}
+		section["Redis"] = redisSettings(env.startSharedRedis(t, "redis"))
 	}
 	var sidecars []*proctest.Sidecar
-	var peers []string
+	var ports []string
 	for i := range c.nodes {
 		nodeName := fmt.Sprint(cacheBackend, "-", i)
 		if cacheBackend == "gossip" {
-			port := freePort(t)
-			peers = append(peers, "127.0.0.1:"+port)
-			section["Gossip"] = map[string]any{
-				"Name": nodeName, "BindAddr": "127.0.0.1", "BindPort": json.Number(port), "Peers": peers[:1],
-				"SecretKey": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=",
-			}
+			ports = append(ports, freePort(t))
+			section["Gossip"] = gossipSettings(nodeName, ports[i], ports[:1])
 		}
 		sidecar, err := env.StartSidecar(t.Context(), proctest.SidecarConfig{
 			Binary: os.Getenv(binaryVar), Name: nodeName, Section: section,

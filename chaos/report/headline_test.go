@@ -42,17 +42,16 @@ func TestFaultTable_ShowsEveryFailureOfTheStoredReport(t *testing.T) {
 // some of its figures.
 func TestHeadline_AgreesWithTheTables(t *testing.T) {
 	page := readPage(t, figuresPath)
-	gossip := findTable(t, page, "make scale, gossip")
+	gossip := findTable(t, page, "suite scale, gossip")
 	faults := findTable(t, page, "make chaos")
-	idle := findTable(t, page, "make bench, idle")
-	orthanc := findTable(t, page, "make bench, orthanc")
-	queries := findTable(t, page, "make bench, queries")
-	transfers := findTable(t, page, "make bench, transfers")
+	backends := findTable(t, page, backendsPart)
+	idle := findTable(t, page, "suite bench, idle")
+	orthanc := findTable(t, page, "suite bench, orthanc")
+	queries := findTable(t, page, "suite bench, queries")
+	transfers := findTable(t, page, "suite bench, transfers")
 
 	fleetSizes := formatRange("%.0f", gossip.numbers("Instances in a gossip fleet, with one token"))
 	tokenRequests := formatRange("%g", gossip.numbers("Token requests per renewal"))
-	failed := fmt.Sprintf("%.0f of %.0f", faults.total(rowFailed), faults.total(rowTransfers))
-	failedControls := fmt.Sprintf("%.0f of %.0f", faults.total(rowFailedControls), faults.total(rowControls))
 	addedMemory := idle.numbers("Orthanc with the plugin", "Memory (MiB)")[0] - idle.numbers("Orthanc without the plugin", "Memory (MiB)")[0]
 	const rate, throughput = "Requests per second", "Throughput (MB/s)"
 	const nginx, bareProxy = "nginx, 128 KiB buffers", "`httputil.ReverseProxy`"
@@ -62,7 +61,9 @@ func TestHeadline_AgreesWithTheTables(t *testing.T) {
 		headline += fmt.Sprintf("| [%s](#%s) | %s |\n", name, anchor, result)
 	}
 	addRow("Token requests per renewal", "large-fleets", tokenRequests+", for "+fleetSizes+" simulated instances without faults")
-	addRow("Failed transfers under faults", "real-orthancs-under-faults", failed+", and "+failedControls+" without OAuth")
+	addRow("Failed queries if one instance restarts while the provider is down", backendsAnchor, describeByBackend(backends.cells(oneRestarts, failedQueries)))
+	addRow("Failed queries if all restart at once while the provider is down", backendsAnchor, describeByBackend(backends.cells(allRestart, failedQueries)))
+	addRow("Unexplained failures of real Orthancs under random faults", "real-orthancs-under-faults", describeByBackend(faults.cells(rowUnexplained)))
 	addRow("Memory that the plugin adds to an idle Orthanc", "resource-use-of-an-idle-instance", fmt.Sprintf("%.0f MiB, with one archive and no fleet", addedMemory))
 	addRow("Queries per second through Orthanc, to an https archive on the same machine", "query-an-archive-through-orthanc",
 		formatRange("%.0f", orthanc.ratios(rate, "Orthanc without the plugin"))+" times as many as without the plugin, because it reuses connections")
@@ -73,20 +74,11 @@ func TestHeadline_AgreesWithTheTables(t *testing.T) {
 			formatRange("%.2f", queries.ratios(rate, bareProxy))+" times as many as Go's own proxy, which checks nothing")
 	doctest.CheckSection(t, figuresPath, "headline", headline)
 
-	readme := fmt.Sprintf("- **%s token request** renews the token of a whole fleet, with %s simulated instances and no faults.\n", tokenRequests, fleetSizes) +
-		fmt.Sprintf("- While containers, networks, the identity provider and Redis failed around three real Orthancs, **%s transfers failed**, and %s without OAuth. %s\n",
-			failed, failedControls, describeFailures(faults)) +
+	readme := summarizeBackends(backends) +
+		fmt.Sprintf("- **%s token request** renews the token of a whole fleet, with %s simulated instances and no faults.\n", tokenRequests, fleetSizes) +
+		"- `make chaos` tests [three real Orthancs under random faults](docs/figures.md#real-orthancs-under-faults) of containers, networks, the identity provider and Redis.\n" +
 		fmt.Sprintf("- The plugin adds about %.0f MiB to the memory of an idle Orthanc with one archive.\n", addedMemory)
 	doctest.CheckSection(t, readmePath, "figures", readme)
-}
-
-// describeFailures summarizes the failures that neither Orthanc nor its network explains.
-func describeFailures(faults pageTable) string {
-	noProvider := faults.total(rowNoProvider)
-	waiting := faults.total(rowWaiting)
-	unexplained := faults.total(rowUnexplained)
-	return fmt.Sprintf("Of the %.0f, %.0f failed while the provider had a fault, %.0f while the plugin waited to retry, and %.0f without an explanation.",
-		faults.total(rowFailed), noProvider, waiting, unexplained)
 }
 
 func loadStoredReport(t *testing.T) Report {
@@ -111,6 +103,7 @@ func readPage(t *testing.T, path string) string {
 // headings.
 type pageTable struct {
 	t    *testing.T
+	text string
 	rows [][]string
 }
 
@@ -121,7 +114,7 @@ func findTable(t *testing.T, page, part string) pageTable {
 	if !found {
 		t.Fatalf("%s has no part %q", Page, part)
 	}
-	table := pageTable{t: t}
+	table := pageTable{t: t, text: section}
 	for line := range strings.Lines(strings.ReplaceAll(section, "**", "")) {
 		if cells := strings.Split(line, "|"); len(cells) > 2 {
 			for i, cell := range cells {
@@ -133,14 +126,20 @@ func findTable(t *testing.T, page, part string) pageTable {
 	return table
 }
 
-// numbers returns the numbers in the first row that begins with the given labels.
-func (p pageTable) numbers(labels ...string) (values []float64) {
+// cells returns the other cells of the first row that begins with the given labels.
+func (p pageTable) cells(labels ...string) []string {
 	p.t.Helper()
 	i := slices.IndexFunc(p.rows, func(row []string) bool { return slices.Equal(row[:len(labels)], labels) })
 	if i < 0 {
 		p.t.Fatalf("%s has no row %q", Page, labels)
 	}
-	for _, cell := range p.rows[i][len(labels):] {
+	return p.rows[i][len(labels):]
+}
+
+// numbers returns the numbers in the first row that begins with the given labels.
+func (p pageTable) numbers(labels ...string) (values []float64) {
+	p.t.Helper()
+	for _, cell := range p.cells(labels...) {
 		if cell != "" {
 			values = append(values, p.parseNumber(cell))
 		}

@@ -30,15 +30,10 @@ func (r Report) renderMarkdown() string {
 	return out.String() + "\n" + r.describeSubjects()
 }
 
-// These labels are those of the rows from which the headline figures are calculated.
+// These labels are those of the rows that the tests of the page read.
 const (
-	rowTransfers      = "Transfers"
-	rowFailed         = "**Failed transfers**"
-	rowNoProvider     = "… no provider"
-	rowWaiting        = "… waiting to retry"
-	rowUnexplained    = "… unexplained"
-	rowControls       = "Transfers without OAuth"
-	rowFailedControls = "**Failed transfers without OAuth**"
+	rowFailed      = "**Failed transfers**"
+	rowUnexplained = "… unexplained"
 )
 
 // countExcused returns the function for a cell that counts the failures with certain verdicts.
@@ -77,15 +72,15 @@ var tableRows = []struct {
 	cell func(run Run) string
 }{
 	{"Faults injected", func(run Run) string { return fmt.Sprint(run.Faults) }},
-	{rowTransfers, func(run Run) string { all, _ := run.Total(); return fmt.Sprint(all) }},
+	{"Transfers", func(run Run) string { all, _ := run.Total(); return fmt.Sprint(all) }},
 	{rowFailed, func(run Run) string { _, failed := run.Total(); return fmt.Sprintf("**%d**", failed) }},
 	{"… Orthanc down", countExcused(history.Excused, history.Unanswered)},
 	{"… network fault", countExcused(history.Unreached)},
-	{rowNoProvider, countExcused(history.Unlendable)},
-	{rowWaiting, countExcused(history.Recovering)},
+	{"… no provider", countExcused(history.Unlendable)},
+	{"… waiting to retry", countExcused(history.Recovering)},
 	{rowUnexplained, func(run Run) string { return fmt.Sprint(run.Ours()) }},
-	{rowControls, func(run Run) string { all, _ := run.ControlTotal(); return fmt.Sprint(all) }},
-	{rowFailedControls, func(run Run) string { _, failed := run.ControlTotal(); return fmt.Sprintf("**%d**", failed) }},
+	{"Transfers without OAuth", func(run Run) string { all, _ := run.ControlTotal(); return fmt.Sprint(all) }},
+	{"**Failed transfers without OAuth**", func(run Run) string { _, failed := run.ControlTotal(); return fmt.Sprintf("**%d**", failed) }},
 	{"Tokens issued", func(run Run) string { return fmt.Sprint(run.Acquisitions) }},
 	{"Unnecessary tokens per fault", func(run Run) string { return fmt.Sprintf("%.2f", run.MeanExtra()) }},
 	{"Longest delay of a transfer (s)", func(run Run) string { return fmt.Sprintf("%.2f", run.Stall().Seconds) }},

@@ -1,7 +1,6 @@
 package report
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -60,30 +59,14 @@ func TestReport_NamesTheBackendsIfTheirSubjectsDiffer(t *testing.T) {
 	}
 }
 
-func TestUnusualSubject_NamesWhatThePageDoesNot(t *testing.T) {
-	page := readPage(t, figuresPath)
-	usual := usualSubjectPattern.FindStringSubmatch(page)
-	if usual == nil {
-		t.Fatalf("%s does not name the usual version and machine", Page)
+func TestSubject_NamesTheVersionOfTheCheckoutAndTheMachine(t *testing.T) {
+	checkout := t.TempDir()
+	if err := os.WriteFile(filepath.Join(checkout, "VERSION"), []byte("9.9.9\n"), 0o600); err != nil {
+		t.Fatal(err)
 	}
-	for _, c := range []struct{ version, hardware, want string }{
-		{"9.9.9", Hardware(), ""},
-		{"1.2.3", Hardware(), " with version 9.9.9"},
-		{"9.9.9", "another machine", " on " + Hardware()},
-	} {
-		checkout := t.TempDir()
-		docs := filepath.Join(checkout, "docs")
-		text := strings.NewReplacer(usual[1], c.version, usual[2], c.hardware).Replace(page)
-		if err := errors.Join(
-			os.Mkdir(docs, 0o700),
-			os.WriteFile(filepath.Join(docs, Page), []byte(text), 0o600),
-			os.WriteFile(filepath.Join(checkout, "VERSION"), []byte("9.9.9\n"), 0o600),
-		); err != nil {
-			t.Fatal(err)
-		}
-		if got, err := UnusualSubject(docs); err != nil || got != c.want {
-			t.Errorf("the page names %s on %s: got %q, %v; want %q", c.version, c.hardware, got, err, c.want)
-		}
+	want := "version 9.9.9 on " + Hardware()
+	if got, err := Subject(filepath.Join(checkout, "docs")); err != nil || got != want {
+		t.Errorf("got %q, %v; want %q", got, err, want)
 	}
 }
 
@@ -120,9 +103,9 @@ func writePage(t *testing.T, text string) string {
 }
 
 func TestSection_RefusesAPageWithoutItsMarkers(t *testing.T) {
-	const text = "<!-- make bench: generated -->\n<!-- end of make scale -->\n"
+	const text = "<!-- suite bench: generated -->\n<!-- end of suite scale -->\n"
 	dir := writePage(t, text)
-	if err := Section(dir, "make bench", "new"); err == nil {
+	if err := Section(dir, "suite bench", "new"); err == nil {
 		t.Error("the rest of the page would be lost")
 	}
 	if raw, err := os.ReadFile(filepath.Join(dir, Page)); err != nil || string(raw) != text {
@@ -131,16 +114,16 @@ func TestSection_RefusesAPageWithoutItsMarkers(t *testing.T) {
 }
 
 func TestSubsection_KeepsTheOtherPieces(t *testing.T) {
-	const head, tail = "# Figures\n<!-- make bench: generated -->\n", "<!-- end of make bench -->\nrest\n"
+	const head, tail = "# Figures\n<!-- suite bench: generated -->\n", "<!-- end of suite bench -->\nrest\n"
 	dir := writePage(t, head+tail)
 	for _, piece := range [][2]string{{"start", "old\n"}, {"start-limited", "second\n"}, {"start", "first\n"}} {
-		if err := Subsection(dir, "make bench", piece[0], piece[1]); err != nil {
+		if err := Subsection(dir, "suite bench", piece[0], piece[1]); err != nil {
 			t.Fatal(err)
 		}
 	}
 	const want = head +
-		"<!-- make bench, start: generated -->\nfirst\n<!-- end of make bench, start -->\n" +
-		"<!-- make bench, start-limited: generated -->\nsecond\n<!-- end of make bench, start-limited -->\n" + tail
+		"<!-- suite bench, start: generated -->\nfirst\n<!-- end of suite bench, start -->\n" +
+		"<!-- suite bench, start-limited: generated -->\nsecond\n<!-- end of suite bench, start-limited -->\n" + tail
 	if raw, err := os.ReadFile(filepath.Join(dir, Page)); err != nil || string(raw) != want {
 		t.Errorf("%v\n%s", err, raw)
 	}

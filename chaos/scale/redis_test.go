@@ -30,7 +30,7 @@ func TestRedis(t *testing.T) {
 	}
 	t.Logf("\n%s", byClients)
 	if *docsFlag != "" && !t.Failed() {
-		if err := report.Section(*docsFlag, "make scale, Redis", byClients.formatBrief()+subjectNote(t)); err != nil {
+		if err := report.Section(*docsFlag, "suite scale, Redis", byClients.formatBrief()+subjectNote(t)); err != nil {
 			t.Fatal(err)
 		}
 	}

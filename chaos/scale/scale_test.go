@@ -39,7 +39,7 @@ func TestScale(t *testing.T) {
 	}
 	t.Logf("\n%s\n%s", bySize, byKeys)
 	if *docsFlag != "" && !t.Failed() {
-		if err := report.Section(*docsFlag, "make scale, gossip", bySize.formatBrief()+"\n"+byKeys.formatBrief("cold", "later")+subjectNote(t)); err != nil {
+		if err := report.Section(*docsFlag, "suite scale, gossip", bySize.formatBrief()+"\n"+byKeys.formatBrief("cold", "later")+subjectNote(t)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -92,18 +92,14 @@ func (f *testFleet) countTokenHolders() (count int) {
 	return count
 }
 
-// subjectNote returns the line that follows the tables if the top of the page names another version
-// or machine.
+// subjectNote returns the line that follows the tables, with the version and the machine.
 func subjectNote(t *testing.T) string {
 	t.Helper()
-	subject, err := report.UnusualSubject(*docsFlag)
+	subject, err := report.Subject(*docsFlag)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if subject == "" {
-		return ""
-	}
-	return "\nMeasured" + subject + ".\n"
+	return "\nMeasured with " + subject + ".\n"
 }
 
 const memoryOfNode = "memory of a node, MiB"

@@ -81,7 +81,7 @@ var briefRows = []struct{ name, suffix string }{
 	{"Time until all instances are connected (s)", "start: until all see all, s"},
 	{"Token requests per renewal", "acquisitions a token"},
 	{"Token requests for the first token", "cold: token requests"},
-	{"Requests that waited for a renewal", "uses that waited for a token"},
+	{"Requests that waited for a token, also after a restart", "uses that waited for a token"},
 	{"Added wait for the first token (ms)", "cold: last served after the provider's 100 ms, ms"},
 	{"Time until all have a replacement token (ms)", "a newer token: all have it after, ms"},
 	{"Traffic per instance (bytes per second)", "later: sent by a node, bytes/s"},
