@@ -20,9 +20,12 @@ const (
 	keySize        = 32
 	rootIterations = 600_000 // OWASP's figure for PBKDF2-HMAC-SHA256
 	minRootSize    = 16      // no derivation yields a shorter root
-	rootLabel      = "orthanc-oauth/root/1"
-	keyLabel       = "orthanc-oauth/key/1"
-	sealLabel      = "orthanc-oauth/seal/1"
+
+	// These labels look like import paths, but are not. They are part of every derived key, so they
+	// must stay as they are if the module's path changes, or no token is shared with other versions.
+	rootLabel = "orthanc-oauth/root/1"
+	keyLabel  = "orthanc-oauth/key/1"
+	sealLabel = "orthanc-oauth/seal/1"
 )
 
 // Credential holds everything that determines which token a provider grants. Nodes share tokens if
