@@ -1,6 +1,7 @@
 # The nfpm definition of the plugin package, which deploy/release builds. Like Debian's own Orthanc
 # plugins, it has the library in /usr/lib/orthanc, a link in Orthanc's plugin folder, and the trigger
-# that restarts Orthanc. The configuration is not a conffile, so dpkg never prompts about edits.
+# that restarts Orthanc. The scripts activate that trigger, because dpkg would activate a declared one even
+# if preinst refuses the installation. The configuration is not a conffile, so dpkg never prompts about edits.
 name: orthanc-dicomweb-oauth
 arch: ${ARCH}
 version: ${VERSION}
@@ -16,9 +17,8 @@ depends: ["libc6 (>= 2.17)", orthanc, orthanc-dicomweb]
 recommends: [orthanc-oauth]
 deb:
   compression: xz
-  triggers:
-    activate_await: [orthanc-restart-trigger]
 scripts:
+  preinstall: deploy/debian/orthanc-dicomweb-oauth.preinst
   postinstall: deploy/debian/orthanc-dicomweb-oauth.postinst
   postremove: deploy/debian/orthanc-dicomweb-oauth.postrm
 contents:
