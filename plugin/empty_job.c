@@ -16,6 +16,9 @@ static OrthancPluginErrorCode stop(void *job, OrthancPluginJobStopReason reason)
   return OrthancPluginErrorCode_Success;
 }
 
+/* Orthanc 1.10 lacks the successor of OrthancPluginCreateJob. */
+#pragma GCC diagnostic ignored "-Wdeprecated-declarations"
+
 int oauthSubmitEmptyJob(OrthancPluginContext *context) {
   static char state; /* Orthanc rejects a job whose state is NULL. */
   OrthancPluginJob *job = OrthancPluginCreateJob(context, &state, finalize, "DicomWebOAuthStop", getProgress,

@@ -17,7 +17,7 @@ jobs:
           fetch-depth: 0 # The tests build the released commits.
           persist-credentials: false
       # Without these caches, half of the time goes into compiling. Debian sid is left out, so that it stays current.
-      - uses: actions/cache@v4
+      - uses: actions/cache@v5
         with:
           path: |
             ~/ci/modules

@@ -25,7 +25,7 @@ import (
 // product is tested with. If the vendors' libraries accept them, the fakes have the real format.
 func TestIdentity_VendorLibrariesAcceptTheScriptedClouds(t *testing.T) {
 	if os.Getenv(foreignVar) == "" {
-		testenv.SkipOrFail(t, "%s is not set: make foreign sets it", foreignVar)
+		testenv.SkipOrFail(t, "%s is not set: make chaos SUITE=foreign sets it", foreignVar)
 	}
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	must(t, err)

@@ -56,7 +56,7 @@ type testWorld struct {
 func newWorld(t *testing.T) *testWorld {
 	t.Helper()
 	if os.Getenv(binaryVar) == "" || os.Getenv(foreignVar) == "" {
-		testenv.SkipOrFail(t, "%s and %s are not set: make foreign sets them", binaryVar, foreignVar)
+		testenv.SkipOrFail(t, "%s and %s are not set: make chaos SUITE=foreign sets them", binaryVar, foreignVar)
 	}
 	return &testWorld{Fleet: fleettest.New(t), programDir: os.Getenv(foreignVar)}
 }
