@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -15,18 +14,30 @@ import (
 // TestBuildContext_HasNoComposeSecrets copies the whole context into an image. No stage of the real
 // images can contain more than that.
 func TestBuildContext_HasNoComposeSecrets(t *testing.T) {
-	ctx := context.WithoutCancel(t.Context())
-	engine, err := newContainerEngine(ctx, "", []string{"DOCKER_BUILDKIT=0"})
-	if err != nil && !requireReal() {
-		t.Skipf("SKIPPED, nothing was run: %v", err)
-	}
-	rules, readErr := os.ReadFile("../../.dockerignore")
-	if err := errors.Join(err, readErr); err != nil {
+	engine := requireEngine(t)
+	rules, err := os.ReadFile("../../.dockerignore")
+	if err != nil {
 		t.Fatal(err)
 	}
+	files := exportBuildContext(t, engine, string(rules))
+	if !bytes.Contains(files, []byte("a source file")) {
+		t.Error("the sources are not in the image")
+	}
+	if bytes.Contains(files, []byte("canary secret")) {
+		t.Error("the image contains deploy/compose/secrets")
+	}
+	if !bytes.Contains(exportBuildContext(t, engine, ""), []byte("canary secret")) {
+		t.Error("the secrets are not found even without .dockerignore, so the test checks nothing")
+	}
+}
+
+// exportBuildContext returns a tar archive of the files that a build sees in a checkout with secrets.
+// It exports a container, because containerd's image store compresses a saved image.
+func exportBuildContext(t *testing.T, engine *containerEngine, ignoreRules string) []byte {
+	t.Helper()
 	checkout := t.TempDir()
 	for name, content := range map[string]string{
-		".dockerignore":                         string(rules),
+		".dockerignore":                         ignoreRules,
 		"Dockerfile":                            "FROM scratch\nCOPY . /source\n",
 		"tokens/provider/source.go":             "a source file",
 		"deploy/compose/secrets/archive.secret": "canary secret",
@@ -37,17 +48,16 @@ func TestBuildContext_HasNoComposeSecrets(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	image, saved := fmt.Sprintf("oauth-context-%d", os.Getpid()), filepath.Join(t.TempDir(), "image.tar")
-	for _, command := range [][]string{{"build", "--tag", image, checkout}, {"save", "--output", saved, image}, {"rmi", image}} {
-		if _, err := engine.runDocker(ctx, command...); err != nil {
-			t.Fatal(err)
-		}
+	name := engine.project + "-context"
+	err := engine.build(t.Context(), t, func(ctx context.Context, engine *containerEngine) error {
+		_, err := engine.runDocker(ctx, "build", "--tag", name, checkout)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
-	layers, err := os.ReadFile(saved)
-	if err != nil || !bytes.Contains(layers, []byte("a source file")) {
-		t.Fatalf("the sources are not in the image, so the test checks nothing: %v", err)
-	}
-	if bytes.Contains(layers, []byte("canary secret")) {
-		t.Error("the image contains deploy/compose/secrets")
-	}
+	defer mustRunDocker(t, engine, "rmi", name)
+	mustRunDocker(t, engine, "create", "--label", projectLabel+engine.project, "--name", name, name, "never-started")
+	defer mustRunDocker(t, engine, "rm", name)
+	return []byte(mustRunDocker(t, engine, "export", name))
 }

@@ -31,6 +31,7 @@ func TestContainers_KeepTheirPromisesUnderFaults(t *testing.T) {
 		seed = rand.Uint64N(1 << 32)
 	}
 	t.Logf("backend %s; replay these faults with -chaos.seed %d", *backendFlag, seed)
+	t.Logf("if this run is killed, remove its containers with: scripts/with-docker %s %s", removalScript, w.engine.project)
 	r := &suiteRunner{t: t, w: w, seed: seed, began: time.Now(), injector: &faultInjector{Storm: storm.New(w.timeline), w: w}}
 	r.rng = rand.New(rand.NewPCG(seed, 0))
 	r.deck = newDeck(r.rng, *backendFlag)
@@ -88,7 +89,10 @@ func (r *suiteRunner) startFleet(ctx context.Context) {
 		r.t.Fatalf("only %d suitable studies in %s", len(chosen), tools.Dicom)
 	}
 	sent, kept := chosen[:2], chosen[2:4]
-	r.must(r.w.buildImages(ctx))
+	versions, err := r.w.engine.describe(ctx)
+	r.must(err)
+	r.t.Logf("building the images: %s", versions)
+	r.must(r.w.engine.build(ctx, r.t, r.w.buildImages))
 	r.t.Logf("%v: the images are there", time.Since(r.began).Round(time.Second))
 	r.must(r.w.startServices(ctx))
 	r.must(r.w.loadStudies(ctx, sent, kept))

@@ -3,8 +3,8 @@
 // behind a load balancer, an archive behind a gate that checks tokens, and gossip, Redis or memory
 // as the backend.
 //
-// "make chaos" runs all three backends with 64 faults each and updates docs/figures.md. For a
-// four-minute run with gossip, or to repeat a seed:
+// "make chaos" runs all three backends with 64 faults each, and writes docs/figures.md if
+// UPDATE=1. For a four-minute run with gossip, or to repeat a seed:
 //
 //	go test -tags chaos ./chaos/containers
 //	go test -tags chaos ./chaos/containers -chaos.backend redis -chaos.seed 42

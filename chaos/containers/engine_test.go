@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"testing"
 	"time"
 )
 
@@ -30,15 +31,24 @@ const composeFile = "../docker-compose.yml"
 // commandTimeout limits one command. It allows for restarting everything on a busy machine.
 const commandTimeout = 6 * time.Minute
 
+// buildTimeout limits the build of all images, which downloads Debian's packages the first time.
+const buildTimeout = 20 * time.Minute
+
+// projectLabel, followed by a project's name, marks everything that Compose creates.
+const projectLabel = "com.docker.compose.project="
+
+// removalScript removes a project. The path is relative to the root of the repository.
+const removalScript = "scripts/remove-compose-project"
+
 // newContainerEngine finds a running engine and either version of compose.
-func newContainerEngine(ctx context.Context, project string, env []string) (*containerEngine, error) {
+func newContainerEngine(ctx context.Context, env []string) (*containerEngine, error) {
 	if os.Geteuid() != 0 {
 		return nil, errors.New("iptables in the namespaces of containers needs root")
 	}
 	if _, err := exec.LookPath("iptables-restore"); err != nil {
 		return nil, fmt.Errorf("install iptables: %w", err)
 	}
-	e := &containerEngine{project: project, env: append(os.Environ(), env...), composeMu: new(sync.Mutex)}
+	e := &containerEngine{project: *projectFlag, env: append(os.Environ(), env...), composeMu: new(sync.Mutex)}
 	for _, docker := range []string{"docker", "/usr/bin/docker"} { // the second path helps if another program shadows Debian's
 		if _, err := runCommand(ctx, e.env, docker, "version", "--format", "{{.Server.Version}}"); err == nil {
 			e.docker = docker
@@ -81,7 +91,7 @@ func (e *containerEngine) runDocker(ctx context.Context, args ...string) (string
 
 // containerID returns the id of a service's container, running or not.
 func (e *containerEngine) containerID(ctx context.Context, service string) (string, error) {
-	out, err := e.runDocker(ctx, "ps", "-aq", "--no-trunc", "--filter", "label=com.docker.compose.project="+e.project,
+	out, err := e.runDocker(ctx, "ps", "-aq", "--no-trunc", "--filter", "label="+projectLabel+e.project,
 		"--filter", "label=com.docker.compose.service="+service)
 	if err == nil && len(strings.Fields(out)) != 1 {
 		err = fmt.Errorf("%s has %d containers, want one", service, len(strings.Fields(out)))
@@ -91,22 +101,37 @@ func (e *containerEngine) containerID(ctx context.Context, service string) (stri
 
 // allContainerIDs returns the ids of all containers of the project.
 func (e *containerEngine) allContainerIDs(ctx context.Context) ([]string, error) {
-	out, err := e.runDocker(ctx, "ps", "-aq", "--filter", "label=com.docker.compose.project="+e.project)
+	out, err := e.runDocker(ctx, "ps", "-aq", "--filter", "label="+projectLabel+e.project)
 	return strings.Fields(out), err
 }
 
 // removeProject removes everything that the project has created. It returns an error if anything is
 // left.
 func (e *containerEngine) removeProject(ctx context.Context) error {
-	_, err := e.runCompose(ctx, "--profile", "stranger", "--profile", "sidecar", "down", "-v", "-t", "3", "--remove-orphans")
-	for _, listCommand := range [][]string{{"ps", "-aq"}, {"network", "ls", "-q"}, {"volume", "ls", "-q"}} {
-		left, listErr := e.runDocker(ctx, append(listCommand, "--filter", "label=com.docker.compose.project="+e.project)...)
-		if left != "" {
-			listErr = errors.Join(listErr, fmt.Errorf("left behind by docker %s: %s", listCommand[0], left))
-		}
-		err = errors.Join(err, listErr)
-	}
+	_, err := runCommand(ctx, e.env, "../../"+removalScript, e.project)
 	return err
+}
+
+// build calls a function that builds images, first with the engine's default builder. That builder
+// fails if buildx is too old for Compose, or cannot see the local base image. The deprecated builder
+// is tried then.
+func (e *containerEngine) build(ctx context.Context, t *testing.T, buildWith func(context.Context, *containerEngine) error) error {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(ctx, buildTimeout)
+	defer cancel()
+	err := buildWith(ctx, e)
+	if err == nil || ctx.Err() != nil {
+		return err
+	}
+	t.Logf("the default builder has failed, so the deprecated one is tried: %v", err)
+	return buildWith(ctx, e.withEnv("DOCKER_BUILDKIT=0", "COMPOSE_DOCKER_CLI_BUILD=0", "COMPOSE_BAKE=false"))
+}
+
+// describe names the versions of the engine and of Compose, and the image store.
+func (e *containerEngine) describe(ctx context.Context) (string, error) {
+	engine, engineErr := e.runDocker(ctx, "info", "--format", "Docker {{.ServerVersion}} with the storage driver {{.Driver}}")
+	compose, composeErr := e.runCompose(ctx, "version", "--short")
+	return engine + ", Compose " + compose, errors.Join(engineErr, composeErr)
 }
 
 // setFilter replaces the packet filter of a process's network namespace.
@@ -128,15 +153,20 @@ func (e *containerEngine) setFilter(ctx context.Context, pid string, rules []str
 // runCommand runs a command at a lower priority than the fleet. A compose command uses a second of
 // processor time, which would otherwise delay the nodes.
 func runCommand(ctx context.Context, env []string, name string, args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
-	defer cancel()
+	if _, hasDeadline := ctx.Deadline(); !hasDeadline {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, commandTimeout)
+		defer cancel()
+	}
 	cmd := exec.CommandContext(ctx, "nice", append([]string{"-n", "10", name}, args...)...)
 	cmd.Env = env
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		err = fmt.Errorf("%s %s: %w: %.600s", name, strings.Join(args, " "), err, stderr.String())
+		// Compose prints its progress first, and the cause last.
+		end := stderr.String()[max(0, stderr.Len()-1000):]
+		err = fmt.Errorf("%s %s: %w: %s", name, strings.Join(args, " "), err, end)
 	}
 	return strings.TrimSpace(string(out)), err
 }

@@ -4,6 +4,7 @@ package containers
 
 import (
 	"flag"
+	"fmt"
 	"os"
 	"testing"
 	"time"
@@ -19,6 +20,7 @@ var (
 	durationFlag = flag.Duration("chaos.duration", 100*time.Second, "begin no storm after this long, unless chaos.faults says how many faults there shall be")
 	quietFlag    = flag.Duration("chaos.quiet", 32*time.Second, "length of the initial period without faults, which serves as the baseline")
 	seedFlag     = flag.Uint64("chaos.seed", 0, "replay this schedule; 0: a new one, which is printed")
+	projectFlag  = flag.String("chaos.project", fmt.Sprintf("oauth-chaos-%d", os.Getpid()), "name of the Compose project, which the tests create and remove")
 	docsFlag     = flag.String("chaos.docs", "", "write the figures of this backend into figures.md and chaos/ under this folder")
 )
 
@@ -28,3 +30,24 @@ func TestMain(m *testing.M) {
 }
 
 func requireReal() bool { return os.Getenv(requireVar) != "" }
+
+func requireEngine(t *testing.T) *containerEngine {
+	t.Helper()
+	engine, err := newContainerEngine(t.Context(), nil)
+	if err != nil && !requireReal() {
+		t.Skipf("SKIPPED, nothing was run: %v", err)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return engine
+}
+
+func mustRunDocker(t *testing.T, engine *containerEngine, args ...string) string {
+	t.Helper()
+	out, err := engine.runDocker(t.Context(), args...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return out
+}

@@ -1,0 +1,65 @@
+//go:build linux
+
+package archtest
+
+import (
+	"strings"
+	"testing"
+
+	"orthanc-oauth/internal/testkit/testenv"
+)
+
+// makeChaosOnAFakeMachine runs make with the arguments $2, as root with a running Docker and its Compose.
+// $1 changes that machine. The stand-ins print what would be installed, built, tested and removed.
+const makeChaosOnAFakeMachine = `
+cp "$0/Makefile" "$0/VERSION" . && cp "$0/scripts/suite" "$0/scripts/require-chaos-host" scripts
+sed -E "s#/usr/bin/|/usr/sbin|/snap/bin/|/run/#./#" "$0/scripts/with-docker" >scripts/with-docker
+chmod +x scripts/with-docker
+touch .git running compose
+real make cat grep rm dirname mktemp mkdir setsid seq sleep tail touch mv
+for program in bin/git bin/apt-cache scripts/chaos-base scripts/require-plain-paths scripts/install-oauth2-proxy; do fake $program true; done
+fake bin/id 'echo 0'
+fake bin/nm 'printf " T OrthancPlugin%s\n" Initialize Finalize GetName GetVersion'
+fake bin/go '[ $1 = test ] || exit 0; echo "TEST $*"; eval "$DURING_TEST"'
+fake bin/docker 'if [ $1 = compose ]; then [ -e compose ]; else [ -e running ] && echo ${ENGINE:-28.5.2}; fi'
+fake bin/dockerd 'touch running; exec sleep 600'
+fake scripts/install-deps 'echo "INSTALL $*."; case $1 in docker.io) mv build/dockerd bin ;; docker-compose*) touch compose ;; esac'
+fake scripts/before 'echo "RELEASES $ORTHANC_OAUTH_RELEASES."'
+fake scripts/remove-compose-project 'echo "REMOVE $1"'
+eval "$1"
+PATH=$PWD/bin make -s $2`
+
+func TestMakeChaos_ChangesOnlyWhatItMust(t *testing.T) {
+	testenv.RequireCommand(t, "make")
+	const compose1 = "rm compose; fake bin/docker-compose 'echo 1.29.2'; "
+	const dockersRepository = `fake bin/apt-cache 'echo $2'`
+	const headlines = "./chaos/report -update"
+	for _, c := range []struct {
+		name, change, arguments, want, unwanted string
+		fails                                   bool
+	}{
+		{name: "no servers", want: "INSTALL orthanc-dev python3-pydicom gcc libc6-dev binutils iptables.", unwanted: "INSTALL ."},
+		{name: "one release", want: "RELEASES 1078049.", unwanted: "INSTALL docker"},
+		{name: "not root", change: "fake bin/id 'echo 1000'", arguments: "-j4", want: "needs root", unwanted: "INSTALL", fails: true},
+		{name: "source archive", change: "rm .git", want: "git clone", unwanted: "INSTALL", fails: true},
+		{name: "shallow clone", change: "fake bin/git '[ $2 = --git-dir ]'", want: "--unshallow", unwanted: "INSTALL", fails: true},
+		{name: "unknown backend", arguments: "BACKEND=reddis", want: "BACKEND=reddis", unwanted: "INSTALL", fails: true},
+		{name: "stopped engine", change: "rm running", want: "TEST", unwanted: "INSTALL docker"},
+		{name: "no engine", change: "rm running; mv bin/dockerd build", want: "INSTALL docker.io.", unwanted: "INSTALL docker-compose"},
+		{name: "no Compose", change: "rm compose", want: "INSTALL docker-compose.", unwanted: "INSTALL docker.io"},
+		{name: "Compose 1, old engine", change: compose1 + "export ENGINE=20.10.24", want: "TEST", unwanted: "INSTALL docker"},
+		{name: "Compose 1, new engine", change: compose1 + dockersRepository, want: "INSTALL docker-compose-plugin.", unwanted: "INSTALL docker.io"},
+		{name: "second engine", arguments: "DOCKER_RELEASE=sid", want: "another Docker", unwanted: "TEST", fails: true},
+		{name: "full form", want: "-chaos.backend memory", unwanted: "-chaos.docs"},
+		{name: "update", arguments: "UPDATE=1", want: "-chaos.docs", unwanted: "REMOVE"},
+		{name: "failed update", change: "export DURING_TEST='[ $2 = -short ]'", arguments: "UPDATE=1", want: headlines, unwanted: "INSTALL docker", fails: true},
+		{name: "other figures", arguments: "figures", change: "touch go.mod; fake scripts/licences true", want: headlines, unwanted: "-chaos.docs"},
+		{name: "short update", arguments: "SHORT=1 UPDATE=1", want: "-chaos.seed 1", unwanted: "-chaos.docs"},
+		{name: "interrupted", change: "export DURING_TEST='kill $PPID; exit 1'", want: "REMOVE oauth-chaos-", unwanted: "-chaos.backend redis", fails: true},
+	} {
+		out, err := runWithStandIns(t, makeChaosOnAFakeMachine, c.change, "chaos "+c.arguments)
+		if (err != nil) != c.fails || !strings.Contains(out, c.want) || strings.Contains(out, c.unwanted) {
+			t.Errorf("%s: want %q and no %q; error: %v\n%s", c.name, c.want, c.unwanted, err, out)
+		}
+	}
+}
