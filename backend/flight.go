@@ -136,13 +136,25 @@ func (w *waiter) acceptsResult(e Entry, err error, own bool) bool {
 	if errors.Is(err, ErrAlone) {
 		return w.want.Patient
 	}
+	if own {
+		return true
+	}
 	_, refused := errors.AsType[*Refusal](err)
-	if (refused || errors.Is(err, context.DeadlineExceeded)) && !own && !w.joinedOlderFlight {
+	mayBeOutdated := refused || errors.Is(err, context.DeadlineExceeded)
+	if mayBeOutdated && !w.joinedOlderFlight {
 		w.joinedOlderFlight = true
 		return false
 	}
-	cooldownErr, inCooldown := errors.AsType[*CooldownError](err)
-	return !inCooldown || own || w.want.Refused != nil && *w.want.Refused == cooldownErr.By
+	if cooldown, ok := errors.AsType[*CooldownError](err); ok {
+		return w.reportsRejection(cooldown.By)
+	}
+	return true
+}
+
+// reportsRejection reports whether the caller needs a new token because of r. A cooldown for r says
+// nothing about a renewal or about another rejection.
+func (w *waiter) reportsRejection(r Rejection) bool {
+	return w.want.Refused != nil && *w.want.Refused == r
 }
 
 // Close cancels all flights and waits for them, until ctx ends. Afterwards Do fails with ErrClosed.

@@ -66,7 +66,8 @@ func (c *Cluster) MissingPeers() []*Look {
 	}
 	return slices.DeleteFunc(looks, func(l *Look) bool {
 		isSecondAddr := hasOwnFamily[l.Peer] && l.Addr.Addr().Is4() != ownFamily // It would name an instance twice.
-		return l.Err == nil || l.Redundant || isSecondAddr || isStarting && l.Advice == ""
+		mayBeStarting := isStarting && l.Advice == ""
+		return l.Err == nil || l.Redundant || isSecondAddr || mayBeStarting
 	})
 }
 
@@ -129,7 +130,8 @@ func markRedundant(looks []*Look) {
 	for _, l := range looks {
 		f := family{l.Peer, l.Addr.Addr().Is4()}
 		worksSoFar, isKnown := works[f]
-		works[f] = (worksSoFar || !isKnown) && l.Err == nil && l.Packets == nil
+		othersWork := worksSoFar || !isKnown
+		works[f] = othersWork && l.Err == nil && l.Packets == nil
 	}
 	for _, l := range looks {
 		l.Redundant = works[family{l.Peer, !l.Addr.Addr().Is4()}]

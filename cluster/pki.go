@@ -38,7 +38,9 @@ var ErrNoPeerName = errors.New("using your own CA requires PeerName, the DNS nam
 // validate checks PeerName. A nil PKI is valid.
 func (p *PKI) validate(insecure bool) error {
 	switch {
-	case p == nil, p.PeerName == "" && insecure:
+	case p == nil:
+		return nil
+	case p.PeerName == "" && insecure:
 		return nil
 	case p.PeerName == "":
 		return ErrNoPeerName

@@ -86,8 +86,11 @@ func validateHeader(b []byte, dialled bool) (limit int, ok bool, err error) {
 	if len(b) == 0 {
 		return 0, false, nil
 	}
-	switch kind := b[0]; {
-	case kind == msgPing && !dialled, kind == msgAck && dialled, kind == msgError && dialled:
+	kind := b[0]
+	isIncomingPing := kind == msgPing && !dialled
+	isShortReply := (kind == msgAck || kind == msgError) && dialled
+	switch {
+	case isIncomingPing || isShortReply:
 		return maxSmallStreamBytes, true, nil
 	case kind == msgPushPull:
 		ok, err = validateFields(b[1:], map[string]uint64{"Nodes": maxNodes, "UserStateLen": maxUserState, "Join": 1})

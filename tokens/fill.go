@@ -89,7 +89,9 @@ func (c *activeCredential) fill(ctx context.Context) (backend.Seal, error) {
 func (c *activeCredential) delayAfterExpiringRepeat(resp provider.Response) (wait time.Duration, expiring bool) {
 	expiresAt, known := c.history.expiryOf(c.tokenID(resp.AccessToken.Reveal()))
 	wait = expiresAt + time.Second - c.manager.clock.Now()
-	return wait, known && 0 < wait && wait < 5*time.Second && (resp.Assumed || resp.Lifetime <= wait)
+	expiresSoon := known && 0 < wait && wait < 5*time.Second
+	isExtendedByProvider := !resp.Assumed && resp.Lifetime > wait
+	return wait, expiresSoon && !isExtendedByProvider
 }
 
 // fetchedToken is a token from the provider that is ready to be sealed.

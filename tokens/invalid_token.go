@@ -30,8 +30,11 @@ func reportsInvalidToken(resp *http.Response, tasks *taskgroup.Group) bool {
 		return false
 	}
 	isInChallenge := slices.ContainsFunc(resp.Header.Values("WWW-Authenticate"), challengeHasInvalidToken)
-	if resp.Body == nil || resp.Body == http.NoBody || !isInChallenge && resp.ContentLength > maxErrorJSON {
+	if resp.Body == nil || resp.Body == http.NoBody {
 		return isInChallenge
+	}
+	if !isInChallenge && resp.ContentLength > maxErrorJSON {
+		return false
 	}
 	// After a challenge the body is read too. The caller may still get it, and ending an upload for a
 	// replay closes the connection.

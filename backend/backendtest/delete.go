@@ -97,7 +97,9 @@ func clearAfterFleetWideFill(t *testing.T, h Harness) {
 	for i := range f.members {
 		h.eventually(t, func() error {
 			e, err := f.members[i].Get(t.Context(), key)
-			if err == nil && e.ID == first.ID || err != nil && !errors.Is(err, backend.ErrMiss) {
+			hasClearedToken := err == nil && e.ID == first.ID
+			hasFailed := err != nil && !errors.Is(err, backend.ErrMiss)
+			if hasClearedToken || hasFailed {
 				return fmt.Errorf("member %d: %v and %w", i, e.Stamp, err)
 			}
 			return nil

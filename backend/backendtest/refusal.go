@@ -69,7 +69,9 @@ func refusalIsHonoured(t *testing.T, h Harness) {
 	f.idp.setScript(grantAtOnce)
 	h.eventually(t, func() error {
 		_, err := f.members[0].Fill(t.Context(), key, backend.Want{}, f.idp.fillOf(key))
-		if r, ok := errors.AsType[*backend.Refusal](err); err != nil && (!ok || r.RetryAfter <= 0 || r.RetryAfter > pause) {
+		r, refused := errors.AsType[*backend.Refusal](err)
+		reportsRestOfPause := refused && r.RetryAfter > 0 && r.RetryAfter <= pause
+		if err != nil && !reportsRestOfPause {
 			t.Fatalf("got %#v during a pause of %v", err, pause)
 		}
 		return err

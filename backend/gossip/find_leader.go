@@ -12,14 +12,12 @@ import (
 )
 
 const (
-	// maxLeaderAttempts is how many leaders a node tries before it leads itself. Members that are
-	// skipped as suspects count as attempts. However many suspects there are, at least one member
-	// is really tried.
+	// maxLeaderAttempts is how many leaders a node tries before it leads itself, or before it
+	// concludes that none can reach the provider.
 	maxLeaderAttempts = 3
 	// leaderSearchTimeout is the time after which a node stops trying further members and leads
-	// itself. It does not interrupt the wait for a leader that responds "pending". The timeout is
-	// enough for three unresponsive nodes on a fast link, and leaves time for the node's own token
-	// request.
+	// itself. It is enough for three unresponsive nodes on a fast link, and leaves time for the
+	// node's own token request.
 	leaderSearchTimeout = backend.FlightBudget * 2 / 5
 	// backoffPeekInterval is how often a node checks whether its peers hold a token, while a
 	// backoff keeps it from the provider.
@@ -44,11 +42,13 @@ func (g *Gossip) runRequester(ctx context.Context, key string, want backend.Want
 	if refusal := g.fleetBackoff(key); refusal != nil {
 		e, err := g.findTokenAtPeers(ctx, key, want, refusal)
 		switch {
-		case err != nil && want.Insists:
+		case err == nil:
+			return e, nil
+		case want.Insists:
 			// An operator overrides the backoff. This node leads itself, because a peer would still
 			// apply the backoff.
 			return g.lead(ctx, leadRequest{key: key, want: want, fill: fill})
-		case err == nil, g.fleetBackoff(key) != nil:
+		case g.fleetBackoff(key) != nil:
 			return e, err
 		}
 	}
@@ -107,18 +107,18 @@ func (g *Gossip) joinMissingPeers(key string) {
 func (g *Gossip) obtainFromFirstLeader(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
 	s := leaderSearch{Gossip: g, key: key, want: want, fill: fill}
 	latestLeader := g.latestLeaderID(key) // The members that this search asks may replace it.
-	deadline := g.cfg.Clock.Now() + leaderSearchTimeout
+	s.overdueAt = g.cfg.Clock.Now() + leaderSearchTimeout
 	for m, more := s.nextMember(); more; m, more = s.nextMember() {
 		if e, err := g.store.Decide(key, want); err == nil { // an entry arrived by a push or a digest
 			return e, nil
 		}
-		if s.canReachProvider() && (s.attempts > 0 && max(s.attempts, len(s.skipped)) >= maxLeaderAttempts || g.cfg.Clock.Now() >= deadline) {
+		if s.canReachProvider() && (s.hasTriedEnoughMembers() || s.isOverdue()) {
 			if e, err := s.leadAsLastResort(ctx); !isNodeLocalFailure(err) {
 				return e, err
 			}
 			s.selfFailed = true
 		}
-		if s.peerFailures >= maxLeaderAttempts {
+		if s.havePeersLostProvider() {
 			if e, err := s.askForReplacement(ctx, latestLeader); !errors.Is(err, errNextNode) {
 				return e, err
 			}
@@ -128,18 +128,7 @@ func (g *Gossip) obtainFromFirstLeader(ctx context.Context, key string, want bac
 			return e, err
 		}
 	}
-	for {
-		if e, ok := s.awaitEntryWhileConnecting(ctx, key, want); ok { // no other member could help
-			return e, nil
-		}
-		g.recheckProvider(ctx, key, want)
-		if !s.canReachProvider() {
-			return backend.Entry{}, s.unreachableError()
-		}
-		if e, err := s.leadAsLastResort(ctx); !backend.IsOpening(err) {
-			return e, err
-		}
-	}
+	return s.leadOrGiveUp(ctx)
 }
 
 // latestLeaderID returns the peer that was last about to acquire key, or "" if there was none.
@@ -164,12 +153,14 @@ type leaderSearch struct {
 	want backend.Want
 	fill backend.FillFunc
 
+	overdueAt time.Duration // the reading of the clock at which leaderSearchTimeout has passed
+
 	visited       []string // IDs of the members that have had their turn
 	attempts      int      // members that were tried and failed
 	peerFailures  int      // peers that could not reach the provider or got no response from it
 	selfFailed    bool     // this node's own token request failed in one of these ways
 	secondOpinion bool     // some node's token request was unanswered, so the next leader gives a second opinion
-	skipped       []string // IDs of suspects, which the leader need not peek at
+	skipped       []string // IDs of suspects and of peers without a valid response, which the leader need not peek at
 }
 
 // nextMember returns the first member of the order that has not had its turn. It reads the order
@@ -190,9 +181,34 @@ func (s *leaderSearch) leadRequest() leadRequest {
 	return leadRequest{key: s.key, want: s.want, fill: s.fill, suspects: s.skipped, secondOpinion: s.secondOpinion}
 }
 
-// canReachProvider reports whether a token request from this node is worth trying.
+// canReachProvider reports whether a token request from this node is worth trying. It is not while the
+// provider is known to be unreachable from here. After this node has failed in this search, it must also
+// wait for the end of its backoff.
 func (s *leaderSearch) canReachProvider() bool {
-	return s.reachability.Lost(s.key) == nil && (!s.selfFailed || s.store.Backoff(s.key) == nil)
+	if s.reachability.Lost(s.key) != nil {
+		return false
+	}
+	return !s.selfFailed || s.store.Backoff(s.key) == nil
+}
+
+// hasTriedEnoughMembers reports whether so many members have failed, or so many are unresponsive, that
+// this node is probably cut off from the others. At least one member must really have been asked.
+// Otherwise all nodes would lead at once if the first members of the order were suspects.
+func (s *leaderSearch) hasTriedEnoughMembers() bool {
+	return s.attempts > 0 && max(s.attempts, len(s.skipped)) >= maxLeaderAttempts
+}
+
+// isOverdue reports whether asking further members would leave too little time for this node's own
+// token request. It is checked only between members, so it does not interrupt the wait for a leader
+// that responds "pending".
+func (s *leaderSearch) isOverdue() bool {
+	return s.cfg.Clock.Now() >= s.overdueAt
+}
+
+// havePeersLostProvider reports whether so many peers could not reach the provider that the others
+// would probably fail too. Without this limit, each caller would ask the whole fleet during an outage.
+func (s *leaderSearch) havePeersLostProvider() bool {
+	return s.peerFailures >= maxLeaderAttempts
 }
 
 // askMemberToLead asks m to lead, or leads if m is this node, and records the outcome. It skips suspects,
@@ -216,7 +232,11 @@ func (s *leaderSearch) askMemberToLead(ctx context.Context, m cluster.Member) (e
 		return e, nil
 	case ctx.Err() != nil:
 		return backend.Entry{}, ctx.Err()
-	case errors.As(err, new(*backend.CooldownError)), errors.As(err, &refusal) && !refusal.Own(), errors.Is(err, errNextNode):
+	case errors.As(err, new(*backend.CooldownError)): // no other leader would replace the token either
+		return backend.Entry{}, err
+	case errors.As(err, &refusal) && !refusal.Own(): // the refusal binds the whole fleet
+		return backend.Entry{}, err
+	case errors.Is(err, errNextNode): // the peer has declined, which does not count as an attempt
 		return backend.Entry{}, err
 	case refusal == nil: // the peer did not respond, or sent invalid data
 		s.skipped = append(s.skipped, m.ID)
@@ -228,7 +248,9 @@ func (s *leaderSearch) askMemberToLead(ctx context.Context, m cluster.Member) (e
 	default:
 		s.peerFailures++
 	}
-	s.secondOpinion = s.secondOpinion || refusal != nil && refusal.Reach == backend.Unanswered
+	if refusal != nil && refusal.Reach == backend.Unanswered {
+		s.secondOpinion = true
+	}
 	s.attempts++
 	return backend.Entry{}, errNextNode
 }
@@ -257,6 +279,24 @@ func isNodeLocalFailure(err error) bool {
 func (s *leaderSearch) unreachableError() error {
 	fallback := &backend.Refusal{Code: codeUnreachable, Reach: backend.Unreachable, RetryAfter: backend.MinBackoff}
 	return cmp.Or(s.reachability.Lost(s.key), s.store.Backoff(s.key), fallback)
+}
+
+// leadOrGiveUp ends a search in which no other member could help. This node leads if it can reach the
+// provider, and otherwise gives up. While its connection to the provider is still opening, it waits
+// for the outcome, or for an entry from a peer.
+func (s *leaderSearch) leadOrGiveUp(ctx context.Context) (backend.Entry, error) {
+	for {
+		if e, ok := s.awaitEntryWhileConnecting(ctx, s.key, s.want); ok {
+			return e, nil
+		}
+		s.recheckProvider(ctx, s.key, s.want)
+		if !s.canReachProvider() {
+			return backend.Entry{}, s.unreachableError()
+		}
+		if e, err := s.leadAsLastResort(ctx); !backend.IsOpening(err) {
+			return e, err
+		}
+	}
 }
 
 // leadAsLastResort leads on this node although other members come first in the order. If this node

@@ -10,7 +10,10 @@ import (
 // while it fetches that.
 func isHoldable(op string, header http.Header) bool {
 	hasOffer := header.Get(hStamp) != "" || header.Get(hCode) != ""
-	return op == opLead || op == opWait || op == opPush && hasOffer
+	if op == opPush {
+		return hasOffer
+	}
+	return op == opLead || op == opWait
 }
 
 // holdableSlots admits at most holdableConns holdable requests to one peer at a time. The others wait

@@ -49,7 +49,10 @@ func (g *Gossip) leaderOrder(key string) []cluster.Member {
 // shorter than readFanout.
 func (g *Gossip) eligiblePeers(key string) (out []cluster.Member) {
 	for _, m := range g.leaderOrder(key) {
-		if !m.Self && !g.suspects.has(m.ID) && (m.Vouched() || len(out) < readFanout) {
+		if m.Self || g.suspects.has(m.ID) {
+			continue
+		}
+		if m.Vouched() || len(out) < readFanout {
 			out = append(out, m)
 		}
 	}

@@ -131,7 +131,8 @@ func parseRejectionHint(text string) (w backend.Want, err error) {
 // ignores any fields after the stamp.
 func parseStamp(header string) (backend.Stamp, error) {
 	text, rest := header[:stampLen], header[stampLen:]
-	if text[16] != ' ' || rest != "" && rest[0] != ' ' || strings.ToLower(text) != text {
+	endsAfterID := rest == "" || rest[0] == ' '
+	if text[16] != ' ' || !endsAfterID || strings.ToLower(text) != text {
 		return backend.Stamp{}, fmt.Errorf("%w: it does not say which token it contains", errForeign)
 	}
 	gen, err := strconv.ParseUint(text[:16], 16, 64)
