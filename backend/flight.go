@@ -27,15 +27,15 @@ func NewFlights() *Flights {
 	return &Flights{tasks: taskgroup.New(nil), timeout: flightTimeout} // It needs no logger, because a panic is returned to the waiters as an error.
 }
 
-// Short limits each flight to [FlightBudget] and returns f. It suits flights that only query other
-// nodes and should start over with fresh information after that time.
+// Short limits each flight to [FlightBudget] and returns f. It suits flights that only wait for other
+// nodes or flights, and should start over with fresh information after that time.
 func (f *Flights) Short() *Flights {
 	f.timeout = FlightBudget
 	return f
 }
 
 // Do joins the flight of key, or starts one with run, and waits for its result until ctx ends. The
-// result own reports whether this call started the flight.
+// result own reports whether the result is from a flight that this call started.
 //
 // The context passed to run ends on Close or when the flight times out. A panic in run becomes an
 // error for every waiter. A flight is removed before its result is published, so a caller that has
@@ -120,7 +120,7 @@ type waiter struct {
 	store             *Store
 	key               string
 	want              Want
-	joinedOlderFlight bool // the caller has already ignored the failure of one flight that another caller started
+	hasIgnoredFailure bool // the caller has already ignored the failure of one flight that another caller started
 }
 
 // acceptsResult reports whether the result of a flight is final for this caller. The parameter own
@@ -141,8 +141,8 @@ func (w *waiter) acceptsResult(e Entry, err error, own bool) bool {
 	}
 	_, refused := errors.AsType[*Refusal](err)
 	mayBeOutdated := refused || errors.Is(err, context.DeadlineExceeded)
-	if mayBeOutdated && !w.joinedOlderFlight {
-		w.joinedOlderFlight = true
+	if mayBeOutdated && !w.hasIgnoredFailure {
+		w.hasIgnoredFailure = true
 		return false
 	}
 	if cooldown, ok := errors.AsType[*CooldownError](err); ok {

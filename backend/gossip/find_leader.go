@@ -15,7 +15,7 @@ const (
 	// maxLeaderAttempts is how many leaders a node tries before it leads itself, or before it
 	// concludes that none can reach the provider.
 	maxLeaderAttempts = 3
-	// leaderSearchTimeout is the time after which a node stops trying further members and leads
+	// leaderSearchTimeout is the time after which a node that can reach the provider leads
 	// itself. It is enough for three unresponsive nodes on a fast link, and leaves time for the
 	// node's own token request.
 	leaderSearchTimeout = backend.FlightBudget * 2 / 5
@@ -36,7 +36,7 @@ func (g *Gossip) Fill(ctx context.Context, key string, want backend.Want, fill b
 // runRequester is the flight (singleflight call) of a node that needs an entry. It finds a leader,
 // unless a fleet-wide backoff is running.
 //
-// Before it returns any refusal, it checks whether a peer holds a token. Unresponsive peers make
+// Before it gives up because of a refusal, it looks for a token at its peers. Unresponsive peers make
 // that check slow. If the backoff has ended in the meantime, runRequester goes on to find a leader.
 func (g *Gossip) runRequester(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
 	if refusal := g.fleetBackoff(key); refusal != nil {
@@ -52,7 +52,7 @@ func (g *Gossip) runRequester(ctx context.Context, key string, want backend.Want
 			return e, err
 		}
 	}
-	e, err := g.obtainFromFirstLeader(ctx, key, want, fill)
+	e, err := g.searchForLeader(ctx, key, want, fill)
 	if refusal, refused := errors.AsType[*backend.Refusal](err); refused {
 		return g.findTokenAtPeers(ctx, key, want, refusal)
 	}
@@ -97,14 +97,14 @@ func (g *Gossip) joinMissingPeers(key string) {
 	}
 }
 
-// obtainFromFirstLeader walks the key's order (its hash-ring preference list) and asks each member to lead.
+// searchForLeader walks the key's order (its hash-ring preference list) and asks each member to lead.
 // This node leads when its own turn comes. It also leads as a last resort, because a duplicate
 // token is a nuisance, whereas no token is an outage.
 //
 // A node that cannot reach the provider keeps trying other members, until the flight ends or
 // maxLeaderAttempts of them have failed to reach the provider too. It tries the provider again
 // itself once its backoff is over.
-func (g *Gossip) obtainFromFirstLeader(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
+func (g *Gossip) searchForLeader(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
 	s := leaderSearch{Gossip: g, key: key, want: want, fill: fill}
 	latestLeader := g.latestLeaderID(key) // The members that this search asks may replace it.
 	s.overdueAt = g.cfg.Clock.Now() + leaderSearchTimeout
@@ -255,9 +255,10 @@ func (s *leaderSearch) askMemberToLead(ctx context.Context, m cluster.Member) (e
 	return backend.Entry{}, errNextNode
 }
 
-// askForReplacement asks one more member before the search gives up on replacing a rejected token. After
-// an outage, any member may be the first to reach the provider. Its announcement of the replacement is
-// then ignored as a repeat (see rejectionDedupWindow), so only this request makes uploads wait for it.
+// askForReplacement asks one more member before the search gives up on replacing a rejected token. That
+// member is the latest leader, even if the search has already asked it. After an outage, any member may be
+// the first to reach the provider. The leaders that failed have already announced the rejection, so its own
+// announcement is ignored as a repeat (see rejectionDedupWindow). Only this request makes uploads wait for it.
 func (s *leaderSearch) askForReplacement(ctx context.Context, memberID string) (backend.Entry, error) {
 	order := s.leaderOrder(s.key)
 	i := slices.IndexFunc(order, func(m cluster.Member) bool { return m.ID == memberID })
@@ -299,8 +300,9 @@ func (s *leaderSearch) leadOrGiveUp(ctx context.Context) (backend.Entry, error) 
 	}
 }
 
-// leadAsLastResort leads on this node although other members come first in the order. If this node
-// then cannot reach the provider, a background probe keeps trying.
+// leadAsLastResort leads on this node out of its turn. If this node then cannot reach the provider, a
+// background probe keeps trying. A running backoff applies even if an operator insists: such a request
+// overrides it only in runRequester, and in a member's regular turn.
 func (s *leaderSearch) leadAsLastResort(ctx context.Context) (backend.Entry, error) {
 	if r := s.store.Backoff(s.key); r != nil {
 		return backend.Entry{}, r
