@@ -1,6 +1,10 @@
 package provider
 
-import "strings"
+import (
+	"strings"
+
+	"orthanc-oauth/internal/util/phrase"
+)
 
 // Code is a stable error code for operators and dashboards.
 type Code string
@@ -85,7 +89,7 @@ func (c Code) Advice() []string {
 	case CodeExpired:
 		return []string{"the next request gets a new token; if it fails, run orthanc-oauth doctor"}
 	case CodeRefreshDue:
-		return []string{"no action is needed; the token is renewed in the background"}
+		return []string{phrase.NoActionNeeded + "; the token is renewed in the background"}
 	case CodeValidation:
 		return []string{"check that the archive trusts this identity provider, and that Scope, Audience and Resource have the values that the archive expects", "if the identity provider keeps issuing the same token, revoke that token there"}
 	case CodeResponse:

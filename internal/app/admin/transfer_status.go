@@ -10,6 +10,7 @@ import (
 
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/util/phrase"
 )
 
 // SendingState says whether an instance can send images.
@@ -73,7 +74,7 @@ func (p *ServerProblem) String() string {
 		text += "; " + p.Advice
 	}
 	if p.Detail != "" {
-		text += ". Details: " + p.Detail
+		text += phrase.DetailsFollow + p.Detail
 	}
 	return text
 }

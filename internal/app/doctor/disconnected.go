@@ -3,6 +3,8 @@ package doctor
 import (
 	"slices"
 	"strings"
+
+	"orthanc-oauth/internal/util/phrase"
 )
 
 const disconnected = "disconnected from gossip"
@@ -12,10 +14,10 @@ const disconnected = "disconnected from gossip"
 func RewordAsDisconnected(text string, peers []Peer) (string, []Peer) {
 	peers = slices.Clone(peers)
 	for i, peer := range peers {
-		peers[i].Attention = strings.Replace(peer.Attention, "offline", disconnected, 1)
+		peers[i].Attention = strings.Replace(peer.Attention, phrase.Offline, disconnected, 1)
 	}
-	for _, verb := range []string{" is ", " are ", " has been "} {
-		text = strings.ReplaceAll(text, verb+"offline", verb+disconnected)
+	for _, claim := range []string{phrase.IsOffline, phrase.AreOffline, phrase.HasBeenOffline} {
+		text = strings.ReplaceAll(text, claim, strings.TrimSuffix(claim, phrase.Offline)+disconnected)
 	}
 	return text, peers
 }

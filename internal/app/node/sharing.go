@@ -4,6 +4,7 @@ import (
 	"os"
 
 	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/util/phrase"
 	"orthanc-oauth/tokens/provider/aws"
 )
 
@@ -26,7 +27,7 @@ func (c *oauthClients) sharingPolicyFor(conf config.Server) (sharingPolicy, erro
 		if err != nil {
 			return s, err
 		}
-		s = sharingPolicy{secret, true, "shared with every instance that has this " + secretKind(conf) + c.fleetSecret.descriptionSuffix}
+		s = sharingPolicy{secret, true, phrase.Shared + " with every instance that has this " + secretKind(conf) + c.fleetSecret.descriptionSuffix}
 	case conf.Account.AWS.UseInstanceProfile && aws.IsPod(os.Getenv):
 		s.description = "not shared: EKS Pod Identity does not report the IAM role; to share tokens, use IAM roles for service accounts (IRSA)"
 	case c.hasEmptyCredentialsFile(conf) && conf.Account.Email == "":
@@ -89,7 +90,7 @@ func selectFleetSecret(conf *config.Config) fleetSecret {
 				key, err := conf.EncryptionKey.LoadKey()
 				return config.NewSecret(string(key)), err
 			},
-			description: "shared with every instance that has this EncryptionKey", descriptionSuffix: " and EncryptionKey",
+			description: phrase.Shared + " with every instance that has this EncryptionKey", descriptionSuffix: " and EncryptionKey",
 		}
 	case conf.Backend == config.BackendRedis:
 		return fleetSecret{description: "not shared: to share this server's tokens through Redis, set EncryptionKey"}
@@ -104,7 +105,7 @@ func selectFleetSecret(conf *config.Config) fleetSecret {
 				}
 				return config.NewSecret(string(secrets[0])), nil
 			},
-			description: "shared with every instance that has the gossip secret; to share with fewer instances, give only those an EncryptionKey",
+			description: phrase.Shared + " with every instance that has the gossip secret; to share with fewer instances, give only those an EncryptionKey",
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 
 	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/util/phrase"
 )
 
 // archiveProblem returns a problem that is attributed to the archive.
@@ -85,7 +86,7 @@ var problemsByStatus = map[int]*problem.Problem{
 	),
 }
 
-const hintDuplicate = "no action is needed if the archive already has the same image; a corrected image needs a new UID, or the old image must be deleted from the archive first"
+const hintDuplicate = phrase.NoActionNeeded + " if the archive already has the same image; a corrected image needs a new UID, or the old image must be deleted from the archive first"
 
 const (
 	hintRejection = "see the archive's log, and ask its operator whether the image is needed; if not, drop the study"

@@ -101,7 +101,7 @@ func (b *Backlog) WaitsOnlyForArchive(g *Group) bool {
 	if g.key.Hold != NotHeld || !b.servers.Forwards(g.key.Hash) {
 		return false
 	}
-	isAtFault := g.retry.IsAtFault() || strings.HasPrefix(g.details.Cause, upload.CauseNoUpload)
+	isAtFault := g.retry.IsAtFault() || strings.HasPrefix(g.details.Cause, upload.CauseNoUpload) // This text is a stored format.
 	return b.isQueued(g) || b.scheduleOf(g).IsDown() || !isAtFault
 }
 
