@@ -103,6 +103,10 @@ var actions = map[string]func(*history){
 	"prune":         func(h *history) { _ = h.jobs.PruneUploads(h.t.Context()) },
 	"othersPaused":  func(h *history) { h.addOtherJobs(5, orthanc.JobPaused) },
 	"othersQueued":  func(h *history) { h.addOtherJobs(5, orthanc.JobPending) },
+	"resendQueued": func(h *history) {
+		h.addOtherJobs(1, orthanc.JobPending)
+		h.rt.WithLock(func() { h.jobs.AttachResendLocked(&h.submission, "batch", "otherPending0", pacs, nil) })
+	},
 	"cancelQueue": func(h *history) {
 		h.rt.WithLock(h.rt.MarkStoppingLocked)
 		h.PollOpenJobs(h.t.Context(), true)

@@ -107,6 +107,7 @@ func TestTable_ForgetsOldJobsExceptDuringAStop(t *testing.T) {
 	checkEach(t, overflow, map[string]kept{
 		"upload Failure ! matched settle":           {},
 		"upload Failure ! matched settle Pending !": {job: true, upload: true},
+		"hidden upload Success ! matched settle":    {upload: true},
 		"upload Failure ! matched settle beginStop": {job: true, upload: true},
 	})
 }

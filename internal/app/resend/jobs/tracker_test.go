@@ -62,6 +62,7 @@ func TestTracker_NoticesChangesByItself(t *testing.T) {
 		{"the same in a queue that takes several sweeps", "track othersQueued Pending event slow cancelled 4s", EndCancelled},
 		{"a resubmission, which Orthanc applies after the request", "track Failure event settle request Pending 500ms stop", EndInterrupted},
 		{"content that appears with the upload", "dicomweb1.20 track hidden Running event shown Running uploadBegins Failure forgotten event", EndFailed},
+		{"the same for a job that overtakes a resend", "dicomweb1.20 track resendQueued hidden Pending event shown Running uploadBegins Failure forgotten event", EndFailed},
 		{"content that appears before the sweep comes", "dicomweb1.20 track othersPaused hidden Pending event slow shown Running 600ms Failure forgotten event 100ms", EndFailed},
 	})
 }
@@ -157,6 +158,14 @@ func TestTable_HowTheJobOfAnEarlierProcessEnds(t *testing.T) {
 		isRead := table.RestoreLocked([]string{journal.JobRecord, "job"}, []byte(record))
 		if isRead != (want != NotEnded) || isRead && (table.FirstEnded().End() != want || !table.FirstEnded().IsRestored()) {
 			t.Errorf("%s: read %v, with the jobs %+v", record, isRead, table.ended)
+		}
+	}
+}
+
+func TestTable_RestoresNoJobFromAnotherKey(t *testing.T) {
+	for _, key := range [][]string{{journal.JobRecord}, {journal.JobRecord, "job", "more"}, {"other", "job"}} {
+		if newTracker(nil).jobs.RestoreLocked(key, []byte(`{}`)) {
+			t.Errorf("%q was read as a job", key)
 		}
 	}
 }
