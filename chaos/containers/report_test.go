@@ -356,6 +356,7 @@ func (r *suiteRunner) logSummary(run report.Run) {
 	r.t.Logf("token: %+v", run.Tokens)
 	r.t.Logf("Orthanc aborted by itself in %d of its stops (dicom-web 1.7 with jobs under way)", r.w.aborts)
 	r.t.Logf("%d bytes of logs and answers searched, %d secrets found; took %.0f s", run.Searched, run.Leaks, run.Duration)
+	r.t.Log("\n" + run.Table())
 }
 
 // writeReport adds the run to the report in the documentation folder, if one was given.

@@ -63,7 +63,7 @@ func TestHeadline_AgreesWithTheTables(t *testing.T) {
 	addRow("Token requests per renewal", "large-fleets", tokenRequests+", for "+fleetSizes+" simulated instances without faults")
 	addRow("Failed queries if one instance restarts while the provider is down", backendsAnchor, describeByBackend(backends.cells(oneRestarts, failedQueries)))
 	addRow("Failed queries if all restart at once while the provider is down", backendsAnchor, describeByBackend(backends.cells(allRestart, failedQueries)))
-	addRow("Unexplained failures of real Orthancs under random faults", "real-orthancs-under-faults", describeByBackend(faults.cells(rowUnexplained)))
+	addRow("Unexplained failures of transfers by real Orthancs under random faults", "real-orthancs-under-faults", describeByBackend(faults.cells(rowUnexplained)))
 	addRow("Memory that the plugin adds to an idle Orthanc", "resource-use-of-an-idle-instance", fmt.Sprintf("%.0f MiB, with one archive and no fleet", addedMemory))
 	addRow("Queries per second through Orthanc, to an https archive on the same machine", "query-an-archive-through-orthanc",
 		formatRange("%.0f", orthanc.ratios(rate, "Orthanc without the plugin"))+" times as many as without the plugin, because it reuses connections")

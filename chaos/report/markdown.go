@@ -8,17 +8,24 @@ import (
 	"orthanc-oauth/chaos/history"
 )
 
+// Table returns the run's column of the table on the page.
+func (r Run) Table() string {
+	return Report{Runs: map[string]Run{r.Backend: r}}.renderColumns([]string{r.Backend})
+}
+
 // renderMarkdown returns the report as a table with one column per backend.
-func (r Report) renderMarkdown() string {
+func (r Report) renderMarkdown() string { return r.renderColumns(Backends) }
+
+func (r Report) renderColumns(backends []string) string {
 	var out strings.Builder
 	out.WriteString("| |")
-	for _, backend := range Backends {
+	for _, backend := range backends {
 		fmt.Fprintf(&out, " `%s` |", backend)
 	}
-	out.WriteString("\n|---|" + strings.Repeat("---|", len(Backends)) + "\n")
+	out.WriteString("\n|---|" + strings.Repeat("---|", len(backends)) + "\n")
 	for _, row := range tableRows {
 		fmt.Fprintf(&out, "| %s |", row.name)
-		for _, backend := range Backends {
+		for _, backend := range backends {
 			text := "not run"
 			if run, ok := r.Runs[backend]; ok {
 				text = row.cell(run)

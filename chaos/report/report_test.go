@@ -48,6 +48,12 @@ func TestReport_PutsTheBackendsSideBySide(t *testing.T) {
 	}
 }
 
+func TestRun_TableHasOnlyItsOwnColumn(t *testing.T) {
+	if text := exampleRun("redis").Table(); !strings.HasPrefix(text, "| | `redis` |\n|---|---|\n| Faults injected | 4 |\n") {
+		t.Errorf("got\n%s", text)
+	}
+}
+
 func TestReport_NamesTheBackendsIfTheirSubjectsDiffer(t *testing.T) {
 	newer := exampleRun("redis")
 	newer.Versions["orthanc-oauth"] = "1.3.0"
