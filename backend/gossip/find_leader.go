@@ -192,7 +192,7 @@ func (s *leaderSearch) canReachProvider() bool {
 }
 
 // hasTriedEnoughMembers reports whether so many members have failed, or so many are unresponsive, that
-// this node is probably cut off from the others. At least one member must really have been asked.
+// the next would probably not help either. At least one member must really have been asked.
 // Otherwise all nodes would lead at once if the first members of the order were suspects.
 func (s *leaderSearch) hasTriedEnoughMembers() bool {
 	return s.attempts > 0 && max(s.attempts, len(s.skipped)) >= maxLeaderAttempts
@@ -257,7 +257,7 @@ func (s *leaderSearch) askMemberToLead(ctx context.Context, m cluster.Member) (e
 
 // askForReplacement asks one more member before the search gives up on replacing a rejected token. That
 // member is the latest leader, even if the search has already asked it. After an outage, any member may be
-// the first to reach the provider. The leaders that failed have already announced the rejection, so its own
+// the first to reach the provider. The leaders that failed may have announced the rejection, so its own
 // announcement is ignored as a repeat (see rejectionDedupWindow). Only this request makes uploads wait for it.
 func (s *leaderSearch) askForReplacement(ctx context.Context, memberID string) (backend.Entry, error) {
 	order := s.leaderOrder(s.key)
@@ -302,7 +302,7 @@ func (s *leaderSearch) leadOrGiveUp(ctx context.Context) (backend.Entry, error) 
 
 // leadAsLastResort leads on this node out of its turn. If this node then cannot reach the provider, a
 // background probe keeps trying. A running backoff applies even if an operator insists: such a request
-// overrides it only in runRequester, and in a member's regular turn.
+// overrides it only in runRequester, and in this node's regular turn.
 func (s *leaderSearch) leadAsLastResort(ctx context.Context) (backend.Entry, error) {
 	if r := s.store.Backoff(s.key); r != nil {
 		return backend.Entry{}, r

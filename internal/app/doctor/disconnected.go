@@ -17,7 +17,7 @@ func RewordAsDisconnected(text string, peers []Peer) (string, []Peer) {
 		peers[i].Attention = strings.Replace(peer.Attention, phrase.Offline, disconnected, 1)
 	}
 	for _, claim := range []string{phrase.IsOffline, phrase.AreOffline, phrase.HasBeenOffline} {
-		text = strings.ReplaceAll(text, claim, strings.TrimSuffix(claim, phrase.Offline)+disconnected)
+		text = strings.ReplaceAll(text, " "+claim, " "+strings.TrimSuffix(claim, phrase.Offline)+disconnected)
 	}
 	return text, peers
 }

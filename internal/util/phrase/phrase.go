@@ -49,7 +49,7 @@ const (
 // Parts of the sentences about instances that have left the fleet. They cross versions too.
 const (
 	Offline        = "offline"
-	IsOffline      = " is " + Offline
-	AreOffline     = " are " + Offline
-	HasBeenOffline = " has been " + Offline
+	IsOffline      = "is " + Offline
+	AreOffline     = "are " + Offline
+	HasBeenOffline = "has been " + Offline
 )

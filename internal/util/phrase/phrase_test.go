@@ -26,9 +26,9 @@ func TestPhrases_ThatCrossVersionsNeverChange(t *testing.T) {
 		NoActionNeeded:      "no action is needed",
 		NoneWaitingFor:      "No study is waiting for ",
 		Verify:              " verify ",
-		IsOffline:           " is offline",
-		AreOffline:          " are offline",
-		HasBeenOffline:      " has been offline",
+		IsOffline:           "is offline",
+		AreOffline:          "are offline",
+		HasBeenOffline:      "has been offline",
 	} {
 		if got != released {
 			t.Errorf("got %q, but released versions use %q", got, released)
