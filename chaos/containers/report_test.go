@@ -75,7 +75,6 @@ func (r *suiteRunner) evaluateRun(ctx context.Context) {
 	run.Versions, run.Aborts = r.collectVersions(ctx), &r.w.aborts
 	run.Duration = time.Since(r.began).Seconds()
 	r.logSummary(run)
-	r.t.Log("\n" + run.Table())
 	r.writeReport(run)
 	for _, reason := range r.failures {
 		r.t.Error(reason)

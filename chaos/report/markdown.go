@@ -8,24 +8,17 @@ import (
 	"orthanc-oauth/chaos/history"
 )
 
-// Table returns the run's column of the table on the page.
-func (r Run) Table() string {
-	return Report{Runs: map[string]Run{r.Backend: r}}.renderColumns([]string{r.Backend})
-}
-
 // renderMarkdown returns the report as a table with one column per backend.
-func (r Report) renderMarkdown() string { return r.renderColumns(Backends) }
-
-func (r Report) renderColumns(backends []string) string {
+func (r Report) renderMarkdown() string {
 	var out strings.Builder
 	out.WriteString("| |")
-	for _, backend := range backends {
+	for _, backend := range Backends {
 		fmt.Fprintf(&out, " `%s` |", backend)
 	}
-	out.WriteString("\n|---|" + strings.Repeat("---|", len(backends)) + "\n")
+	out.WriteString("\n|---|" + strings.Repeat("---|", len(Backends)) + "\n")
 	for _, row := range tableRows {
 		fmt.Fprintf(&out, "| %s |", row.name)
-		for _, backend := range backends {
+		for _, backend := range Backends {
 			text := "not run"
 			if run, ok := r.Runs[backend]; ok {
 				text = row.cell(run)

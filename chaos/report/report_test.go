@@ -49,7 +49,7 @@ func TestReport_PutsTheBackendsSideBySide(t *testing.T) {
 }
 
 func TestRun_TableHasOnlyItsOwnColumn(t *testing.T) {
-	if text := exampleRun("redis").Table(); !strings.HasPrefix(text, "| | `redis` |\n|---|---|\n| Faults injected | 4 |\n") {
+	if text := strings.Join(strings.Fields(exampleRun("redis").Table()), " "); !strings.HasPrefix(text, "Backend redis Faults injected 4 Transfers ") {
 		t.Errorf("got\n%s", text)
 	}
 }
