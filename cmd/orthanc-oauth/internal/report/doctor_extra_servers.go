@@ -59,7 +59,8 @@ func (r StatusResult) isExtraServer(server admin.ServerStatus, peers []doctor.Pe
 	return true
 }
 
-// comparableURL removes the differences between two spellings of one archive's address.
+// comparableURL removes the differences between two spellings of one archive's address. Unlike canonicalURL,
+// it also ignores what may be a typing error: the scheme and the case of the path.
 func comparableURL(address string) string {
 	u, err := url.Parse(strings.ToLower(address))
 	if err != nil {

@@ -1,6 +1,7 @@
 package report
 
 import (
+	"net/url"
 	"strings"
 
 	"orthanc-oauth/internal/app/admin"
@@ -17,7 +18,7 @@ func (s doctorSummary) describeDifferentURLs() (clauses []string) {
 	var further []string
 	for _, sameName := range groupBy(s.fleetDestinations(), func(d destination) string { return d.server }) {
 		var places []string
-		for _, same := range groupBy(sameName, func(d destination) string { return comparableURL(d.archiveURL) }) {
+		for _, same := range groupBy(sameName, func(d destination) string { return canonicalURL(d.archiveURL) }) {
 			places = append(places, same[0].archiveURL+s.onInstances(distinct(same, func(d destination) string { return d.instanceURL })))
 		}
 		switch {
@@ -45,4 +46,16 @@ func (s doctorSummary) fleetDestinations() (destinations []destination) {
 		}
 	}
 	return destinations
+}
+
+// canonicalURL removes only the differences that cannot lead to another archive: the case of the host, the
+// default port and a final slash.
+func canonicalURL(address string) string {
+	u, err := url.Parse(address)
+	if err != nil {
+		return address
+	}
+	defaultPort := map[string]string{"http": ":80", "https": ":443"}[u.Scheme]
+	u.Host = strings.TrimSuffix(strings.ToLower(u.Host), defaultPort)
+	return strings.TrimRight(u.String(), "/")
 }

@@ -13,6 +13,7 @@ func TestDoctor_NamesAServerWithSeveralURLs(t *testing.T) {
 		"unshared tokens":  {redisFleetWith("a:live: a:test:"), differs},
 		"several servers":  {redisFleetWith("a:live:1,b:x:1,c:z:1 a:test:1,b:y:1,c:z:1"), differs + ", and the Url also differs for b"},
 		"another spelling": {redisFleetWith("a:live:1 a:LIVE/:1"), ""},
+		"case of the path": {redisFleetWith("a:x/p:1 a:x/P:1"), "the Url of server a differs: https://x/p on #1; https://x/P on #2"},
 		"another name":     {redisFleetWith("a:live:1 b:test:1"), ""},
 		"no fleet":         {fleetOf("memory/live memory/test"), ""},
 	} {
