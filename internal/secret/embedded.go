@@ -17,15 +17,17 @@ var (
 	noLoginPattern = regexp.MustCompile(`^(arn:|[A-Za-z]:[\\/]|https?://[\w.-]+(:\d+)?/[^:]*@)`)
 	// passwordFieldPattern matches the secret fields of connection strings and queries.
 	passwordFieldPattern = regexp.MustCompile(`(?i)(password|passwd|\bpass|\bpwd|\bauth|secret|accountkey|accesskey)\s*=`)
+	// jsonFieldPattern matches the secret fields of a JSON object, also if their quotes are escaped.
+	jsonFieldPattern = regexp.MustCompile(`(?is)\{.*(password|secret|keys?|(session|admin|refresh_)token|authorization|headers)\\*["']\s*:`)
 	// quotedPattern matches the result of strconv.Quote.
 	quotedPattern = regexp.MustCompile(`"(?:[^"\\\n]|\\.)*"`)
 )
 
-// MayEmbedPassword reports whether a value looks like a URL with a login, or like a connection string with
-// a password. Hosting platforms hand out such values, and people enter them in settings that are not secret.
+// MayEmbedPassword reports whether a value looks like a URL with a login, or like a connection string or JSON
+// with a password. Hosting platforms hand out such values, and people enter them in settings that are not secret.
 func MayEmbedPassword(value string) bool {
 	hasLogin := loginPattern.MatchString(value) && !noLoginPattern.MatchString(value)
-	return hasLogin || passwordFieldPattern.MatchString(value)
+	return hasLogin || passwordFieldPattern.MatchString(value) || jsonFieldPattern.MatchString(value)
 }
 
 // RedactIfEmbedded returns Redacted if the value may embed a password, and otherwise the value.

@@ -17,7 +17,10 @@ func TestHideQuotedPasswords(t *testing.T) {
 		"AccountName=a;AccountKey=pw":         true,
 		"tcp://cache:6379?auth=pw":            true,
 		"https://host/token?client_secret=pw": true,
+		`'{"Host": "a", "Password": "pw"}'`:   true,
+		`{\"ClientSecret\":\"pw\"}`:           true,
 
+		`{"access_token": {"acr": null}}`:      false,
 		"cache:6379":                           false,
 		"[::1]:6379":                           false,
 		"redis://cache:6379/0":                 false,
