@@ -98,7 +98,7 @@ func TestReadme_HasTheCommandsThatInitPrints(t *testing.T) {
 
 	args = append(strings.Fields(pageBlock(t, fleetPage, "orthanc-oauth init"))[2:], "--output", output)
 	got = n.runInit("", args...)
-	want := []string{pageBlock(t, fleetPage, "service orthanc restart") + "\n"}
+	want := []string{pageBlock(t, fleetPage, "service orthanc restart") + "\n", "CacheBackend is gossip\n", "Let its job queue empty first"}
 	for copyCommand := range strings.Lines(strings.ReplaceAll(pageBlock(t, fleetPage, "tar -"), "/etc/orthanc", n.dir)) {
 		expanded, err := runShell(t, n.dir, "", "echo "+strings.Replace(copyCommand, "|", "'|'", 1))
 		must(t, err)

@@ -176,5 +176,8 @@ func (d *configDraft) describeChanges() (changes []string) {
 			changes = append(changes, change.setting+" is "+value)
 		}
 	}
+	if d.answers["peers"] != "" {
+		changes = append(changes, "CacheBackend is "+config.BackendGossip)
+	}
 	return changes
 }

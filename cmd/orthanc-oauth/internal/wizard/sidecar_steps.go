@@ -104,7 +104,7 @@ func (d *configDraft) sidecarSteps() []setup.Step {
 	return slices.Concat(d.sidecarFleetSteps(), variableSteps, d.sidecarStartSteps(),
 		d.remoteOrthancSteps(),
 		[]setup.Step{
-			{Instruction: "add the entry below to Orthanc's configuration, unless it is already there, and restart Orthanc. Orthanc needs its DICOMweb plugin"},
+			{Instruction: "add the entry below to Orthanc's configuration, unless it is already there, and restart Orthanc when its job queue is empty. Orthanc needs its DICOMweb plugin"},
 			{Instruction: "check that the sidecar can use the archive", Command: terminal.CommandLine("doctor", flag)},
 		})
 }
