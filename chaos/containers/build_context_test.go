@@ -49,15 +49,16 @@ func exportBuildContext(t *testing.T, engine *containerEngine, ignoreRules strin
 		}
 	}
 	name := engine.project + "-context"
+	image := "orthanc-oauth/context:" + engine.project
 	err := engine.build(t.Context(), t, func(ctx context.Context, engine *containerEngine) error {
-		_, err := engine.runDocker(ctx, "build", "--tag", name, checkout)
+		_, err := engine.runDocker(ctx, "build", "--tag", image, checkout)
 		return err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer mustRunDocker(t, engine, "rmi", name)
-	mustRunDocker(t, engine, "create", "--label", projectLabel+engine.project, "--name", name, name, "never-started")
+	defer mustRunDocker(t, engine, "rmi", image)
+	mustRunDocker(t, engine, "create", "--label", projectLabel+engine.project, "--name", name, image, "never-started")
 	defer mustRunDocker(t, engine, "rm", name)
 	return []byte(mustRunDocker(t, engine, "export", name))
 }

@@ -40,7 +40,7 @@ func TestMakeChaos_ChangesOnlyWhatItMust(t *testing.T) {
 	}{
 		{name: "no servers", want: "INSTALL orthanc-dev python3-pydicom gcc libc6-dev binutils iptables.", unwanted: "INSTALL ."},
 		{name: "one release", want: "RELEASES 1078049.", unwanted: "INSTALL docker"},
-		{name: "not root", change: "fake bin/id 'echo 1000'", arguments: "-j4", want: "needs root", unwanted: "INSTALL", fails: true},
+		{name: "not root", change: "fake bin/id 'echo 1000'", arguments: "-j4 SHORT=1 BACKEND=redis", want: "make chaos SHORT=1 BACKEND='redis'", unwanted: "INSTALL", fails: true},
 		{name: "source archive", change: "rm .git", want: "git clone", unwanted: "INSTALL", fails: true},
 		{name: "shallow clone", change: "fake bin/git '[ $2 = --git-dir ]'", want: "--unshallow", unwanted: "INSTALL", fails: true},
 		{name: "unknown backend", arguments: "BACKEND=reddis", want: "BACKEND=reddis", unwanted: "INSTALL", fails: true},
