@@ -35,7 +35,7 @@ func readHeaders(c *checker, e jsonObject) Headers {
 		value, _ := e.takeString(name)
 		switch lower := strings.ToLower(name); {
 		case name == "" || strings.ContainsFunc(name, isNotTokenChar):
-			c.addInvalidValue(at, quoteTruncated(name), "header names that consist of letters, digits and hyphens")
+			c.addInvalidValue(at, quoteTruncated(redactKey(name)), "header names that consist of letters, digits and hyphens")
 		case lower == "authorization":
 			c.addError(at.child(name), InvalidValue, "this header is reserved for the access token; remove it, or configure the server in DicomWeb.Servers if it does not use OAuth")
 		case slices.Contains(reservedHeaders, lower):

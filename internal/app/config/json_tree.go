@@ -102,19 +102,19 @@ func (r *treeReader) readObject(depth int) map[string]any {
 	for !r.consume('}') {
 		key := stripUnsetVariables(valueOr(r.readScalar(), ""))
 		if _, twice := object[key]; twice {
-			r.addMessageAt(&r.tolerated, r.offset-1, "key %v appears twice in the same object; Orthanc uses the last one, so remove the other", quotedText(key))
+			r.addMessageAt(&r.tolerated, r.offset-1, "key %v appears twice in the same object; Orthanc uses the last one, so remove the other", quotedKey(key))
 		}
 		object[key] = r.readValue(depth)
 	}
 	return object
 }
 
-// quotedText is a string that quotes itself when it is formatted. This saves the work for messages
+// quotedKey is a key that quotes itself when it is formatted. This saves the work for messages
 // that are only counted.
-type quotedText string
+type quotedKey string
 
 // String implements fmt.Stringer.
-func (q quotedText) String() string { return quoteTruncated(string(q)) }
+func (q quotedKey) String() string { return quoteTruncated(redactKey(string(q))) }
 
 // readScalar reads a string, a number, a boolean or null. A file can hold millions of short values,
 // so equal ones share their memory. The table for that stays small, because only a limited number
