@@ -30,7 +30,7 @@ const (
 	downtime = 2 * time.Second
 )
 
-// faultSituation is what each backend meets in one row of the comparison.
+// faultSituation describes the faults that each backend meets in one row of the comparison.
 type faultSituation struct {
 	id       string // It begins the names of the processes.
 	name     string

@@ -10,7 +10,7 @@ import (
 
 // Version 1.5.0 and older name their peers only in the texts of their findings. Without this file, a
 // rolling upgrade would blame an older instance for a peer that is down. Version 1.6.0 and older do not
-// mark the features that are turned off. The literals below are what those versions wrote, so they do not
+// mark the features that are turned off. The literals below come from those versions, so they do not
 // follow the wording of this version.
 
 // completeOlderFindings returns the findings of a group with the fields that a newer instance would have set.
