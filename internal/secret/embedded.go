@@ -15,8 +15,9 @@ var (
 	// noLoginPattern matches the values that have a colon and an at sign for another reason: an AWS resource
 	// name, a Windows path, and an HTTP URL whose host comes before the at sign.
 	noLoginPattern = regexp.MustCompile(`^(arn:|[A-Za-z]:[\\/]|https?://[\w.-]+(:\d+)?/[^:]*@)`)
-	// passwordFieldPattern matches the secret fields of connection strings and queries.
-	passwordFieldPattern = regexp.MustCompile(`(?i)(password|passwd|\bpass|\bpwd|\bauth|secret|accountkey|accesskey)\s*=`)
+	// passwordFieldPattern matches the secret fields of connection strings and queries, and the password
+	// options of redis-cli.
+	passwordFieldPattern = regexp.MustCompile(`(?i)(password|passwd|\bpass|\bpwd|\bauth|secret|accountkey|accesskey)\s*=|\s(-a|--pass)\s`)
 	// jsonFieldPattern matches the secret fields of a JSON object, also if their quotes are escaped.
 	jsonFieldPattern = regexp.MustCompile(`(?is)\{.*(password|secret|keys?|(session|admin|refresh_)token|authorization|headers)\\*["']\s*:`)
 	// quotedPattern matches the result of strconv.Quote.

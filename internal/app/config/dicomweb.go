@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"orthanc-oauth/internal/secret"
 	"orthanc-oauth/internal/util/keypair"
 )
 
@@ -35,7 +36,7 @@ func readHeaders(c *checker, e jsonObject) Headers {
 		value, _ := e.takeString(name)
 		switch lower := strings.ToLower(name); {
 		case name == "" || strings.ContainsFunc(name, isNotTokenChar):
-			c.addInvalidValue(at, quoteTruncated(redactKey(name)), "header names that consist of letters, digits and hyphens")
+			c.addInvalidValue(at, quoteInvalidHeaderName(name), "header names that consist of letters, digits and hyphens")
 		case lower == "authorization":
 			c.addError(at.child(name), InvalidValue, "this header is reserved for the access token; remove it, or configure the server in DicomWeb.Servers if it does not use OAuth")
 		case slices.Contains(reservedHeaders, lower):
@@ -46,6 +47,14 @@ func readHeaders(c *checker, e jsonObject) Headers {
 		all[name] = value
 	}
 	return Headers{&all}
+}
+
+// quoteInvalidHeaderName quotes only the first word, because the rest may be the header's value.
+func quoteInvalidHeaderName(name string) string {
+	if words := strings.Fields(name); len(words) > 1 && !secret.MayEmbedPassword(name) {
+		name = words[0] + " " + secret.Redacted
+	}
+	return quoteTruncated(hideValueInKey(name))
 }
 
 // isNotTokenChar reports whether r is not allowed in a header name (RFC 9110, 5.6.2).

@@ -114,7 +114,7 @@ func (r *treeReader) readObject(depth int) map[string]any {
 type quotedKey string
 
 // String implements fmt.Stringer.
-func (q quotedKey) String() string { return quoteTruncated(redactKey(string(q))) }
+func (q quotedKey) String() string { return quoteTruncated(hideValueInKey(string(q))) }
 
 // readScalar reads a string, a number, a boolean or null. A file can hold millions of short values,
 // so equal ones share their memory. The table for that stays small, because only a limited number
