@@ -2,7 +2,6 @@ package main
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -331,14 +330,19 @@ func TestServe_DoesNotBlockOnAStalledLogReader(t *testing.T) {
 		}
 	}
 	must(t, p.get(t.Context()))
-	rest := make(chan []byte)
+	copied := make(chan struct{})
 	go func() {
-		text, _ := io.ReadAll(reader)
-		rest <- text
+		defer close(copied)
+		_, _ = io.Copy(p.logs, reader)
 	}()
-	p.stop()
-	text := <-rest
-	if n := bytes.Count(text, []byte("request failed")); n != failures {
-		t.Errorf("%d lines, want %d", n, failures)
+	hasEveryLine := func() error {
+		if n := strings.Count(p.logs.String(), "request failed"); n != failures {
+			return fmt.Errorf("%d lines, want %d", n, failures)
+		}
+		return nil
 	}
+	eventually(t, hasEveryLine) // This comes before the stop, which waits only briefly for a slow reader.
+	p.stop()
+	<-copied
+	must(t, hasEveryLine())
 }
