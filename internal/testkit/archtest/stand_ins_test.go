@@ -3,6 +3,7 @@
 package archtest
 
 import (
+	"os"
 	"os/exec"
 	"testing"
 )
@@ -18,6 +19,8 @@ real() { for program; do ln -s "$(command -v $program)" bin; done; }
 `
 	cmd := exec.CommandContext(t.Context(), "sh", append([]string{"-ec", functions + script, moduleRoot(t)}, args...)...)
 	cmd.Dir = t.TempDir()
+	// The make that runs the tests exports its variables, such as SHORT, which would change what the script does.
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + cmd.Dir}
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }
