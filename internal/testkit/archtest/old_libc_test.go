@@ -16,8 +16,8 @@ import (
 	"testing"
 )
 
-// The mirror of this test has dropped Debian 11. Its archive passes on the files of this machine's mirror,
-// so they have Debian's signature unless the test changes them.
+// The mirror of this test has dropped Debian 11, or is missing, as on Ubuntu. The archive passes on the files
+// of this machine's mirror, so they have Debian's signature unless the test changes them.
 func TestOldLibc_FallsBackToTheSignedArchive(t *testing.T) {
 	output, err := exec.CommandContext(t.Context(), "../../../scripts/debian-mirror").Output()
 	if err != nil {
@@ -34,13 +34,22 @@ func TestOldLibc_FallsBackToTheSignedArchive(t *testing.T) {
 	server := httptest.NewServer(routes)
 	defer server.Close()
 
-	for archive, isAccepted := range map[string]bool{"signed": true, "changed": false, "dropped": false} {
-		t.Run(archive, func(t *testing.T) {
+	outdatedMirror := "echo " + server.URL + "/dropped"
+	const noMirror = "exit 1"
+	for name, c := range map[string]struct{ findMirror, archive string }{
+		"signed":             {outdatedMirror, "signed"},
+		"changed":            {outdatedMirror, "changed"},
+		"dropped":            {outdatedMirror, "dropped"},
+		"no mirror, signed":  {noMirror, "signed"},
+		"no mirror, changed": {noMirror, "changed"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			isAccepted := c.archive == "signed"
 			checkout := t.TempDir()
 			const run = `mkdir "$1/deploy" "$1/scripts"; cp ../../../deploy/oldlibc "$1/deploy"
-				printf '#!/bin/sh\necho %s\n' "$2" >"$1/scripts/debian-mirror"; chmod +x "$1/scripts/debian-mirror"
+				printf '#!/bin/sh\n%s\n' "$2" >"$1/scripts/debian-mirror"; chmod +x "$1/scripts/debian-mirror"
 				DEBIAN_ARCHIVE=$3 "$1/deploy/oldlibc" gcc "$(dpkg --print-architecture)" "$(gcc -dumpmachine)"`
-			output, err := exec.CommandContext(t.Context(), "sh", "-ec", run, "sh", checkout, server.URL+"/dropped", server.URL+"/"+archive).CombinedOutput()
+			output, err := exec.CommandContext(t.Context(), "sh", "-ec", run, "sh", checkout, c.findMirror, server.URL+"/"+c.archive).CombinedOutput()
 			libraries, _ := filepath.Glob(checkout + "/.cache/libc/*/lib/*/libc-2.31.so") // The pattern is valid.
 			if (err == nil) != isAccepted || (len(libraries) == 1) != isAccepted {
 				t.Errorf("the result is %v, with the libraries %q:\n%s", err, libraries, output)
