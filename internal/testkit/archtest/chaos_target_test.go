@@ -12,7 +12,7 @@ import (
 // makeChaosOnAFakeMachine runs make with the arguments $2, as root with a running Docker and its Compose.
 // $1 changes that machine. The stand-ins print what would be installed, built, tested and removed.
 const makeChaosOnAFakeMachine = `
-cp "$0/Makefile" "$0/VERSION" . && cp "$0/scripts/suite" "$0/scripts/require-chaos-host" scripts
+cp "$0/Makefile" "$0/VERSION" . && cp "$0/scripts/suite" "$0/scripts/require-chaos-host" "$0/scripts/require-clone" scripts
 sed -E "s#/usr/bin/|/usr/sbin|/snap/bin/|/run/#./#" "$0/scripts/with-docker" >scripts/with-docker
 chmod +x scripts/with-docker
 touch .git running compose
