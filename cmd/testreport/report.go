@@ -29,10 +29,18 @@ type report struct {
 	passed  int
 	failed  []testID
 	skipped map[string][]testID // by reason
+	// timedOut has the packages that reached the timeout, each with the tests that were still running.
+	timedOut map[string][]string
 }
 
 func newReport(out io.Writer) *report {
-	return &report{out: out, running: map[testID][]string{}, paused: map[testID]bool{}, skipped: map[string][]testID{}}
+	return &report{
+		out:      out,
+		running:  map[testID][]string{},
+		paused:   map[testID]bool{},
+		skipped:  map[string][]testID{},
+		timedOut: map[string][]string{},
+	}
 }
 
 // readEvents consumes the output of go test -json. Lines that are not JSON are printed as they are.
@@ -54,6 +62,9 @@ func (r *report) readEvents(events io.Reader) error {
 	}
 }
 
+// timeoutLine matches the line with which a test binary, or else the go command, reports a timeout.
+var timeoutLine = regexp.MustCompile(`^(panic: test timed out after |\*\*\* Test killed.*: ran too long)`)
+
 func (r *report) recordEvent(e event) {
 	id := testID{e.Package, e.Test}
 	switch e.Action {
@@ -66,6 +77,9 @@ func (r *report) recordEvent(e event) {
 	case "cont":
 		delete(r.paused, id)
 	case "output":
+		if timeoutLine.MatchString(e.Output) {
+			r.timedOut[e.Package] = nil
+		}
 		if !strings.HasPrefix(e.Output, "=== ") {
 			r.running[id] = append(r.running[id], e.Output)
 		}
@@ -102,7 +116,7 @@ func (r *report) finishPackage(pkg testID, result string) {
 		// Tests that still waited for their turn are left out, because they would hide the one that hangs.
 		for _, id := range slices.SortedFunc(maps.Keys(r.running), compareIDs) {
 			if id.pkg == pkg.pkg && !r.paused[id] {
-				r.finishTest(id, "fail")
+				r.finishInterruptedTest(id)
 			}
 		}
 		if !slices.ContainsFunc(r.failed, func(id testID) bool { return id.pkg == pkg.pkg }) {
@@ -112,6 +126,19 @@ func (r *report) finishPackage(pkg testID, result string) {
 	case result == "pass" && len(output) > 0:
 		fmt.Fprint(r.out, output[len(output)-1])
 	}
+}
+
+// finishInterruptedTest records a test whose package has ended before it. After a timeout, the test does
+// not count as failed, because it may only have been the last to start. Its package has failed in any case.
+func (r *report) finishInterruptedTest(id testID) {
+	unfinished, hasTimedOut := r.timedOut[id.pkg]
+	if !hasTimedOut {
+		r.finishTest(id, "fail")
+		return
+	}
+	r.timedOut[id.pkg] = append(unfinished, id.name)
+	fmt.Fprint(r.out, strings.Join(r.running[id], ""))
+	delete(r.running, id)
 }
 
 func compareIDs(a, b testID) int {
@@ -131,8 +158,8 @@ func skipReason(output []string) string {
 	return "no reason given"
 }
 
-// printSummary prints the skip reasons, the failed tests and the totals. If noSkips is set and tests
-// were skipped, it also lists these tests and returns an error.
+// printSummary prints the skip reasons, the failed tests, the totals and the timeouts. If noSkips is set
+// and tests were skipped, it also lists these tests and returns an error.
 func (r *report) printSummary(noSkips bool) error {
 	fmt.Fprintln(r.out)
 	skipped := 0
@@ -150,12 +177,30 @@ func (r *report) printSummary(noSkips bool) error {
 		fmt.Fprintln(r.out, "FAIL", id.pkg, id.name)
 	}
 	fmt.Fprintf(r.out, "%d tests passed, %d failed, %d skipped.\n", r.passed, len(r.failed), skipped)
-	if skipped == 0 {
-		return nil
+	if skipped > 0 && !noSkips {
+		fmt.Fprintln(r.out, `"make test-real" (Debian 12, as root) adds the skipped tests, with real processes, Orthanc and Redis, the race detector and the linters.`)
 	}
-	if noSkips {
+	r.printTimeouts()
+	if skipped > 0 && noSkips {
 		return errors.New("a skipped test is a failure in this run")
 	}
-	fmt.Fprintln(r.out, `"make test-real" (Debian 12, as root) adds the skipped tests, with real processes, Orthanc and Redis, the race detector and the linters.`)
 	return nil
+}
+
+// maxUnfinishedNames keeps the line about a package short. The output of the timeout has all names.
+const maxUnfinishedNames = 3
+
+func (r *report) printTimeouts() {
+	if len(r.timedOut) == 0 {
+		return
+	}
+	fmt.Fprintln(r.out, "\nThese packages timed out:")
+	for _, pkg := range slices.Sorted(maps.Keys(r.timedOut)) {
+		names := r.timedOut[pkg]
+		if len(names) > maxUnfinishedNames {
+			names = append(slices.Clone(names[:maxUnfinishedNames]), fmt.Sprintf("and %d more", len(names)-maxUnfinishedNames))
+		}
+		fmt.Fprintf(r.out, "  %s (still running: %s)\n", pkg, cmp.Or(strings.Join(names, ", "), "no test"))
+	}
+	fmt.Fprintln(r.out, "A slow or busy machine can be the cause, so try again when it is idle. If the same test is named again, it may hang.")
 }

@@ -27,6 +27,9 @@ func TestFails(t *testing.T)   { t.Error("wrong result") }
 func TestCrashes(t *testing.T) { println("last words"); os.Exit(3) }
 func TestWaits(t *testing.T)   { t.Parallel() }
 func TestHangs(t *testing.T)   { time.Sleep(time.Hour) }
+func TestSlow(t *testing.T) {
+	t.Run("a", func(t *testing.T) { t.Run("b", func(t *testing.T) { t.Run("c", TestHangs) }) })
+}
 `
 
 func TestReport_OfARealRun(t *testing.T) {
@@ -45,7 +48,10 @@ func TestReport_OfARealRun(t *testing.T) {
 			"wrong result", "last words", "FAIL sample TestFails\nFAIL sample TestCrashes\n1 tests passed, 2 failed",
 		}},
 		{name: "only the test that hangs is named", source: sampleTests, run: "Waits|Hangs", timeout: 3 * time.Second, want: []string{
-			"test timed out", "\n\nFAIL sample TestHangs\n0 tests passed, 1 failed",
+			"test timed out", "\n\nFAIL sample \n0 tests passed, 1 failed", "\n  sample (still running: TestHangs)\nA slow or busy machine",
+		}},
+		{name: "a timeout blames only the tests that have failed", source: sampleTests, run: "Fails|Slow", timeout: 3 * time.Second, want: []string{
+			"\n\nFAIL sample TestFails\n0 tests passed, 1 failed", "(still running: TestSlow, TestSlow/a, TestSlow/a/b, and 1 more)",
 		}},
 		{name: "compiler errors are shown", source: "package sample\nvar _ = missing", want: []string{"undefined: missing", "0 tests passed, 1 failed"}},
 	} {
@@ -63,6 +69,9 @@ func TestReport_OfARealRun(t *testing.T) {
 				if !strings.Contains(out.String(), want) {
 					t.Errorf("the report lacks %q:\n%s", want, &out)
 				}
+			}
+			if c.timeout == 0 && strings.Contains(out.String(), "busy machine") {
+				t.Errorf("the report blames the machine without a timeout:\n%s", &out)
 			}
 			if strings.Contains(out.String(), "chatter") {
 				t.Errorf("the report shows the log of a test that passed:\n%s", &out)
