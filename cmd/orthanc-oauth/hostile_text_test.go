@@ -104,12 +104,16 @@ func TestHostileText_OfAnInstanceStaysText(t *testing.T) {
 		"doctor":        {{"--bundle", bundle, instance}, {"--pre", odd}},
 		"init":          {{maliciousText}}, // also tested below
 		"watch":         {{maliciousText}}, // also tested below
-		"resend":        {{instance}, {maliciousText, instance}, {"--json", instance}, {"--wait", instance}},
+		"resend":        {{instance}, {maliciousText, instance}, {"x", maliciousText}, {"--json", instance}, {"--wait", instance}},
 		"verify":        {{maliciousText, instance}, {"x", "--label", maliciousText, instance}, {"x", "--since", maliciousText, instance}},
 		"unsent":        {{"--details", instance}, {"--server", maliciousText, instance}, {"drop", "--study", maliciousText, instance}},
 	}
 	for _, args := range instanceCommands {
-		lines[args[0]] = append(lines[args[0]], append(slices.Clone(args[1:]), instance), append(slices.Clone(args[1:]), maliciousText))
+		lines[args[0]] = append(lines[args[0]], append(slices.Clone(args[1:]), instance))
+		// The command resend would take the text for an archive's name, and call this machine's own Orthanc.
+		if args[0] != "resend" {
+			lines[args[0]] = append(lines[args[0]], append(slices.Clone(args[1:]), maliciousText))
+		}
 		got := runCommand(t, "", append(slices.Clone(args), "--json", instance)...)
 		wantPlainText(t, args[0]+" --json", got.out+got.errOut)
 		if strings.Contains(got.out, "onerror") {
