@@ -9,7 +9,8 @@ const maxKeys = 1024
 // provides the locking.
 //
 // A reserved key is never evicted. The Store would forget its generation, so a later delete would
-// miss the token that callers still use.
+// miss the token that callers still use. One larger limit for all keys would be simpler, but keys from
+// Set or of earlier secrets could then evict a reserved one.
 type keyTable struct {
 	states    map[string]*keyState
 	reserved  map[string]bool

@@ -13,6 +13,10 @@ const unlessSeparateSites = "; if the instances belong to separate sites, no act
 // that have the same credentials but keep different tokens in Redis. No check fails, because they may belong
 // to separate sites.
 //
+// Instances that use different Redis servers, databases or prefixes cannot see each other, so the
+// function compares the keyed hashes of their tokens. Comparing the settings would miss one address
+// that leads to several servers, and would blame two names of one server.
+//
 // A renewal between two reports makes their tokens differ too. If tokens differ, the function
 // therefore calls fetchAgain for a second set of reports, in the same order, and compares only the
 // tokens that have stayed. Of two instances that share, one has the other's token by then.
