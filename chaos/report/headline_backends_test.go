@@ -45,12 +45,3 @@ func summarizeBackends(table pageTable) string {
 		"because gossip keeps tokens only in their memory.\n\n")
 	return out.String()
 }
-
-// describeByBackend names the backend of each cell of a row.
-func describeByBackend(cells []string) string {
-	var parts []string
-	for i, backend := range Backends {
-		parts = append(parts, fmt.Sprintf("%s with `%s`", cells[i], backend))
-	}
-	return strings.Join(parts, ", ")
-}

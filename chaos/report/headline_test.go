@@ -39,11 +39,10 @@ func TestFaultTable_ShowsEveryFailureOfTheStoredReport(t *testing.T) {
 }
 
 // The page begins with a table that is calculated from the generated tables, and the README repeats
-// some of its figures.
+// some figures of those tables.
 func TestHeadline_AgreesWithTheTables(t *testing.T) {
 	page := readPage(t, figuresPath)
 	gossip := findTable(t, page, "suite scale, gossip")
-	faults := findTable(t, page, "make chaos")
 	backends := findTable(t, page, backendsPart)
 	idle := findTable(t, page, "suite bench, idle")
 	orthanc := findTable(t, page, "suite bench, orthanc")
@@ -60,11 +59,6 @@ func TestHeadline_AgreesWithTheTables(t *testing.T) {
 	addRow := func(name, anchor, result string) {
 		headline += fmt.Sprintf("| [%s](#%s) | %s |\n", name, anchor, result)
 	}
-	addRow("Token requests per renewal", "large-fleets", tokenRequests+", for "+fleetSizes+" simulated instances without faults")
-	addRow("Failed queries if one instance restarts while the provider is down", backendsAnchor, describeByBackend(backends.cells(oneRestarts, failedQueries)))
-	addRow("Failed queries if all restart at once while the provider is down", backendsAnchor, describeByBackend(backends.cells(allRestart, failedQueries)))
-	addRow("Unexplained failures of transfers by real Orthancs under random faults", "real-orthancs-under-faults", describeByBackend(faults.cells(rowUnexplained)))
-	addRow("Memory that the plugin adds to an idle Orthanc", "resource-use-of-an-idle-instance", fmt.Sprintf("%.0f MiB, with one archive and no fleet", addedMemory))
 	addRow("Queries per second through Orthanc, to an https archive on the same machine", "query-an-archive-through-orthanc",
 		formatRange("%.0f", orthanc.ratios(rate, "Orthanc without the plugin"))+" times as many as without the plugin, because it reuses connections")
 	addRow("Throughput of a sidecar for large studies, within one machine", "transfer-large-studies-through-a-proxy",

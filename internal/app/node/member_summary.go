@@ -23,7 +23,7 @@ const (
 	summaryPollInterval = 5 * time.Second
 	summaryCooldown     = 15 * time.Second
 	// startingPollInterval applies instead while the member is deriving its keys, which takes
-	// 0.13 s for each client.
+	// a fraction of a second for each client.
 	startingPollInterval = 250 * time.Millisecond
 )
 

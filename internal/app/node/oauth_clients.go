@@ -48,7 +48,7 @@ func newOAuthClients(conf *config.Config) oauthClients {
 }
 
 // rootKeyFunc returns a function that derives the root key of a server's tokens. Deriving a shared
-// key takes 0.13 s of CPU time, and many servers often use the same client, so each key is derived
+// key is slow (see tokens.Root), and many servers often use the same client, so each key is derived
 // only once, on first use.
 func (c *oauthClients) rootKeyFunc(conf config.Server, policy sharingPolicy) (id rootID, root func() []byte) {
 	h := sha256.New()
