@@ -61,6 +61,42 @@ func TestProbe_ExplainsFailures(t *testing.T) {
 	}
 }
 
+func TestProbe_QuotesTheArchiveIfTheURLMayBeWrong(t *testing.T) {
+	const reason = "there is no store named radiolgy"
+	bodies := map[string]string{
+		"text/plain":       reason,
+		"application/json": `{"errorMessage": "` + reason + `"}`,
+		"text/html":        "<html><p>" + reason + "</p></html>",
+	}
+	for status, isQuoted := range map[int]bool{400: true, 404: true, 410: true, 406: false, 431: false, 500: false} {
+		for contentType, body := range bodies {
+			got := newFixture(t, respondWithError(status, "", contentType, body)).proxy.Probe(t.Context(), "pacs")
+			if strings.HasSuffix(got.Message, ": "+reason) != isQuoted || (got.RemoteError != nil) != isQuoted {
+				t.Errorf("%d with %s: %+v", status, contentType, got)
+			}
+		}
+	}
+}
+
+func TestProbe_QuotesALongPageAsOneShortLineWithoutTheToken(t *testing.T) {
+	for name, rest := range map[string]string{
+		"text":        "<p>" + strings.Repeat("Please try another address. ", 4000) + "</p>",
+		"style sheet": "<style>" + strings.Repeat("p { color: red }\n", 4000) + "</style>",
+		"picture":     `<svg><path d="` + strings.Repeat("M 1 L 2 ", 4000) + `"/></svg>`,
+	} {
+		r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
+			w.Header().Set("Content-Type", "text/html")
+			w.WriteHeader(http.StatusNotFound)
+			io.WriteString(w, "<html><h1>No such\a\x00\x1b\u202e store</h1>\r\n<p>You sent "+req.Header.Get("Authorization")+"</p>"+rest)
+		})
+		_, quote, _ := strings.Cut(r.proxy.Probe(t.Context(), "pacs").Message, "(Not Found): ")
+		isShortPlainText := len([]rune(quote)) <= 300 && !strings.ContainsAny(quote, "<>{}\n")
+		if !isShortPlainText || !strings.HasPrefix(quote, "No such store; You sent Bearer [redacted]") {
+			t.Errorf("a page with a long %s is quoted as %q", name, quote)
+		}
+	}
+}
+
 func TestProbe_TimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		env := fixtureEnv{host: memnet.New(1).Host("10.0.0.1")}

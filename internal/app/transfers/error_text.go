@@ -44,8 +44,9 @@ func (e *ErrorText) Feed(piece []byte) {
 }
 
 var (
-	// markupPattern includes the signatures on the error pages of Apache and nginx.
-	markupPattern        = regexp.MustCompile(`(?s)<(?:style|script|address|!--).*?(?:</style>|</script>|</address>|-->)|<hr><center>.*?</center>|<[^>]*>`)
+	// markupPattern includes the signatures on the error pages of Apache and nginx, and the style sheet,
+	// script or tag in which the captured part of a long page ends.
+	markupPattern        = regexp.MustCompile(`(?s)<(?:style|script|address|!--).*?(?:</style>|</script>|</address>|-->)|<hr><center>.*?</center>|<(?:style|script)\b.*|<[^>]*>|<\w+ [\w-]+=.*`)
 	jsonStringPattern    = regexp.MustCompile(`("(?:[^"\\]|\\.)*")\s*(:?)`)
 	uidPattern           = regexp.MustCompile(`[0-9]+(?:\.[0-9]+){3,}`)
 	warningPrefixPattern = regexp.MustCompile(`^[0-9]{3} \S+ ?`)

@@ -54,13 +54,18 @@ func (r Response) ExplainProbe(hasStored bool) (note string, f *problem.Problem)
 		f.Message = "the archive " + responded + "; this is not a problem with the token"
 	case f.Cause == problemsByStatus[http.StatusRequestHeaderFieldsTooLarge].Cause:
 		f.Message = "the archive " + responded + ": the request header is too large"
-	case !hasStored && (status == http.StatusBadRequest || status == http.StatusNotFound || status == http.StatusGone):
-		f = archiveProblem("", "set Url to the part of the archive's address before /studies")
+	case !hasStored && r.SuggestsWrongURL():
+		f = archiveProblem("", "check Url for a wrong or missing name, such as an AE title, a partition or a store; it must be the whole address before /studies")
 		f.Code, f.RemoteStatus, f.Message = problem.CodeRequest, status, problemsByStatus[http.StatusNotFound].Cause+": it "+responded
 	default:
 		return note, nil
 	}
 	return "", f
+}
+
+// SuggestsWrongURL reports whether archives use the response's status for an address that they do not serve.
+func (r Response) SuggestsWrongURL() bool {
+	return r.Status == http.StatusBadRequest || r.Status == http.StatusNotFound || r.Status == http.StatusGone
 }
 
 // bestExplanation returns the most specific explanation of a response: from its STOW result, from a
