@@ -73,3 +73,42 @@ func TestNormalizeInteger(t *testing.T) {
 		}
 	}
 }
+
+// In a server, these keys would be valid. They could disable it, cut off its uploads or end its certificate check.
+func TestUnknownKey_GeneralWordIsNotSentToAServer(t *testing.T) {
+	objects := sectionSchema.Properties
+	for name, p := range map[string]*schemaProperty{
+		"Redis": objects["Redis"], "Gossip": objects["Gossip"], "Gossip.TLS": objects["Gossip"].Properties["TLS"], "ListenTLS": objects["ListenTLS"],
+	} {
+		for _, key := range []string{"VerifySSL", "Timeout", "Enabled", "Url", "Name", "Mode", "Region", "LegacyTLS", "CertificateFile", "PrivateKeyPassword"} {
+			if got := unknownKeyMessage(p, key, nil); strings.Contains(got, "; move it") {
+				t.Errorf("%s: %s", name, got)
+			}
+		}
+		for _, key := range []string{"TokenEndpoint", "ClientSecret", "Forward"} {
+			if got := unknownKeyMessage(p, key, nil); !strings.HasSuffix(got, "; move it into an entry of Servers") {
+				t.Errorf("%s: %s", name, got)
+			}
+		}
+	}
+}
+
+func TestUnknownKey_NamesTheSettingForThePurpose(t *testing.T) {
+	for setting, want := range map[string]string{
+		`"Redis": {"VerifySSL": false}`:           "Redis.CAFile",
+		`"Redis": {"timeout": 5}`:                 "Redis.ReadTimeoutMs",
+		`"Redis": {"TimeoutSeconds": 5}`:          "Redis.ReadTimeoutMs",
+		`"Redis": {"CertificateFile": "a"}`:       "Redis.CertFile",
+		`"Redis": {"ManagedIdentity": true}`:      "Redis.IdentityOf",
+		`"Gossip": {"Url": "a"}`:                  "Gossip.Peers",
+		`"Gossip": {"Timeout": 5}`:                "Gossip.Profile",
+		`"Gossip": {"PrivateKeyFile": "a"}`:       "Gossip.TLS.KeyFile",
+		`"Gossip": {"TLS": {"VerifySSL": false}}`: "Gossip.TLS.CAFile",
+		`"VerifySSL": false`:                      "an entry of Servers",
+	} {
+		_, err := ParseFiles([]File{{Text: []byte(withServer("", setting+", "))}}, Options{})
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want an error that names %s", setting, err, want)
+		}
+	}
+}
