@@ -43,4 +43,36 @@ func TestCheck_TestsFilesAsOrthancsUser(t *testing.T) {
 	if out, err := runWithService("orthanc", "check"); err == nil || !strings.Contains(out, "orthanc.json") {
 		t.Errorf("with an unreadable configuration file: %v: %s", err, out)
 	}
+	e.writeFile("oauth.json", strings.Replace(e.readFile("oauth.json"), `"Servers"`, `"UsersFile": "users", "Servers"`, 1))
+	if out, err := runWithService("orthanc", "check"); err == nil || !strings.Contains(out, "the user orthanc cannot read") {
+		t.Errorf("with a sidecar's setting in the service's configuration: %v: %s", err, out)
+	}
+}
+
+func TestCheck_DoesNotGiveASidecarsFilesToOrthanc(t *testing.T) {
+	t.Parallel()
+	e, _ := newOrthancFolderEnv(t)
+	must(t, os.Remove(filepath.Join(e.dir, "orthanc.json")))
+	e.initSidecarOnFreePorts()
+	for _, args := range [][]string{{"check", e.outputPath()}, {"doctor", "--pre", e.outputPath()}} {
+		if got := runCommand(t, "", args...); got.code != exitOK || strings.Contains(got.out+got.errOut, "chown") {
+			t.Errorf("%s: %+v", args[0], got)
+		}
+	}
+}
+
+func TestKeyCommands_DoNotGiveASidecarsKeyToOrthanc(t *testing.T) {
+	t.Parallel()
+	if advice := keygenAdvice("/etc/orthanc-oauth/gossip.key"); strings.Contains(advice, "chown") {
+		t.Errorf("in the default folder: %s", advice)
+	}
+	dir := t.TempDir()
+	writePrivateFile(t, filepath.Join(dir, "sidecar.json"), "{}")
+	ring := filepath.Join(dir, "gossip.key")
+	for _, args := range [][]string{{"keygen", "--output", ring}, {"keyring", "add", ring, keyFile(t)}} {
+		if got := runCommand(t, "", args...); got.code != exitOK || strings.Contains(got.errOut, "chown") {
+			t.Errorf("%s: %+v", args[0], got)
+		}
+		must(t, os.Chmod(ring, 0o644)) // The command keyring gives advice only if it restricts the mode.
+	}
 }

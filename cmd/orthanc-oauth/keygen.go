@@ -17,8 +17,9 @@ import (
 
 // keygenAdvice says how to use a new key. It guesses the key's purpose from the name of the file.
 func keygenAdvice(file string) string {
+	isForSidecar := machine.IsWindows || machine.IsInSidecarFolder(file)
 	switch name := strings.ToLower(filepath.Base(file)); {
-	case strings.Contains(name, "gossip") && machine.IsWindows:
+	case strings.Contains(name, "gossip") && isForSidecar:
 		return "Copy this file to every instance, and set Gossip.SecretKeyFile to its path."
 	case strings.Contains(name, "gossip"):
 		return "Copy this file to every instance, set Gossip.SecretKeyFile to its path,\nand let Orthanc read it: chown orthanc: " + terminal.ShellArg(file, "file")

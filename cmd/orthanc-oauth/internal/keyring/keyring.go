@@ -117,7 +117,11 @@ func (r *Ring) ReplaceFile(cmd *cobra.Command, file string) error {
 		return fmt.Errorf("cannot write the gossip secrets: %w", err)
 	}
 	if old.Mode()&0o004 != 0 && !machine.IsWindows { // Windows reports this mode for every file
-		cmd.PrintErrf("%s was readable by all users. Now only its owner and group can read it. If that excludes Orthanc's user, run: chown orthanc: %s\n", sanitize.Line(file), terminal.ShellArg(file, "file"))
+		advice := "If that excludes Orthanc's user, run: chown orthanc: " + terminal.ShellArg(file, "file")
+		if machine.IsInSidecarFolder(file) {
+			advice = "Check that the sidecar can still read it."
+		}
+		cmd.PrintErrf("%s was readable by all users. Now only its owner and group can read it. %s\n", sanitize.Line(file), advice)
 	}
 	return nil
 }

@@ -24,8 +24,20 @@ func SidecarFolder() string {
 	return "/etc/orthanc-oauth"
 }
 
+// sidecarConfigName is the usual name of a sidecar's configuration.
+const sidecarConfigName = "sidecar.json"
+
+// IsInSidecarFolder reports whether a file is in SidecarFolder, or next to a sidecar's configuration.
+func IsInSidecarFolder(file string) bool {
+	folder, err := filepath.Abs(filepath.Dir(file))
+	if err != nil {
+		return false
+	}
+	return folder == SidecarFolder() || FileExists(filepath.Join(folder, sidecarConfigName))
+}
+
 // standardSidecarConfig returns the usual place of a sidecar's configuration.
-func standardSidecarConfig() string { return filepath.Join(SidecarFolder(), "sidecar.json") }
+func standardSidecarConfig() string { return filepath.Join(SidecarFolder(), sidecarConfigName) }
 
 // DefaultSidecarConfig returns the configuration file that commands use if no other is named: that
 // of the installed Windows service, or else the standard one.
