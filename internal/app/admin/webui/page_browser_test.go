@@ -78,6 +78,34 @@ func TestPage_ShowsWhetherImagesAreSent(t *testing.T) {
 	}
 }
 
+func TestPage_SaysSinceWhenItCountsTokenRequests(t *testing.T) {
+	start := time.Now().UTC().Add(-72 * time.Hour)
+	for name, c := range map[string]struct{ since, wantPeriod string }{
+		"the whole month": {"", "this month"},
+		"after a restart": {start.Format(time.RFC3339), start.Format(`since 2 \w+ 15:04`)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := healthyScene()
+			for i := range s.servers {
+				s.servers[i].TokenUsage.Since = c.since
+			}
+			s.servers[3].TokenUsage.Since = ago(time.Hour) // A server that was added later does not shorten the total's period.
+			origin, at := serveScene(t, s)
+			b := openTab(t)
+			callDevTools(b, emulation.SetTimezoneOverride, emulation.SetTimezoneOverrideParams{TimezoneID: "UTC"})
+			b.loadPage(at, phone)
+			text := b.text("main")
+			for _, count := range []string{"431 of 1,000 requests ", "431 requests ", "1,724 token requests "} {
+				if !regexp.MustCompile(count + c.wantPeriod).MatchString(text) {
+					t.Errorf("want %q in %q", count+c.wantPeriod, text)
+				}
+			}
+			b.wantNoOverflow()
+			b.wantNoErrors(origin)
+		})
+	}
+}
+
 func TestPage_GivesEachAdviceOnce(t *testing.T) {
 	b, s := openTab(t), failingScene()
 	s.failures[2].Resolved = false
