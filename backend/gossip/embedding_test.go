@@ -9,52 +9,69 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"orthanc-oauth/backend/gossip"
 	"orthanc-oauth/cluster"
 	"orthanc-oauth/internal/testkit/freeport"
+	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/testenv"
+	"orthanc-oauth/internal/testkit/waitfor"
 	"orthanc-oauth/tokens"
 	"orthanc-oauth/tokens/provider"
 )
 
+// These variables replace the program's flags.
 var (
-	keyFile              string // written by orthanc-oauth keygen
-	bindAddr             = "127.0.0.1"
-	port                 int // usually 7946
-	peers                = []string{"127.0.0.1"}
-	tokenURL, archiveURL string
+	bind                         = new("127.0.0.1")
+	peers                        = new("127.0.0.1")
+	port                         *int
+	listen, tokenURL, archiveURL *string
 )
 
 // This test runs the program in docs/embedding.md.
-func TestEmbedding_ProgramSendsTheToken(t *testing.T) {
+func TestEmbedding_ProgramSendsTheTokenUntilItIsStopped(t *testing.T) {
 	testenv.SkipIfShort(t)
-	stop, err := startExampleEnvironment()
+	startExampleEnvironment(t)
+	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
-	var out strings.Builder
-	if err == nil {
-		err = joinFleetAndQuery(t.Context(), &out)
+	result := make(chan error, 1)
+	go func() { result <- serve(ctx) }()
+
+	var resp *http.Response
+	waitfor.Success(t, waitfor.HangTimeout, func() error {
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+*listen, nil)
+		if err == nil {
+			resp, err = http.DefaultClient.Do(req)
+		}
+		return err
+	})
+	defer resp.Body.Close()
+	if body, _ := io.ReadAll(resp.Body); string(body) != *listen+" got 200 OK\n" {
+		t.Errorf("the program responds %q", body)
 	}
-	if err != nil || out.String() != "the archive gets Bearer secret-token\n" {
-		t.Errorf("the program prints %q, and returns %v", out.String(), err)
+	stop()
+	if err := <-result; !errors.Is(err, http.ErrServerClosed) {
+		t.Errorf("the program returns %v", err)
 	}
 }
 
-func joinFleetAndQuery(ctx context.Context, out io.Writer) error {
-	secrets, err := cluster.ReadSecrets(keyFile)
+func serve(ctx context.Context) error {
+	secrets, err := cluster.ReadSecrets("gossip.key")
 	if err != nil {
 		return err
 	}
-	member, err := gossip.NewMember(cluster.Config{BindAddr: bindAddr, BindPort: port, Peers: peers, Secrets: secrets, Log: slog.Default()})
+	member, err := gossip.NewMember(cluster.Config{
+		BindAddr: *bind, BindPort: *port, Peers: strings.Split(*peers, ","), Secrets: secrets, Log: slog.Default(),
+	})
 	if err != nil {
 		return err
 	}
-	manager, err := tokens.Open(tokens.Config{Backend: member, Log: slog.Default()}, tokens.Server{Name: "archive", URL: archiveURL, Client: provider.Config{
-		TokenEndpoint: tokenURL, ClientID: "radiology", ClientSecret: provider.NewSecret(os.Getenv("CLIENT_SECRET")), Scope: "dicom",
-	}})
+	archive := tokens.Server{Name: "archive", URL: *archiveURL, Client: provider.Config{
+		TokenEndpoint: *tokenURL, ClientID: "radiology", ClientSecret: provider.NewSecret(os.Getenv("CLIENT_SECRET")), Scope: "dicom",
+	}}
+	manager, err := tokens.Open(tokens.Config{Backend: member, Log: slog.Default()}, archive)
 	if err != nil {
 		return err
 	}
@@ -62,38 +79,49 @@ func joinFleetAndQuery(ctx context.Context, out io.Writer) error {
 	if err := manager.Ready(ctx); err != nil {
 		return err
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, archiveURL+"/studies", nil)
-	if err != nil {
-		return err
-	}
-	resp, err := manager.Client("archive").Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	_, err = io.Copy(out, resp.Body)
-	return err
+
+	server := &http.Server{Addr: *listen, Handler: queryHandler(manager.Client("archive"))}
+	context.AfterFunc(ctx, func() { server.Close() })
+	return server.ListenAndServe()
 }
 
-// startExampleEnvironment sets up the example's environment: a key file, a provider, and an archive that echoes the
-// Authorization header.
-func startExampleEnvironment() (stop func(), err error) {
-	idp := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = fmt.Fprint(w, `{"access_token":"secret-token","token_type":"Bearer","expires_in":3600}`)
-	}))
-	pacs := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		_, _ = fmt.Fprintln(w, "the archive gets", r.Header.Get("Authorization"))
-	}))
-	tokenURL, archiveURL = idp.URL, pacs.URL
-	dir, err := os.MkdirTemp("", "")
-	stop = func() { idp.Close(); pacs.Close(); _ = os.RemoveAll(dir) }
-	if err != nil {
-		return stop, err
+func queryHandler(client *http.Client) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		query, err := http.NewRequestWithContext(r.Context(), http.MethodGet, *archiveURL+"/studies", nil)
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+			return
+		}
+		resp, err := client.Do(query)
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusBadGateway)
+			return
+		}
+		defer resp.Body.Close()
+		fmt.Fprintln(w, *listen, "got", resp.Status)
 	}
-	if port, err = freeport.Take(); err != nil {
-		return stop, err
+}
+
+// startExampleEnvironment gives the program its ports, its secrets, a provider, and an archive that requires a token.
+func startExampleEnvironment(t *testing.T) {
+	t.Helper()
+	const clientSecret = "a client secret of more than 20 characters"
+	t.Setenv("CLIENT_SECRET", clientSecret)
+	idp := idptest.New(idptest.Options{Clients: []idptest.Client{{ID: "radiology", Secrets: []string{clientSecret}}}})
+	endpoint := httptest.NewServer(idp)
+	t.Cleanup(endpoint.Close)
+	archive := httptest.NewServer(idptest.NewGate(idptest.GateConfig{State: idp.State, Handler: idptest.NewTarget(idptest.TargetConfig{})}))
+	t.Cleanup(archive.Close)
+	tokenURL = new(endpoint.URL + "/token")
+	archiveURL = &archive.URL
+
+	t.Chdir(t.TempDir())
+	keyErr := os.WriteFile("gossip.key", []byte("YXQgbGVhc3QgMzIgYnl0ZXMsIHRoZSBzYW1lIGV2ZXJ5d2hlcmU=\n"), 0o600)
+	gossipPort, gossipErr := freeport.Take()
+	httpPort, httpErr := freeport.Take()
+	if err := errors.Join(keyErr, gossipErr, httpErr); err != nil {
+		t.Fatal(err)
 	}
-	keyFile = filepath.Join(dir, "gossip.key")
-	err = os.WriteFile(keyFile, []byte("YXQgbGVhc3QgMzIgYnl0ZXMsIHRoZSBzYW1lIGV2ZXJ5d2hlcmU=\n"), 0o600)
-	return stop, errors.Join(err, os.Setenv("CLIENT_SECRET", "a client secret of more than 20 characters"))
+	port = &gossipPort
+	listen = new(fmt.Sprint("127.0.0.1:", httpPort))
 }

@@ -36,8 +36,8 @@ func TestEmbedding_CodeMatchesTheExample(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, code, _ := strings.Cut(joinCodeBlocks(t, "embedding.md", "go"), "\nfunc joinFleetAndQuery(")
-	if code == "" || !strings.Contains(string(example), "\nfunc joinFleetAndQuery("+code) {
+	_, code, _ := strings.Cut(joinCodeBlocks(t, "embedding.md", "go"), "\nfunc serve(")
+	if code == "" || !strings.Contains(string(example), "\nfunc serve("+code) {
 		t.Error("docs/embedding.md shows something else than what backend/gossip/embedding_test.go runs")
 	}
 }
