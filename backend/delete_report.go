@@ -32,7 +32,8 @@ type deleteReportKey struct{}
 // or [Backend.Clear], or to Invalidate or Clear of package tokens, and then read the report.
 //
 // With a report, a gossip member also tries the addresses of its peer list at which it knows no
-// member. That can take a second.
+// member. That can take a second. With Redis, the report does not cover the other nodes, which use
+// the token until they hear of the delete, normally a moment later.
 func WithDeleteReport(ctx context.Context) (context.Context, *DeleteReport) {
 	report := new(DeleteReport)
 	return context.WithValue(ctx, deleteReportKey{}, report), report

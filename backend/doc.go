@@ -1,8 +1,17 @@
 // Package backend defines where OAuth2 tokens are cached, and how several
 // processes share them so that only one of them contacts the identity provider.
 //
-// Most programs only choose an implementation of [Backend] and hand it to
-// package tokens:
+// Most programs only create one [Backend]:
+//
+//   - [NewMemory] keeps tokens in one process.
+//   - [orthanc-oauth/backend/gossip.NewMember] shares them peer to peer.
+//   - [orthanc-oauth/backend/redis.New] shares them through Redis.
+//
+// Some also call its methods Get, Set, Exists, Delete and Clear, and then need
+// [Entry], [ErrMiss], [ErrClosed] and [WithDeleteReport]. The rest is for package
+// tokens and for the authors of backends.
+//
+// Hand the backend to package tokens:
 //
 //	cache := backend.NewMemory(nil)
 //	manager, err := tokens.Open(tokens.Config{Backend: cache}, servers...)
@@ -11,12 +20,6 @@
 //	}
 //	defer manager.Close(ctx)
 //	resp, err := manager.Client("archive").Get(url)
-//
-// There are three implementations:
-//
-//   - [Memory] keeps tokens in one process.
-//   - Package [orthanc-oauth/backend/gossip] shares them peer to peer.
-//   - Package [orthanc-oauth/backend/redis] shares them through Redis.
 //
 // A backend stores opaque, encrypted ("sealed") values with a remaining
 // lifetime, and decides which process obtains the next one. It never sees a
@@ -49,9 +52,8 @@
 //
 // # Implementing a backend
 //
-// [Store], [Flights], [Ways], [Backoff] and the other declarations that are
-// marked as existing for backend implementations are the parts that the three
-// implementations have in common. Programs that only use a backend can ignore
-// them. Every implementation must pass the test suite in package
+// Build on [Store], [Flights], [Backoff] and the other declarations that are
+// marked as existing for backend implementations. Every implementation must pass
+// the test suite in package
 // [orthanc-oauth/backend/backendtest].
 package backend

@@ -68,7 +68,7 @@ const recheckTimeout = 500 * time.Millisecond
 // connect to. The node neither leads nor acquires for such a key until a background probe succeeds.
 // Its methods are safe for concurrent use.
 //
-// Ways exists for the backend implementations of this module.
+// Only the backends of this module can use Ways, because [NewWays] takes an internal type.
 type Ways struct {
 	tasks       *taskgroup.Group
 	onReachable func(key string) // called when a probe succeeds

@@ -40,8 +40,10 @@ type Config struct {
 	// MAC returns a message authentication code over fields, computed with the credential of a key.
 	// It returns nil if this node does not have that credential. Members use it to prove to each
 	// other that they are configured for a key.
-	MAC      func(key string, fields ...string) []byte
-	Replicas int // has no effect: all members that have a key hold a copy
+	MAC func(key string, fields ...string) []byte
+
+	// Deprecated: Replicas has no effect, because all members that have a key hold a copy.
+	Replicas int
 
 	Handler  http.Handler // serves requests from peers; PeerFrom identifies the sender
 	Delegate Delegate     // receives broadcasts and exchanges state; may be nil

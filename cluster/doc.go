@@ -2,6 +2,11 @@
 // ranks them for each key by consistent hashing, and carries authenticated HTTP requests between
 // them. It knows nothing about tokens.
 //
+// Most programs need only [Config] and [ReadSecrets]. Some also use [Cluster.Members],
+// [Cluster.Status] and [Cluster.Trouble] for monitoring, and [Cluster.SetSecrets] to rotate the
+// secret. The rest is for the gossip backend, and for diagnostic tools, which begin with
+// [Cluster.Examine].
+//
 // To share tokens, pass a [Config] to NewMember in package backend/gossip, which creates and runs
 // the cluster:
 //
@@ -19,10 +24,7 @@
 //	}
 //	manager, err := tokens.Open(tokens.Config{Backend: member}, servers...)
 //
-// Afterwards member.Cluster is the [Cluster]. Applications mostly need [Cluster.Members],
-// [Cluster.Status] and [Cluster.Trouble] for monitoring, [Cluster.Examine] for diagnosis, and
-// [Cluster.SetSecrets] to rotate the secret. Methods that exist for the gossip backend say so in
-// their documentation.
+// Afterwards member.Cluster is the [Cluster].
 //
 // # Lifecycle
 //

@@ -3,6 +3,20 @@
 // it. With a shared backend, all processes of a fleet use one token instead of each
 // requesting its own.
 //
+// Most programs need only these:
+//
+//   - [Open] starts a [Manager] from a [Config] and one [Server] for each service.
+//   - [Manager.Ready] waits until the process can share the fleet's tokens.
+//   - [Manager.Client] returns an HTTP client that adds a server's token.
+//   - [Manager.Close] hands the tokens over to the fleet, and stops the manager.
+//   - [Error] says why there is no token.
+//
+// [Source] is for programs that need the token itself or their own transport, and
+// [Manager.SetServer] and [Manager.Replace] are for those whose servers change. The rest is
+// mainly for the proxy and the status reports of the Orthanc plugin and the sidecar.
+//
+// Open one manager, and keep it for as long as the program runs:
+//
 //	manager, err := tokens.Open(tokens.Config{Backend: backend.NewMemory(nil)}, tokens.Server{
 //		Name: "archive",
 //		URL:  "https://archive.example.org/dicom-web",

@@ -44,8 +44,10 @@ type Credential struct {
 }
 
 // Root derives a credential's root key from its secret, using PBKDF2-HMAC-SHA256 with 600,000
-// iterations. This takes 0.13 s, which is also what each guess of the secret costs an attacker who
-// sees a cache key. Call Root once per secret, outside the request path.
+// iterations. This takes roughly 0.1 to 0.8 s, depending on the processor, and an attacker who sees a
+// cache key has the same work for each guess of the secret.
+//
+// Call Root once per secret, outside the request path.
 func Root(secret []byte, tokenEndpoint, clientID string) []byte {
 	salt := sha256.Sum256(encodeFields(rootLabel, tokenEndpoint, clientID))
 	root, err := pbkdf2.Key(sha256.New, string(secret), salt[:], rootIterations, keySize)

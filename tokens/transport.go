@@ -13,6 +13,10 @@ import (
 // If the server rejects the token, the request is sent again with another one, at most MaxReplays
 // times. A request with a body needs GetBody for that. The token is never sent along a redirect to
 // another origin and, if SourceConfig.URL is set, only to that URL's origin.
+//
+// If a server rejects an upload after reading only its header and then closes the connection,
+// net/http may report a failed write instead of the 401. "Expect: 100-continue" helps if the
+// server's response has "Connection: close".
 func (s *Source) Transport(base http.RoundTripper) http.RoundTripper {
 	if base == nil {
 		base = http.DefaultTransport

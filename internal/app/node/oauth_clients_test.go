@@ -24,7 +24,7 @@ func (e *testEnv) sectionWithManyServers(file string) map[string]any {
 }
 
 // The root key is derived once per client, both at startup and when the secret is rotated. A
-// derivation takes 0.13 s of CPU time, and one per server delayed the start of an Orthanc with 200
+// derivation takes much CPU time, and one per server delayed the start of an Orthanc with 200
 // servers by 18 s.
 func TestNew_ServersOfOneClientShareOneKeyDerivation(t *testing.T) {
 	t.Parallel()
@@ -66,7 +66,7 @@ func TestNew_ServersOfOneClientShareOneKeyDerivation(t *testing.T) {
 	}
 }
 
-// A key derivation takes 0.13 s of CPU time per client secret. It must run in the background after
+// A key derivation takes much CPU time per client secret. It must run in the background after
 // Start, because Orthanc waits for New.
 func TestNew_DerivesNoKeys(t *testing.T) {
 	t.Parallel()
