@@ -44,7 +44,7 @@ func TestEmbedding_AnotherModuleBuildsWithItByAddress(t *testing.T) {
 	cache := strings.TrimSpace(shell(nil, "go env GOMODCACHE"))
 	env := []string{
 		"GOMODCACHE=" + top + "/mod", "GOPROXY=file://" + cache + "/cache/download," + strings.TrimSpace(shell(nil, "go env GOPROXY")),
-		"GONOSUMDB=*", "GOFLAGS=-modcacherw -trimpath", "CGO_ENABLED=0",
+		"GONOSUMDB=*", "GOFLAGS=-modcacherw -trimpath " + os.Getenv("GOFLAGS"), "CGO_ENABLED=0",
 		"GIT_CONFIG_GLOBAL=/dev/null", "GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=url.file://" + top + "/.insteadOf", "GIT_CONFIG_VALUE_0=https://example.org/",
 	}
 	script := strings.ReplaceAll(joinCodeBlocks(t, "embedding.md", "sh"), "ADDRESS", "example.org/orthanc-oauth.git")
