@@ -58,7 +58,7 @@ func TestEmbedding_ProgramSendsTheTokenUntilItIsStopped(t *testing.T) {
 }
 
 func serve(ctx context.Context) error {
-	secrets, err := cluster.ReadSecrets("gossip.key")
+	secrets, err := cluster.ReadSecrets("fleet.key")
 	if err != nil {
 		return err
 	}
@@ -116,7 +116,7 @@ func startExampleEnvironment(t *testing.T) {
 	archiveURL = &archive.URL
 
 	t.Chdir(t.TempDir())
-	keyErr := os.WriteFile("gossip.key", []byte("YXQgbGVhc3QgMzIgYnl0ZXMsIHRoZSBzYW1lIGV2ZXJ5d2hlcmU=\n"), 0o600)
+	keyErr := os.WriteFile("fleet.key", []byte("YXQgbGVhc3QgMzIgYnl0ZXMsIHRoZSBzYW1lIGV2ZXJ5d2hlcmU=\n"), 0o600)
 	gossipPort, gossipErr := freeport.Take()
 	httpPort, httpErr := freeport.Take()
 	if err := errors.Join(keyErr, gossipErr, httpErr); err != nil {
