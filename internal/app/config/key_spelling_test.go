@@ -79,6 +79,7 @@ func TestUnknownKey_GeneralWordIsNotSentToAServer(t *testing.T) {
 	objects := sectionSchema.Properties
 	for name, p := range map[string]*schemaProperty{
 		"Redis": objects["Redis"], "Gossip": objects["Gossip"], "Gossip.TLS": objects["Gossip"].Properties["TLS"], "ListenTLS": objects["ListenTLS"],
+		"Proxy": objects["Proxy"],
 	} {
 		for _, key := range []string{"VerifySSL", "Timeout", "Enabled", "Url", "Name", "Mode", "Region", "LegacyTLS", "CertificateFile", "PrivateKeyPassword"} {
 			if got := unknownKeyMessage(p, key, nil); strings.Contains(got, "; move it") {
@@ -104,6 +105,8 @@ func TestUnknownKey_NamesTheSettingForThePurpose(t *testing.T) {
 		`"Gossip": {"Timeout": 5}`:                "Gossip.Profile",
 		`"Gossip": {"PrivateKeyFile": "a"}`:       "Gossip.TLS.KeyFile",
 		`"Gossip": {"TLS": {"VerifySSL": false}}`: "Gossip.TLS.CAFile",
+		`"Proxy": {"Url": "a"}`:                   "HttpProxy",
+		`"Proxy": {"Timeout": 5}`:                 "Proxy.TimeoutSeconds",
 		`"VerifySSL": false`:                      "an entry of Servers",
 	} {
 		_, err := ParseFiles([]File{{Text: []byte(withServer("", setting+", "))}}, Options{})
