@@ -59,6 +59,22 @@ func TestCheck_DoesNotGiveASidecarsFilesToOrthanc(t *testing.T) {
 			t.Errorf("%s: %+v", args[0], got)
 		}
 	}
+
+	original, err := os.ReadFile(e.outputPath())
+	must(t, err)
+	plugin := e.writeFile("libOrthancDicomWebOAuth.so", "")
+	for name, c := range map[string]struct {
+		from, to     string
+		isForOrthanc bool
+	}{
+		"a key in lower case":          {`"UsersFile"`, `"usersfile"`, false},
+		"a file that loads the plugin": {`"DicomWebOAuth"`, `"Plugins": ["` + plugin + `"], "DicomWebOAuth"`, true},
+	} {
+		must(t, os.WriteFile(e.outputPath(), []byte(strings.Replace(string(original), c.from, c.to, 1)), 0o600))
+		if got := runCommand(t, "", "check", e.outputPath()); strings.Contains(got.errOut, "chown") != c.isForOrthanc {
+			t.Errorf("%s: %s", name, got.errOut)
+		}
+	}
 }
 
 func TestKeyCommands_DoNotGiveASidecarsKeyToOrthanc(t *testing.T) {

@@ -73,6 +73,12 @@ func DescribeMissingPlugins(conf *config.Config, paths []string) (messages []str
 	return messages
 }
 
+// loadsOAuthPlugin reports whether an entry of Plugins is known to lead to this product's plugin.
+func loadsOAuthPlugin(conf *config.Config) bool {
+	files, err := listPluginFiles(conf.Plugins)
+	return err == nil && slices.ContainsFunc(files, isOAuthPlugin)
+}
+
 // listPluginFiles returns the files that Orthanc loads for the entries of Plugins. In a folder, it loads
 // only files that end in .so, and ignores subfolders.
 func listPluginFiles(entries []string) (files []string, err error) {
