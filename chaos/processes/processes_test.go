@@ -87,6 +87,9 @@ func (r *suiteRunner) wantsAnotherStorm() bool {
 func (r *suiteRunner) awaitConvergence(after string) {
 	r.t.Helper()
 	began := r.injector.Last()
+	if after == "start" {
+		began = r.w.timeline.Now() // The derivation of keys does not count.
+	}
 	var last error
 	err := proctest.Eventually(r.t.Context(), 2*history.ConvergeBound, func(ctx context.Context) error {
 		last = r.w.checkConverged(ctx)

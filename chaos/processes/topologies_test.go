@@ -414,7 +414,9 @@ func (f *networkFixture) startNodes(ctx context.Context) (err error) {
 			client: &http.Client{Transport: &http.Transport{DialContext: p.dial}},
 		})
 	}
-	return forEachNode(f.nodes, func(n *nodeProcess) error { return n.start(ctx) })
+	// These cases begin while the nodes derive their keys. Ready nodes already have connections to each
+	// other, which a firewall that blocks only new connections would not affect.
+	return forEachNode(f.nodes, func(n *nodeProcess) error { return n.startAndAwait(ctx, "live") })
 }
 
 // The provider and the archive have the same addresses on every host, because the nodes would

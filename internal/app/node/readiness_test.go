@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"sync"
 	"testing"
+	"time"
 
 	"orthanc-oauth/internal/testkit/idptest"
 )
@@ -49,4 +50,25 @@ func TestReadiness_WaitsOnlyForTheKeys(t *testing.T) {
 			eventually(t, func() error { return checkLive("?ready", http.StatusOK) })
 		})
 	}
+}
+
+// The tests of real processes wait until an instance is ready, but a client need not.
+func TestReadiness_AnEarlyQueryWaitsForTheKeys(t *testing.T) {
+	t.Parallel()
+	w := newTestEnv(t)
+	n, err := newNode(t, parseSection(t, w.configSection(secretFile(t, oldSecret), gossipSettings("a"))), slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	blocked := make(chan struct{})
+	n.clients.deriveRoot = func([]byte, string, string) []byte { <-blocked; return make([]byte, 32) }
+	if err := n.Start(); err != nil {
+		t.Fatal(err)
+	}
+	// The delay lets the query arrive first. A slow machine cannot make the test fail by missing it.
+	time.AfterFunc(100*time.Millisecond, func() { close(blocked) })
+	if response := queryStudies(n); response.Code != http.StatusOK {
+		t.Errorf("status %d: %s", response.Code, response.Body)
+	}
+	w.wantRequests(t, 1)
 }
