@@ -50,7 +50,7 @@ func exportBuildContext(t *testing.T, engine *containerEngine, ignoreRules strin
 	}
 	name := engine.project + "-context"
 	image := "orthanc-oauth/context:" + engine.project
-	err := engine.build(t.Context(), t, func(ctx context.Context, engine *containerEngine) error {
+	err := engine.build(t.Context(), func(ctx context.Context, engine *containerEngine) error {
 		_, err := engine.runDocker(ctx, "build", "--tag", image, checkout)
 		return err
 	})

@@ -4,8 +4,11 @@ package containers
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
+	"os"
 	"syscall"
 	"testing"
 	"time"
@@ -29,26 +32,31 @@ func TestContainers_KeepTheirPromisesUnderFaults(t *testing.T) {
 	seed := *seedFlag
 	if seed == 0 {
 		seed = rand.Uint64N(1 << 32)
+		fmt.Printf("To repeat these faults, add -chaos.seed %d\n", seed)
 	}
-	t.Logf("backend %s; replay these faults with -chaos.seed %d", *backendFlag, seed)
-	t.Logf("if this run is killed, remove its containers with: scripts/with-docker %s %s", removalScript, w.engine.project)
-	r := &suiteRunner{t: t, w: w, seed: seed, began: time.Now(), injector: &faultInjector{Storm: storm.New(w.timeline), w: w}}
+	fmt.Printf("If this run is killed, remove its containers with: scripts/with-docker %s %s\n", removalScript, w.engine.project)
+	r := &suiteRunner{t: t, w: w, screen: os.Stdout, seed: seed, began: time.Now()}
 	r.rng = rand.New(rand.NewPCG(seed, 0))
 	r.deck = newDeck(r.rng, *backendFlag)
+	t.Cleanup(r.deliverVerdict)
+	r.must("create the folder for its logs", r.createFolder())
+	r.must("build the images", r.buildImages(ctx))
+	w.startTimeline()
+	r.injector = newFaultInjector(w, r.screen)
 	t.Cleanup(func() {
-		if err := w.engine.removeProject(ctx); err != nil {
-			t.Error(err)
-		}
+		fmt.Fprintln(r.screen, "\nRemoving the containers, networks and volumes.")
+		r.addError("remove its containers", w.engine.removeProject(ctx))
 	})
 	t.Cleanup(func() { r.keepEvidenceOfFailure(ctx) })
-	r.startFleet(ctx)
+	r.must("start the fleet", r.startFleet(ctx))
 	t.Cleanup(r.load.stop)
 	r.measureQuietPeriod(ctx)
 	for r.wantsAnotherStorm() {
 		plans := drawSchedule(r.rng, r.deck, r.nextStormSize())
+		earlier := len(r.injector.Faults())
 		r.injector.Rage(ctx, r.injector.stormSteps(plans))
 		r.requeueSkippedKinds(plans)
-		r.awaitConvergence(ctx)
+		r.awaitConvergence(ctx, len(r.injector.Faults())-earlier)
 	}
 	r.load.stop()
 	r.evaluateRun(ctx)
@@ -65,20 +73,59 @@ type suiteRunner struct {
 	rng      *rand.Rand
 	deck     *storm.Deck[faultKind]
 	ledger   *history.Book // nil until the run is evaluated
-	failures []string      // reasons why the test fails
+	screen   io.Writer
+	folder   string // holds the details and the logs
+	verdict  runVerdict
 
 	quietFrom, quietTo time.Duration
 }
 
-// startFleet builds the images, starts all containers, loads the studies and starts the clients.
-func (r *suiteRunner) startFleet(ctx context.Context) {
-	r.t.Helper()
+func (r *suiteRunner) buildImages(ctx context.Context) error {
+	versions, err := r.w.engine.describe(ctx)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(r.screen, "Building the images with %s. The first run takes several minutes.\n", versions)
+	return r.w.engine.build(ctx, r.w.buildImages)
+}
+
+// startFleet starts all containers, loads the studies and starts the clients.
+func (r *suiteRunner) startFleet(ctx context.Context) error {
+	sent, kept, err := chooseStudies()
+	if err != nil {
+		return err
+	}
+	fmt.Fprintln(r.screen, "Starting the containers, which can take a minute.")
+	if err := r.w.startServices(ctx); err != nil {
+		return err
+	}
+	if err := r.w.loadStudies(ctx, sent, kept); err != nil {
+		return err
+	}
+	ids := map[string]string{}
+	o := proctest.Orthanc{Client: r.w.nodes[0].directClient("8042")}
+	for _, s := range sent {
+		if ids[s.UID], err = o.ImportStudy(ctx, s); err != nil {
+			return err
+		}
+	}
+	r.load = newLoadGenerator(ctx, r.w, sent, kept, ids)
+	fmt.Fprintf(r.screen, "\n%s, while clients send, query and retrieve studies.\n", fleetDescriptions[r.w.backend])
+	fmt.Fprintf(r.screen, "Each of these transfers is repeated without OAuth, for comparison. Tokens expire after %s.\n", formatSeconds(tokenLifetime))
+	fmt.Fprint(r.screen, "The suite injects these faults, in rounds. Times are minutes and seconds.\n\n")
+	return nil
+}
+
+// chooseStudies returns the sample studies that the clients send, and those that the archive keeps.
+func chooseStudies() (sent, kept []proctest.Study, err error) {
 	tools := proctest.FindTools()
 	if tools.Dicom == "" {
-		r.t.Fatal("no DICOM files: install python3-pydicom (scripts/install-deps)")
+		return nil, nil, errors.New("no DICOM files: install python3-pydicom (scripts/install-deps)")
 	}
 	studies, err := proctest.ReadStudies(tools.Dicom)
-	r.must(err)
+	if err != nil {
+		return nil, nil, err
+	}
 	var chosen []proctest.Study
 	for _, s := range studies {
 		if n := len(s.Instances); n >= 2 && n <= 8 { // A transfer of such a small study takes less time than a fault lasts.
@@ -86,49 +133,24 @@ func (r *suiteRunner) startFleet(ctx context.Context) {
 		}
 	}
 	if len(chosen) < 4 {
-		r.t.Fatalf("only %d suitable studies in %s", len(chosen), tools.Dicom)
+		return nil, nil, fmt.Errorf("only %d suitable studies in %s", len(chosen), tools.Dicom)
 	}
-	sent, kept := chosen[:2], chosen[2:4]
-	versions, err := r.w.engine.describe(ctx)
-	r.must(err)
-	r.t.Logf("building the images: %s", versions)
-	r.must(r.w.engine.build(ctx, r.t, r.w.buildImages))
-	r.t.Logf("%v: the images are there", time.Since(r.began).Round(time.Second))
-	r.must(r.w.startServices(ctx))
-	r.must(r.w.loadStudies(ctx, sent, kept))
-	ids := map[string]string{}
-	o := proctest.Orthanc{Client: r.w.nodes[0].directClient("8042")}
-	for _, s := range sent {
-		ids[s.UID], err = o.ImportStudy(ctx, s)
-		r.must(err)
-	}
-	r.load = newLoadGenerator(ctx, r.w, sent, kept, ids)
-	r.t.Logf("%v: the fleet is up", time.Since(r.began).Round(time.Second))
-}
-
-// addFailure records a reason for the test to fail. Failures are reported after all figures, so
-// that they are visible at the end of the output.
-func (r *suiteRunner) addFailure(format string, args ...any) {
-	r.failures = append(r.failures, fmt.Sprintf(format, args...))
-}
-
-func (r *suiteRunner) must(err error) {
-	r.t.Helper()
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	return chosen[:2], chosen[2:4], nil
 }
 
 // measureQuietPeriod waits until the fleet has converged and then lets it run without faults, as a
 // baseline.
 func (r *suiteRunner) measureQuietPeriod(ctx context.Context) {
-	r.t.Helper()
-	r.must(proctest.Eventually(ctx, startTimeout, r.w.checkConverged))
+	printEvent(r.screen, r.w.timeline.Now(), "the fleet first runs without faults for %s, to measure its normal speed", formatSeconds(*quietFlag))
+	if err := proctest.Eventually(ctx, startTimeout, r.w.checkConverged); err != nil {
+		r.addViolation("Even before the first fault, the Orthancs did not all get a token and agree on their fleet:\n%v", err)
+		r.t.FailNow()
+	}
 	syscall.Sync() // Flush the files that the build and the start have written. Otherwise their writeback stalls the archive half a minute later.
 	r.quietFrom = r.w.timeline.Now()
 	storm.Pause(ctx, *quietFlag)
 	r.quietTo = r.w.timeline.Now()
-	r.must(proctest.Eventually(ctx, countTimeout, r.w.checkAcquisitionMetrics))
+	r.must("confirm the metrics before the first fault", proctest.Eventually(ctx, countTimeout, r.w.checkAcquisitionMetrics))
 }
 
 // countTimeout allows a pending token request to finish before the counts are compared.
@@ -175,14 +197,18 @@ const idleTime = 5 * time.Second
 
 // awaitConvergence waits until the fleet has converged, and records a failure if that takes too
 // long. It then waits for the rest of the last fault's tail (history.FaultTail), and for idleTime.
-func (r *suiteRunner) awaitConvergence(ctx context.Context) {
-	r.t.Helper()
+func (r *suiteRunner) awaitConvergence(ctx context.Context, faults int) {
 	began := r.injector.Last()
+	printEvent(r.screen, r.w.timeline.Now(), "this round has ended, and the fleet has %s to recover", formatSeconds(history.ConvergeBound))
 	err := proctest.Eventually(ctx, 2*history.ConvergeBound, r.w.checkConverged)
 	took := r.w.timeline.Now() - began
-	if err != nil || took > history.ConvergeBound {
-		r.addFailure("%v after the last fault of a storm (at %v) the fleet has not converged: %v", took.Round(time.Millisecond), began.Round(time.Millisecond), err)
+	outcome := fmt.Sprintf("has recovered from %s, %s after the last one", countOf(faults, "fault"), formatSeconds(took))
+	if err != nil {
+		outcome = fmt.Sprintf("has not recovered after %s: %v", formatSeconds(took), err)
 	}
-	r.t.Logf("%v: %d faults so far, converged after %v", r.w.timeline.Now().Round(time.Second), len(r.injector.Faults()), took.Round(time.Millisecond))
+	printEvent(r.screen, r.w.timeline.Now(), "the fleet %s\n", outcome)
+	if err != nil || took > history.ConvergeBound {
+		r.addJudgedViolation("From %s, the fleet had %s to recover, but it %s", formatClock(began), formatSeconds(history.ConvergeBound), outcome)
+	}
 	storm.Pause(ctx, max(history.FaultTail-took, 0)+idleTime)
 }

@@ -3,11 +3,7 @@
 // behind a load balancer, an archive behind a gate that checks tokens, and gossip, Redis or memory
 // as the backend.
 //
-// "make chaos" runs all three backends with 64 faults each, and writes docs/figures.md if
-// UPDATE=1. For a four-minute run with gossip, or to repeat a seed:
-//
-//	go test -tags chaos ./chaos/containers
-//	go test -tags chaos ./chaos/containers -chaos.backend redis -chaos.seed 42
+// "make chaos" runs it; see chaos/README.md.
 //
 // The suite is a test rather than a command because it makes assertions, is built only when it is
 // run, and shares its flags, seeds and judge with chaos/processes. It needs root, for iptables in

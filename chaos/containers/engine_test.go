@@ -8,11 +8,9 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
-	"testing"
 	"time"
 )
 
@@ -115,39 +113,25 @@ func (e *containerEngine) removeProject(ctx context.Context) error {
 // build calls a function that builds images, first with the engine's default builder. That builder
 // fails if buildx is too old for Compose, or cannot see the local base image. The deprecated builder
 // is tried then.
-func (e *containerEngine) build(ctx context.Context, t *testing.T, buildWith func(context.Context, *containerEngine) error) error {
-	t.Helper()
+func (e *containerEngine) build(ctx context.Context, buildWith func(context.Context, *containerEngine) error) error {
 	ctx, cancel := context.WithTimeout(ctx, buildTimeout)
 	defer cancel()
 	err := buildWith(ctx, e)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	t.Logf("the default builder has failed, so the deprecated one is tried: %v", err)
-	return buildWith(ctx, e.withEnv("DOCKER_BUILDKIT=0", "COMPOSE_DOCKER_CLI_BUILD=0", "COMPOSE_BAKE=false"))
+	fmt.Println("Docker's default builder has failed. Trying the older one, which can take several minutes.")
+	if olderErr := buildWith(ctx, e.withEnv("DOCKER_BUILDKIT=0", "COMPOSE_DOCKER_CLI_BUILD=0", "COMPOSE_BAKE=false")); olderErr != nil {
+		return errors.Join(err, olderErr)
+	}
+	return nil
 }
 
 // describe names the versions of the engine and of Compose, and the image store.
 func (e *containerEngine) describe(ctx context.Context) (string, error) {
-	engine, engineErr := e.runDocker(ctx, "info", "--format", "Docker {{.ServerVersion}} with the storage driver {{.Driver}}")
+	engine, engineErr := e.runDocker(ctx, "info", "--format", "Docker {{.ServerVersion}} ({{.Driver}})")
 	compose, composeErr := e.runCompose(ctx, "version", "--short")
-	return engine + ", Compose " + compose, errors.Join(engineErr, composeErr)
-}
-
-// setFilter replaces the packet filter of a process's network namespace.
-func (e *containerEngine) setFilter(ctx context.Context, pid string, rules []string) error {
-	text := "*filter\n:INPUT ACCEPT [0:0]\n:FORWARD ACCEPT [0:0]\n:OUTPUT ACCEPT [0:0]\n"
-	for _, r := range rules {
-		text += r + "\n"
-	}
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, "nsenter", "--net="+filepath.Join("/proc", pid, "ns/net"), "--", "iptables-restore", "-w")
-	cmd.Stdin = strings.NewReader(text + "COMMIT\n")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("packet filter of process %s: %w: %s", pid, err, strings.TrimSpace(string(out)))
-	}
-	return nil
+	return engine + " and Compose " + compose, errors.Join(engineErr, composeErr)
 }
 
 // runCommand runs a command at a lower priority than the fleet. A compose command uses a second of

@@ -18,8 +18,7 @@ func (w *testWorld) applyFilters(ctx context.Context, wanted storm.Wanted) error
 		return nil
 	}
 	return w.forEachNode(func(n *orthancNode) error {
-		_, pid := n.addrAndPID()
-		err := w.engine.setFilter(ctx, pid, w.filterRules(n, wanted))
+		err := n.setFilter(ctx, w.filterRules(n, wanted))
 		if err != nil && w.timeline.Current().Life[n.number] == 0 {
 			return nil // the node has just been killed; awaitReady sets its rules after the restart
 		}
@@ -31,11 +30,11 @@ func (w *testWorld) filterRules(n *orthancNode, wanted storm.Wanted) (rules []st
 	for pair := range wanted.Blocked {
 		switch {
 		case pair[1] == n.number && pair[0] < orthancCount:
-			addr, _ := w.nodes[pair[0]].addrAndPID()
+			addr := w.nodes[pair[0]].address()
 			rules = append(rules, dropRulesForSource(addr)...)
 		case pair[0] == n.number && pair[1] == redisNode:
 			for _, c := range w.redis {
-				addr, _ := c.addrAndPID()
+				addr := c.address()
 				rules = append(rules, dropRulesForSource(addr)...)
 			}
 		}
@@ -67,23 +66,29 @@ func (fi *faultInjector) partitionFleet(ctx context.Context, p faultPlan) error 
 			pairs = append(pairs, [2]int{n, p.isolated}, [2]int{p.isolated, n})
 		}
 	}
+	p.announce(nodeName(p.isolated) + " is cut off from the other two Orthancs" + p.forDuration())
 	return fi.w.links.Drop(ctx, p.duration, pairs...)
 }
 
 func (fi *faultInjector) dropOneDirection(ctx context.Context, p faultPlan) error {
-	return fi.w.links.Drop(ctx, p.duration, [2]int{p.node, (p.node + 1 + p.percent%(orthancCount-1)) % orthancCount})
+	receiver := (p.node + 1 + p.percent%(orthancCount-1)) % orthancCount
+	p.announce("all packets from " + nodeName(p.node) + " to " + nodeName(receiver) + " are lost" + p.forDuration())
+	return fi.w.links.Drop(ctx, p.duration, [2]int{p.node, receiver})
 }
 
 // cutOffFromRedis separates one node from Redis.
 func (fi *faultInjector) cutOffFromRedis(ctx context.Context, p faultPlan) error {
+	p.announce(nodeName(p.node) + " cannot reach Redis" + p.forDuration())
 	return fi.w.links.Drop(ctx, p.duration, [2]int{p.node, redisNode})
 }
 
 func (fi *faultInjector) losePackets(ctx context.Context, p faultPlan) error {
+	p.announce(fmt.Sprintf("%s loses %d%% of its packets%s", nodeName(p.node), p.percent, p.forDuration()))
 	return fi.w.links.Loss(ctx, p.duration, p.node, p.percent)
 }
 
 func (fi *faultInjector) flapLink(ctx context.Context, p faultPlan) error {
+	p.announce("the network link of " + nodeName(p.node) + " keeps going down and up" + p.forDuration())
 	set := func(delta int) func() error { return func() error { return fi.w.links.Lose(ctx, p.node, delta) } }
 	return fi.w.links.Flap(ctx, p.duration, p.node, set(totalLoss), set(-totalLoss))
 }

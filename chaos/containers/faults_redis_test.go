@@ -17,9 +17,9 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// withRedisFault reserves Redis and calls f with the primary. In the timeline, Redis is down from
-// then until all Sentinels agree on a working primary again.
-func (fi *faultInjector) withRedisFault(ctx context.Context, f func(primary *serviceContainer) error) error {
+// withRedisFault reserves Redis, announces what happens to the primary, and calls f with it. In the
+// timeline, Redis is down from then until all Sentinels agree on a working primary again.
+func (fi *faultInjector) withRedisFault(ctx context.Context, p faultPlan, what string, f func(primary *serviceContainer) error) error {
 	if !fi.redisMu.TryLock() {
 		return storm.ErrBusy
 	}
@@ -32,6 +32,7 @@ func (fi *faultInjector) withRedisFault(ctx context.Context, f func(primary *ser
 	if err != nil {
 		return err
 	}
+	p.announce("the primary Redis " + what + p.forDuration())
 	fi.w.timeline.Change(func(m *history.Moment) { m.Life[redisNode] = 0 })
 	if err := f(primary); err != nil {
 		return err
@@ -50,7 +51,7 @@ func (fi *faultInjector) restartRedis(ctx context.Context, c *serviceContainer) 
 }
 
 func (fi *faultInjector) killRedis(ctx context.Context, p faultPlan) error {
-	return fi.withRedisFault(ctx, func(primary *serviceContainer) error {
+	return fi.withRedisFault(ctx, p, "is killed, and stays down", func(primary *serviceContainer) error {
 		if err := primary.runDocker(ctx, "kill"); err != nil {
 			return err
 		}
@@ -60,7 +61,7 @@ func (fi *faultInjector) killRedis(ctx context.Context, p faultPlan) error {
 }
 
 func (fi *faultInjector) killAllRedis(ctx context.Context, p faultPlan) error {
-	return fi.withRedisFault(ctx, func(*serviceContainer) error {
+	return fi.withRedisFault(ctx, p, "and its replica are killed, and stay down", func(*serviceContainer) error {
 		for _, c := range fi.w.redis {
 			if err := c.runDocker(ctx, "kill"); err != nil {
 				return err
@@ -75,7 +76,7 @@ func (fi *faultInjector) killAllRedis(ctx context.Context, p faultPlan) error {
 }
 
 func (fi *faultInjector) pauseRedis(ctx context.Context, p faultPlan) error {
-	return fi.withRedisFault(ctx, func(primary *serviceContainer) error {
+	return fi.withRedisFault(ctx, p, "is frozen", func(primary *serviceContainer) error {
 		if err := primary.runDocker(ctx, "pause"); err != nil {
 			return err
 		}
@@ -84,8 +85,8 @@ func (fi *faultInjector) pauseRedis(ctx context.Context, p faultPlan) error {
 	})
 }
 
-func (fi *faultInjector) forceFailover(ctx context.Context, _ faultPlan) error {
-	return fi.withRedisFault(ctx, func(before *serviceContainer) error {
+func (fi *faultInjector) forceFailover(ctx context.Context, p faultPlan) error {
+	return fi.withRedisFault(ctx, p, "fails over to its replica", func(before *serviceContainer) error {
 		// Sentinel refuses a failover shortly after the previous one, so retry. Stop after the
 		// first success, because a second failover would undo it.
 		err := proctest.Eventually(ctx, redisTimeout, func(ctx context.Context) error {
@@ -107,8 +108,8 @@ func (fi *faultInjector) forceFailover(ctx context.Context, _ faultPlan) error {
 }
 
 // withRedisChange calls begin on the primary, waits for the duration of the fault, and calls end.
-func (fi *faultInjector) withRedisChange(ctx context.Context, p faultPlan, begin, end func(primary *serviceContainer) error) error {
-	return fi.withRedisFault(ctx, func(primary *serviceContainer) error {
+func (fi *faultInjector) withRedisChange(ctx context.Context, p faultPlan, what string, begin, end func(primary *serviceContainer) error) error {
+	return fi.withRedisFault(ctx, p, what, func(primary *serviceContainer) error {
 		if err := begin(primary); err != nil {
 			return err
 		}
@@ -131,19 +132,19 @@ func (fi *faultInjector) redisCommandSender(ctx context.Context, commands ...[]a
 
 // redisSettingFault returns a fault that sets a parameter of the primary to bad and then back to
 // good.
-func redisSettingFault(name, bad, good string) func(fi *faultInjector, ctx context.Context, p faultPlan) error {
+func redisSettingFault(what, name, bad, good string) func(fi *faultInjector, ctx context.Context, p faultPlan) error {
 	return func(fi *faultInjector, ctx context.Context, p faultPlan) error {
 		set := func(value string) func(c *serviceContainer) error {
 			return fi.redisCommandSender(ctx, []any{"config", "set", name, value})
 		}
-		return fi.withRedisChange(ctx, p, set(bad), set(good))
+		return fi.withRedisChange(ctx, p, what, set(bad), set(good))
 	}
 }
 
 // evictAllKeys makes Redis evict all its keys for lack of memory.
 func (fi *faultInjector) evictAllKeys(ctx context.Context, p faultPlan) error {
 	config := func(name, value string) []any { return []any{"config", "set", name, value} }
-	return fi.withRedisChange(ctx, p, func(c *serviceContainer) error {
+	return fi.withRedisChange(ctx, p, "evicts all keys", func(c *serviceContainer) error {
 		if err := fi.redisCommandSender(ctx, config("maxmemory-policy", "allkeys-random"), config("maxmemory", "1"))(c); err != nil {
 			return err
 		}
@@ -161,7 +162,7 @@ func (fi *faultInjector) evictAllKeys(ctx context.Context, p faultPlan) error {
 // connections, which would otherwise stay authenticated. The Sentinels' connections stay open.
 func (fi *faultInjector) changeRedisPassword(ctx context.Context, p faultPlan) error {
 	password := func(value string) []any { return []any{"acl", "setuser", "default", "resetpass", ">" + value} }
-	return fi.withRedisFault(ctx, func(primary *serviceContainer) error {
+	return fi.withRedisFault(ctx, p, "requires another password", func(primary *serviceContainer) error {
 		keeper := fi.w.redisClient(primary)
 		defer func() { _ = keeper.Close() }()
 		conn := keeper.Conn() // this connection survives the password change
@@ -195,7 +196,7 @@ func (fi *faultInjector) killNodeConnections(ctx context.Context, conn *goredis.
 
 // denyRedisCommands revokes the permission for the commands that the nodes need.
 func (fi *faultInjector) denyRedisCommands(ctx context.Context, p faultPlan) error {
-	return fi.withRedisChange(ctx, p,
+	return fi.withRedisChange(ctx, p, "denies the plugin's commands",
 		fi.redisCommandSender(ctx, []any{"acl", "setuser", "default", "-eval", "-evalsha", "-get", "-getrange", "-set"}),
 		fi.redisCommandSender(ctx, []any{"acl", "setuser", "default", "+@all"}))
 }
@@ -203,7 +204,7 @@ func (fi *faultInjector) denyRedisCommands(ctx context.Context, p faultPlan) err
 // swapDatabase replaces the nodes' database with an empty one, and later restores it.
 func (fi *faultInjector) swapDatabase(ctx context.Context, p faultPlan) error {
 	swap := fi.redisCommandSender(ctx, []any{"swapdb", "0", "1"})
-	return fi.withRedisChange(ctx, p, swap, func(c *serviceContainer) error {
+	return fi.withRedisChange(ctx, p, "shows an empty database", swap, func(c *serviceContainer) error {
 		if err := swap(c); err != nil {
 			return err
 		}

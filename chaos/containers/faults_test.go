@@ -4,7 +4,6 @@ package containers
 
 import (
 	"context"
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -22,15 +21,19 @@ type faultPlan struct {
 	leader   bool // target the current leader instead of node
 	isolated int  // the node that a partition separates from the others
 	percent  int  // packet loss rate; a one-way drop uses it to pick the second node
+
+	// announce prints and records what the fault does. A fault calls it once, when it has its target
+	// and can no longer be skipped.
+	announce func(what string)
 }
 
-// String implements fmt.Stringer.
-func (p faultPlan) String() string {
-	who := fmt.Sprintf("node %d", p.node+1)
-	if p.leader {
-		who = "the leader"
+// forDuration returns the end of an announcement, such as " for 3 s". It is empty for a fault without
+// a duration.
+func (p faultPlan) forDuration() string {
+	if p.duration == 0 {
+		return ""
 	}
-	return fmt.Sprintf("%s (%s, %v)", p.kind.name, who, p.duration.Round(time.Millisecond))
+	return " for " + formatSeconds(p.duration)
 }
 
 // faultKind describes a kind of fault and how to inject it.
@@ -62,12 +65,12 @@ func faultKinds() []faultKind {
 		{"packet loss 1-30%", "14", 2, 3 * s, 12 * s, nil, (*faultInjector).losePackets},
 		{"provider refuses connections", "22", 2, 2 * s, 6 * s, nil, (*faultInjector).stopProviderListening},
 		{"provider out of reach", "22", 1, 2 * s, 6 * s, nil, (*faultInjector).dropProviderTraffic},
-		{"provider slow", "23", 2, 3 * s, 8 * s, nil, providerResponseFault(idptest.Response{Delay: 3 * s})},
-		{"provider throttles", "24", 2, 2 * s, 5 * s, nil, providerResponseFault(idptest.Response{Kind: idptest.Throttle, RetryAfter: "3"})},
-		{"provider 503", "25", 1, 2 * s, 5 * s, nil, providerResponseFault(idptest.Response{Kind: idptest.Refuse, Status: 503, Error: "temporarily_unavailable"})},
-		{"provider resets", "25", 1, 2 * s, 5 * s, nil, providerResponseFault(idptest.Response{Kind: idptest.Reset})},
+		{"provider slow", "23", 2, 3 * s, 8 * s, nil, providerResponseFault("responds slowly", idptest.Response{Delay: 3 * s})},
+		{"provider throttles", "24", 2, 2 * s, 5 * s, nil, providerResponseFault("throttles token requests", idptest.Response{Kind: idptest.Throttle, RetryAfter: "3"})},
+		{"provider 503", "25", 1, 2 * s, 5 * s, nil, providerResponseFault("responds with HTTP 503", idptest.Response{Kind: idptest.Refuse, Status: 503, Error: "temporarily_unavailable"})},
+		{"provider resets", "25", 1, 2 * s, 5 * s, nil, providerResponseFault("resets connections", idptest.Response{Kind: idptest.Reset})},
 		{"certificate expired", "25", 2, 2 * s, 6 * s, nil, (*faultInjector).expireCertificate},
-		{"provider answers HTML", "26", 1, 2 * s, 5 * s, nil, providerResponseFault(idptest.Response{Kind: idptest.HTML})},
+		{"provider answers HTML", "26", 1, 2 * s, 5 * s, nil, providerResponseFault("sends HTML instead of tokens", idptest.Response{Kind: idptest.HTML})},
 		{"token revoked", "33", 3, 0, 0, nil, (*faultInjector).revokeTokens},
 		{"client secret rotated", "36", 1, 0, 0, nil, (*faultInjector).rotateClientSecret},
 		{"gossip key rotated", "18", 1, 0, 0, gossip, (*faultInjector).rotateGossipKey},
@@ -76,8 +79,8 @@ func faultKinds() []faultKind {
 		{"Redis paused", "38", 3, s, 8 * s, redis, (*faultInjector).pauseRedis},
 		{"Redis failed over", "39", 2, 0, 0, redis, (*faultInjector).forceFailover},
 		{"all of Redis killed", "37", 1, 3 * s, 8 * s, redis, (*faultInjector).killAllRedis},
-		{"Redis takes no writes", "40", 1, 3 * s, 8 * s, redis, redisSettingFault("min-replicas-to-write", "9", "0")},
-		{"Redis out of memory", "41", 1, 3 * s, 8 * s, redis, redisSettingFault("maxmemory", "1", "0")},
+		{"Redis takes no writes", "40", 1, 3 * s, 8 * s, redis, redisSettingFault("rejects writes", "min-replicas-to-write", "9", "0")},
+		{"Redis out of memory", "41", 1, 3 * s, 8 * s, redis, redisSettingFault("is out of memory", "maxmemory", "1", "0")},
 		{"Redis evicts", "42", 1, 0, 0, redis, (*faultInjector).evictAllKeys},
 		{"Redis wants another password", "43", 1, 3 * s, 8 * s, redis, (*faultInjector).changeRedisPassword},
 		{"Redis denies commands", "43", 1, 3 * s, 8 * s, redis, (*faultInjector).denyRedisCommands},

@@ -7,7 +7,9 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"strconv"
+	"io"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -29,50 +31,71 @@ const (
 type faultInjector struct {
 	*storm.Storm
 	w                        *testWorld
+	screen                   io.Writer
 	redisMu, fleetMu, ringMu sync.Mutex // each is held during a fault of Redis, the whole fleet or the key ring
 	redisRestarts            int        // number of Redis faults so far, each of which counts as a restart
 	lastRevokedAt            time.Duration
 	rotations                int // number of client secret rotations so far
 }
 
+func newFaultInjector(w *testWorld, screen io.Writer) *faultInjector {
+	return &faultInjector{Storm: storm.New(w.timeline), w: w, screen: screen}
+}
+
 // stormSteps converts plans to the steps of a storm.
 func (fi *faultInjector) stormSteps(plans []faultPlan) []storm.Step {
 	steps := make([]storm.Step, len(plans))
 	for i, p := range plans {
+		description := p.kind.name
+		p.announce = func(what string) {
+			description = what
+			printEvent(fi.screen, fi.w.timeline.Now(), "%s", what)
+		}
 		steps[i] = storm.Step{
-			Kind: p.kind.name, What: p.String(), After: p.after,
-			Inject: func(ctx context.Context) error { return p.kind.inject(fi, ctx, p) },
+			Kind: p.kind.name, After: p.after,
+			Describe: func() string { return description },
+			Inject:   func(ctx context.Context) error { return p.kind.inject(fi, ctx, p) },
 		}
 	}
 	return steps
 }
 
-// targetNode returns the node that a fault applies to. If the plan targets the leader, it relies on
-// one node's view, which may be wrong.
-func (fi *faultInjector) targetNode(ctx context.Context, p faultPlan) int {
+// targetNode returns the node that a fault applies to, and whether it was chosen as the leader. That
+// choice relies on one node's view, which may be wrong.
+func (fi *faultInjector) targetNode(ctx context.Context, p faultPlan) (node int, isLeader bool) {
 	if !p.leader {
-		return p.node
+		return p.node, false
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	v, err := fi.w.nodes[p.node].getClusterView(ctx)
 	if err != nil || len(v.Leaders) == 0 {
-		return p.node
+		return p.node, false
 	}
-	name := v.Leaders[0].Leader
-	if n, parseErr := strconv.Atoi(name[max(len(name)-1, 0):]); parseErr == nil && n >= 1 && n <= orthancCount {
-		return n - 1
+	for _, n := range fi.w.nodes {
+		if n.hostname == v.Leaders[0].Leader {
+			return n.number, true
+		}
 	}
-	return p.node
+	return p.node, false
 }
 
-// withReservedNode calls f with a node that no other fault is using.
-func (fi *faultInjector) withReservedNode(ctx context.Context, p faultPlan, f func(n *orthancNode) error) error {
-	return fi.Hold(fi.targetNode(ctx, p), len(fi.w.nodes), func(i int) error { return f(fi.w.nodes[i]) })
+// withReservedNode reserves a node that no other fault is using, announces what happens to that node,
+// and calls f with it.
+func (fi *faultInjector) withReservedNode(ctx context.Context, p faultPlan, what string, f func(n *orthancNode) error) error {
+	target, isLeader := fi.targetNode(ctx, p)
+	return fi.Hold(target, len(fi.w.nodes), func(i int) error {
+		name := nodeName(i)
+		if isLeader && i == target {
+			name += " (the leader)"
+		}
+		p.announce(name + " " + what + p.forDuration())
+		return f(fi.w.nodes[i])
+	})
 }
 
 func (fi *faultInjector) killNode(ctx context.Context, p faultPlan) error {
-	return fi.withReservedNode(ctx, p, func(n *orthancNode) error {
+	return fi.withReservedNode(ctx, p, "is killed, and stays down", func(n *orthancNode) error {
 		n.markDown()
 		if err := n.runDocker(ctx, "kill"); err != nil {
 			return err
@@ -83,7 +106,7 @@ func (fi *faultInjector) killNode(ctx context.Context, p faultPlan) error {
 }
 
 func (fi *faultInjector) freezeNode(ctx context.Context, p faultPlan) error {
-	return fi.withReservedNode(ctx, p, func(n *orthancNode) error {
+	return fi.withReservedNode(ctx, p, "is frozen", func(n *orthancNode) error {
 		n.markDown()
 		if err := n.runDocker(ctx, "pause"); err != nil {
 			return err
@@ -96,7 +119,7 @@ func (fi *faultInjector) freezeNode(ctx context.Context, p faultPlan) error {
 }
 
 func (fi *faultInjector) restartNode(ctx context.Context, p faultPlan) error {
-	return fi.withReservedNode(ctx, p, func(n *orthancNode) error {
+	return fi.withReservedNode(ctx, p, "is shut down, and stays down", func(n *orthancNode) error {
 		if err := n.stop(ctx); err != nil {
 			return err
 		}
@@ -108,11 +131,12 @@ func (fi *faultInjector) restartNode(ctx context.Context, p faultPlan) error {
 // rollBackAndUpgrade takes the fleet to the previous version and back, as `docker compose up` with
 // another tag does. Containers are replaced one by one, so both versions run side by side. The
 // volume with the studies is kept.
-func (fi *faultInjector) rollBackAndUpgrade(ctx context.Context, _ faultPlan) error {
+func (fi *faultInjector) rollBackAndUpgrade(ctx context.Context, p faultPlan) error {
 	if !fi.fleetMu.TryLock() {
 		return storm.ErrBusy
 	}
 	defer fi.fleetMu.Unlock()
+	p.announce("each Orthanc in turn is rolled back to the plugin's first release, then upgraded again; this can take minutes")
 	return errors.Join(fi.replaceContainersOneByOne(ctx, previousTag), fi.replaceContainersOneByOne(ctx, currentTag))
 }
 
@@ -142,7 +166,7 @@ func (fi *faultInjector) awaitAndReserveNode(ctx context.Context, n *orthancNode
 		case ok:
 			release()
 		}
-		return fmt.Errorf("%s is held by another fault", n.service)
+		return fmt.Errorf("%s is held by another fault", n.hostname)
 	})
 	return free, err
 }
@@ -151,7 +175,7 @@ func (fi *faultInjector) replaceContainer(ctx context.Context, n *orthancNode, t
 	if err := n.stop(ctx); err != nil {
 		return err
 	}
-	if err := fi.w.saveLog(ctx, n.service, n.id); err != nil {
+	if err := fi.w.saveLog(ctx, n.hostname, n.id); err != nil {
 		return err
 	}
 	if _, err := fi.w.engine.withEnv("ORTHANC_TAG="+tag).runCompose(ctx, "up", "-d", "--no-deps", "--no-build", "--force-recreate", "-t", "10", n.service); err != nil {
@@ -168,6 +192,7 @@ func (fi *faultInjector) restartAll(ctx context.Context, p faultPlan) error {
 	}
 	defer fi.fleetMu.Unlock()
 	reserved := map[*orthancNode]bool{}
+	var names []string
 	for range fi.w.nodes {
 		i, free, ok := fi.Take(p.node, len(fi.w.nodes))
 		if !ok {
@@ -175,10 +200,13 @@ func (fi *faultInjector) restartAll(ctx context.Context, p faultPlan) error {
 		}
 		defer free()
 		reserved[fi.w.nodes[i]] = true
+		names = append(names, nodeName(i))
 	}
 	if len(reserved) == 0 {
 		return storm.ErrBusy
 	}
+	slices.Sort(names)
+	p.announce("all Orthancs that are up restart at once: " + strings.Join(names, ", "))
 	each := func(f func(n *orthancNode) error) error {
 		return fi.w.forEachNode(func(n *orthancNode) error {
 			if !reserved[n] {
@@ -196,14 +224,14 @@ func (fi *faultInjector) restartAll(ctx context.Context, p faultPlan) error {
 // disconnectNode detaches a node from its network. When it is reconnected, it gets any address that
 // is free then.
 func (fi *faultInjector) disconnectNode(ctx context.Context, p faultPlan) error {
-	return fi.withReservedNode(ctx, p, func(n *orthancNode) error {
+	return fi.withReservedNode(ctx, p, "is disconnected from the network", func(n *orthancNode) error {
 		network := fi.w.engine.project + "_fleet"
 		off := func() error {
 			_, err := fi.w.engine.runDocker(ctx, "network", "disconnect", network, n.id)
 			return err
 		}
 		on := func() error {
-			if _, err := fi.w.engine.runDocker(ctx, "network", "connect", "--alias", "orthanc", "--alias", n.hostname(), network, n.id); err != nil {
+			if _, err := fi.w.engine.runDocker(ctx, "network", "connect", "--alias", "orthanc", "--alias", n.hostname, network, n.id); err != nil {
 				return err
 			}
 			if err := n.refresh(ctx); err != nil {
@@ -216,35 +244,42 @@ func (fi *faultInjector) disconnectNode(ctx context.Context, p faultPlan) error 
 	})
 }
 
+// withProviderFault is like Storm.Provider, and also announces what the provider does.
+func (fi *faultInjector) withProviderFault(ctx context.Context, p faultPlan, what string, begin, end func() error) error {
+	return fi.Provider(ctx, p.duration, func() error {
+		p.announce("the identity provider " + what + p.forDuration())
+		return begin()
+	}, end)
+}
+
 // providerCommandSender returns a function that sends a control command to the provider.
 func (fi *faultInjector) providerCommandSender(ctx context.Context, o idptest.ControlRequest) func() error {
 	return func() error { _, err := fi.w.providerControl().Do(ctx, o); return err }
 }
 
 // providerResponseFault returns a fault in which the provider gives the response a to every request.
-func providerResponseFault(a idptest.Response) func(fi *faultInjector, ctx context.Context, p faultPlan) error {
+func providerResponseFault(what string, a idptest.Response) func(fi *faultInjector, ctx context.Context, p faultPlan) error {
 	return func(fi *faultInjector, ctx context.Context, p faultPlan) error {
-		return fi.Provider(ctx, p.duration, fi.providerCommandSender(ctx, idptest.ControlRequest{Always: &a}), fi.providerCommandSender(ctx, idptest.ControlRequest{Behave: true}))
+		return fi.withProviderFault(ctx, p, what, fi.providerCommandSender(ctx, idptest.ControlRequest{Always: &a}), fi.providerCommandSender(ctx, idptest.ControlRequest{Behave: true}))
 	}
 }
 
 func (fi *faultInjector) stopProviderListening(ctx context.Context, p faultPlan) error {
 	yes, no := true, false
-	return fi.Provider(ctx, p.duration, fi.providerCommandSender(ctx, idptest.ControlRequest{Down: &yes}), fi.providerCommandSender(ctx, idptest.ControlRequest{Down: &no}))
+	return fi.withProviderFault(ctx, p, "refuses connections", fi.providerCommandSender(ctx, idptest.ControlRequest{Down: &yes}), fi.providerCommandSender(ctx, idptest.ControlRequest{Down: &no}))
 }
 
 func (fi *faultInjector) expireCertificate(ctx context.Context, p faultPlan) error {
 	yes, no := true, false
-	return fi.Provider(ctx, p.duration, fi.providerCommandSender(ctx, idptest.ControlRequest{Expired: &yes}), fi.providerCommandSender(ctx, idptest.ControlRequest{Expired: &no}))
+	return fi.withProviderFault(ctx, p, "has an expired certificate", fi.providerCommandSender(ctx, idptest.ControlRequest{Expired: &yes}), fi.providerCommandSender(ctx, idptest.ControlRequest{Expired: &no}))
 }
 
 // dropProviderTraffic drops all packets to the provider's port, so requests get no response.
 func (fi *faultInjector) dropProviderTraffic(ctx context.Context, p faultPlan) error {
-	_, pid := fi.w.idp.addrAndPID()
 	rules := func(lines ...string) func() error {
-		return func() error { return fi.w.engine.setFilter(ctx, pid, lines) }
+		return func() error { return fi.w.idp.setFilter(ctx, lines) }
 	}
-	return fi.Provider(ctx, p.duration, rules("-A INPUT -p tcp --dport 8443 -j DROP"), rules())
+	return fi.withProviderFault(ctx, p, "is unreachable", rules("-A INPUT -p tcp --dport 8443 -j DROP"), rules())
 }
 
 // minRevokeInterval is the shortest time between two revocations. If they were closer together, the
@@ -252,13 +287,14 @@ func (fi *faultInjector) dropProviderTraffic(ctx context.Context, p faultPlan) e
 // (docs/design/protocol.md).
 const minRevokeInterval = 45 * time.Second
 
-func (fi *faultInjector) revokeTokens(ctx context.Context, _ faultPlan) error {
+func (fi *faultInjector) revokeTokens(ctx context.Context, p faultPlan) error {
 	fi.w.mu.Lock()
 	defer fi.w.mu.Unlock()
 	now := fi.w.timeline.Now()
 	if fi.lastRevokedAt != 0 && now-fi.lastRevokedAt < minRevokeInterval {
 		return storm.ErrBusy
 	}
+	p.announce("the identity provider revokes all tokens")
 	fi.lastRevokedAt = now
 	fi.w.revoked = append(fi.w.revoked, now)
 	return fi.providerCommandSender(ctx, idptest.ControlRequest{RevokeAll: true})()
@@ -270,8 +306,9 @@ const secretsDir = "/run/oauth/"
 // rotateClientSecret replaces the client secret node by node, while the provider accepts both the
 // old and the new secret. The new secret yields a different cache key. A node that restarts during
 // the rotation therefore cannot use its peers' tokens, and needs a working provider.
-func (fi *faultInjector) rotateClientSecret(ctx context.Context, _ faultPlan) error {
+func (fi *faultInjector) rotateClientSecret(ctx context.Context, p faultPlan) error {
 	return fi.Whole(func() error {
+		p.announce("the client secret is replaced on each Orthanc in turn")
 		fi.w.timeline.Change(func(m *history.Moment) { m.Secrets++ })
 		defer fi.w.timeline.Change(func(m *history.Moment) { m.Secrets-- })
 		return fi.distributeClientSecret(ctx)
@@ -293,7 +330,7 @@ func (fi *faultInjector) distributeClientSecret(ctx context.Context) error {
 	}
 	before, _ := fi.cacheKeys(ctx) // Ignore the error: a node that is down reads the new secret when it starts.
 	for _, n := range fi.w.nodes {
-		if err := fi.w.idp.writeFile(secretsDir+n.hostname()+".secret", fresh); err != nil {
+		if err := fi.w.idp.writeFile(secretsDir+n.hostname+".secret", fresh); err != nil {
 			return err
 		}
 		storm.Pause(ctx, rotationStepDelay)
@@ -325,17 +362,17 @@ func (fi *faultInjector) cacheKeys(ctx context.Context) (map[*orthancNode]string
 // awaitNewKeys waits until each node's key differs from the one in before and, if the backend
 // shares tokens, all nodes have the same key.
 func (fi *faultInjector) awaitNewKeys(ctx context.Context, before map[*orthancNode]string) error {
-	return proctest.Eventually(ctx, rotationTimeout, func(ctx context.Context) error {
+	return fi.w.awaitRotationStep(ctx, func(ctx context.Context) error {
 		now, err := fi.cacheKeys(ctx)
 		all := map[string]bool{}
 		for n, key := range now {
 			all[key] = true
 			if err == nil && key == before[n] {
-				err = fmt.Errorf("%s still has the key %q", n.hostname(), key)
+				err = fmt.Errorf("%s still has the key %q", n.hostname, key)
 			}
 		}
 		if err == nil && len(all) > 1 && fi.w.backend != "memory" {
-			err = fmt.Errorf("the nodes use %d keys", len(all))
+			err = fmt.Errorf("the Orthancs use %d keys", len(all))
 		}
 		return err
 	})
@@ -343,7 +380,7 @@ func (fi *faultInjector) awaitNewKeys(ctx context.Context, before map[*orthancNo
 
 // rotateGossipKey replaces the cluster secret in the three steps that the manual describes. The
 // containers share the key file.
-func (fi *faultInjector) rotateGossipKey(ctx context.Context, _ faultPlan) error {
+func (fi *faultInjector) rotateGossipKey(ctx context.Context, p faultPlan) error {
 	if !fi.ringMu.TryLock() {
 		return storm.ErrBusy
 	}
@@ -357,6 +394,7 @@ func (fi *faultInjector) rotateGossipKey(ctx context.Context, _ faultPlan) error
 	if err != nil || len(v.Fingerprints) != 1 {
 		return storm.ErrBusy // The first node may be down right now, so skip this fault.
 	}
+	p.announce("the gossip secret is replaced on all Orthancs")
 	before := v.Fingerprints[0]
 	if err := errors.Join(runCLI("keygen", "--output", fresh), runCLI("keyring", "add", file, fresh)); err != nil {
 		return err
@@ -381,19 +419,15 @@ func (fi *faultInjector) rotateGossipKey(ctx context.Context, _ faultPlan) error
 	return err
 }
 
-// rotationTimeout is how long a step of a rotation waits for nodes that are affected by other
-// faults.
-const rotationTimeout = 90 * time.Second
-
 // awaitKeyRing waits until every node's ring has the given number of keys and starts with the
 // fingerprint first.
 func (fi *faultInjector) awaitKeyRing(ctx context.Context, keys int, first string) (ring []string, err error) {
 	var mu sync.Mutex
-	err = proctest.Eventually(ctx, rotationTimeout, func(ctx context.Context) error {
+	err = fi.w.awaitRotationStep(ctx, func(ctx context.Context) error {
 		return fi.w.forEachNode(func(n *orthancNode) error {
 			v, err := n.getClusterView(ctx)
 			if err == nil && (len(v.Fingerprints) != keys || v.Fingerprints[0] != first) {
-				err = fmt.Errorf("%s has the ring %v", n.service, v.Fingerprints)
+				err = fmt.Errorf("%s has the ring %v", n.hostname, v.Fingerprints)
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -411,6 +445,7 @@ func (fi *faultInjector) startOutsider(ctx context.Context, p faultPlan) error {
 		return storm.ErrBusy
 	}
 	defer fi.ringMu.Unlock()
+	p.announce("a stranger with the wrong gossip secret tries to join the fleet" + p.forDuration())
 	if _, err := fi.w.engine.runCompose(ctx, "up", "-d", "--no-deps", "--no-build", "stranger"); err != nil {
 		return err
 	}
@@ -419,7 +454,7 @@ func (fi *faultInjector) startOutsider(ctx context.Context, p faultPlan) error {
 		v, _ := n.getClusterView(ctx) // a node that is down has accepted no member
 		for _, m := range v.Members {
 			if !fi.w.isNodeName(m.Name) { // a name may appear twice, for a node's previous and current incarnation
-				return fmt.Errorf("%s has accepted %s as a member: %+v", n.service, m.Name, v.Members)
+				return violationError{fmt.Errorf("%s has accepted %s as a member", n.hostname, m.Name)}
 			}
 		}
 		return nil

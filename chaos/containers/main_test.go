@@ -8,6 +8,8 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"github.com/redis/go-redis/v9/logging"
 )
 
 // requireVar names the environment variable that turns a skip into a failure.
@@ -21,11 +23,13 @@ var (
 	quietFlag    = flag.Duration("chaos.quiet", 32*time.Second, "length of the initial period without faults, which serves as the baseline")
 	seedFlag     = flag.Uint64("chaos.seed", 0, "replay this schedule; 0: a new one, which is printed")
 	projectFlag  = flag.String("chaos.project", fmt.Sprintf("oauth-chaos-%d", os.Getpid()), "name of the Compose project, which the tests create and remove")
+	verdictFlag  = flag.String("chaos.verdict", "", "write the verdict into this file instead of printing it")
 	docsFlag     = flag.String("chaos.docs", "", "write the figures of this backend into figures.md and chaos/ under this folder")
 )
 
 func TestMain(m *testing.M) {
 	flag.Parse()
+	logging.Disable() // The suite's own Redis client would print each failed connection between the faults.
 	os.Exit(m.Run())
 }
 

@@ -3,6 +3,7 @@
 package containers
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,7 +13,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"orthanc-oauth/chaos/history"
@@ -35,12 +35,14 @@ const (
 
 // serviceContainer is the container of one compose service.
 type serviceContainer struct {
-	service string
-	engine  *containerEngine
+	service  string
+	hostname string // set only for the Orthancs, whose services are named after the backend
+	engine   *containerEngine
 
-	mu      sync.Mutex
-	id, pid string
-	addr    string
+	mu   sync.Mutex
+	id   string
+	pid  int // as the engine reports it; use it only through withProcess
+	addr string
 }
 
 // refresh rereads the container's id, pid and address, which a start may have changed.
@@ -53,18 +55,25 @@ func (c *serviceContainer) refresh(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	pid, addr, _ := strings.Cut(out, " ")
+	pidText, addr, _ := strings.Cut(out, " ")
+	pid, err := strconv.Atoi(pidText)
+	if err != nil {
+		return fmt.Errorf("read the PID of %s: %w", c.name(), err)
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.id, c.pid, c.addr = id, pid, addr
 	return nil
 }
 
-// addrAndPID returns the container's address and the pid of its main process.
-func (c *serviceContainer) addrAndPID() (addr, pid string) {
+// name returns the container's name in all output.
+func (c *serviceContainer) name() string { return cmp.Or(c.hostname, c.service) }
+
+// address returns the container's IP address.
+func (c *serviceContainer) address() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.addr, c.pid
+	return c.addr
 }
 
 func (c *serviceContainer) runDocker(ctx context.Context, verb string, args ...string) error {
@@ -78,7 +87,7 @@ func (c *serviceContainer) runDocker(ctx context.Context, verb string, args ...s
 // directClient returns a client that connects to the container directly, bypassing the load
 // balancer.
 func (c *serviceContainer) directClient(port string) proctest.Client {
-	addr, _ := c.addrAndPID()
+	addr := c.address()
 	return proctest.Client{Base: "http://" + addr + ":" + port, HTTP: directHTTP, User: demoUser, Password: demoPassword}
 }
 
@@ -113,37 +122,15 @@ func (n *orthancNode) awaitReady(ctx context.Context) error {
 		return errors.Join(o.CheckServerRegistered(ctx, archive), n.checkHandlesSIGTERM())
 	})
 	if err != nil {
-		return fmt.Errorf("%s: %w", n.service, err)
+		return fmt.Errorf("%s: %w", n.hostname, err)
 	}
 	n.world.timeline.Change(func(m *history.Moment) { m.Life[n.number] = n.incarnations })
 	return nil
 }
 
-// checkHandlesSIGTERM returns an error until Orthanc has installed its handler for SIGTERM.
-func (n *orthancNode) checkHandlesSIGTERM() error {
-	pid, err := n.processID()
-	if err != nil {
-		return err
-	}
-	return proctest.CheckSignalHandler(pid, syscall.SIGTERM)
-}
-
-// processID returns the pid of Orthanc, as the host sees it.
-func (n *orthancNode) processID() (int, error) {
-	_, text := n.addrAndPID()
-	pid, err := strconv.Atoi(text)
-	if err != nil {
-		return 0, fmt.Errorf("%s has no process: %w", n.service, err)
-	}
-	return pid, nil
-}
-
-// hostname returns the name by which the other nodes know this node.
-func (n *orthancNode) hostname() string { return fmt.Sprintf("orthanc-%d", n.number+1) }
-
 // isNodeName reports whether name is the hostname of a node.
 func (w *testWorld) isNodeName(name string) bool {
-	return slices.ContainsFunc(w.nodes, func(n *orthancNode) bool { return n.hostname() == name })
+	return slices.ContainsFunc(w.nodes, func(n *orthancNode) bool { return n.hostname == name })
 }
 
 // markDown records in the timeline that the node is down. Call it before the node is stopped.
@@ -178,13 +165,9 @@ func (n *orthancNode) stop(ctx context.Context) (err error) {
 // plugin can crash if another thread receives that signal; see plugin/signals.c. Avoiding that known
 // fault lets the suite treat every other crash of the released plugin as a failure.
 func (n *orthancNode) stopThroughMainThread(ctx context.Context) error {
-	pid, err := n.processID()
-	if err != nil {
-		return err
-	}
 	// If Orthanc has already ended, checkExit reports why.
-	if err := syscall.Tgkill(pid, pid, syscall.SIGTERM); err != nil && !errors.Is(err, syscall.ESRCH) {
-		return fmt.Errorf("cannot stop %s: %w", n.service, err)
+	if err := n.terminateMainThread(); err != nil {
+		return fmt.Errorf("cannot stop %s: %w", n.hostname, err)
 	}
 	waitCtx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
@@ -224,7 +207,7 @@ func (n *orthancNode) checkMembersAndLeaderOrder(ctx context.Context, all int) (
 		}
 	}
 	if alive != all || len(v.Leaders) != 1 {
-		return "", fmt.Errorf("%s sees %d of %d nodes", n.service, alive, all)
+		return "", fmt.Errorf("%s sees %d of %d Orthancs", n.hostname, alive, all)
 	}
 	return strings.Join(v.Leaders[0].Order, " "), nil
 }
@@ -241,7 +224,7 @@ func (n *orthancNode) getServerView(ctx context.Context) (serverView, error) {
 	}
 	err := n.directClient("8042").Get(ctx, "/dicomweb-oauth/servers", &v)
 	if err != nil || len(v.Data.Servers) != 1 {
-		return serverView{}, errors.Join(err, fmt.Errorf("%s has %d servers, want one", n.service, len(v.Data.Servers)))
+		return serverView{}, errors.Join(err, fmt.Errorf("%s has %d servers, want one", n.hostname, len(v.Data.Servers)))
 	}
 	return v.Data.Servers[0], nil
 }
@@ -250,7 +233,7 @@ func (n *orthancNode) getServerView(ctx context.Context) (serverView, error) {
 func (n *orthancNode) checkHasToken(ctx context.Context) error {
 	v, err := n.getServerView(ctx)
 	if err == nil && !v.Valid {
-		err = errors.New(n.service + " holds no valid token")
+		err = errors.New(n.hostname + " holds no valid token")
 	}
 	return err
 }

@@ -154,12 +154,12 @@ func (w *testWorld) redisCommand(ctx context.Context, c *serviceContainer, args 
 }
 
 func (w *testWorld) redisClient(c *serviceContainer) *goredis.Client {
-	addr, _ := c.addrAndPID()
+	addr := c.address()
 	return goredis.NewClient(&goredis.Options{Addr: addr + ":6379", Password: w.getSecret("redis.password"), MaxRetries: -1})
 }
 
 // sentinelClient returns a client for the Sentinel in the container.
 func (c *serviceContainer) sentinelClient() *goredis.SentinelClient {
-	addr, _ := c.addrAndPID()
+	addr := c.address()
 	return goredis.NewSentinelClient(&goredis.Options{Addr: addr + ":26379", MaxRetries: -1})
 }

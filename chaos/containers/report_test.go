@@ -5,7 +5,6 @@ package containers
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -16,7 +15,7 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
-// maxPrinted limits how many failed or slow requests are printed.
+// maxPrinted limits how many cases of one violation are printed.
 const maxPrinted = 20
 
 // judgedOp is a request with its verdict.
@@ -31,20 +30,18 @@ func (o judgedOp) isProductFailure() bool {
 	return o.verdict == history.Broken && o.Failed != "" && o.server == archive
 }
 
-// evaluateRun judges the run, logs the results and writes the report.
+// evaluateRun judges the run, prints the results and writes the report.
 func (r *suiteRunner) evaluateRun(ctx context.Context) {
-	r.t.Helper()
-	if err := r.injector.Err(); err != nil {
-		r.addFailure("%v", err)
-	}
+	fmt.Fprintln(r.screen, "Checking each request and token, and searching the logs for secrets.")
+	r.addInjectionErrors()
 	ledger, requests, err := r.w.buildLedger(ctx, r.load.ops)
-	r.must(err)
+	r.must("read the identity provider's records", err)
 	r.ledger = ledger
 	counts, err := r.w.providerControl().Report(ctx)
-	r.must(err)
+	r.must("read the identity provider's records", err)
 	j := &history.Judge{Time: r.w.timeline, Book: ledger, Faults: r.injector.Faults()}
 	extras := j.Extras()
-	r.must(r.recordAnswerTimes(ctx))
+	r.must("read the archive's records", r.recordAnswerTimes(ctx))
 	all := r.judgeAll(j)
 	run := report.Run{
 		Backend: r.w.backend, Seed: r.seed, Started: r.began, Lifetime: tokenLifetime.Seconds(),
@@ -69,36 +66,35 @@ func (r *suiteRunner) evaluateRun(ctx context.Context) {
 		}
 	}
 	run.Kinds = r.summarizeKinds(all, ledger)
-	r.checkPromises(run, ledger, counts.Gate, extras)
+	r.checkRequests(j, all)
+	r.checkExtras(run, extras)
+	r.checkPromises(run, ledger, counts.Gate)
 	r.checkPrometheus(ctx)
 	r.checkForLeaks(ctx, &run)
 	run.Versions, run.Aborts = r.collectVersions(ctx), &r.w.aborts
 	run.Duration = time.Since(r.began).Seconds()
-	r.logSummary(run)
-	r.writeReport(run)
-	for _, reason := range r.failures {
-		r.t.Error(reason)
+	fmt.Fprintf(r.screen, "\n%s\nchaos/README.md explains this table.\n", run.Table())
+	if r.w.aborts > 0 {
+		fmt.Fprintln(r.screen, "Orthanc's own DICOMweb plugin can crash at a shutdown, even without orthanc-oauth. That does not fail the run.")
 	}
+	r.addError("save the details", r.writeDetails(run, j, all, extras))
+	r.addError("write the figures", writeReport(run))
+	r.verdict.run = &run
 }
 
 // judgeAll judges every request.
 func (r *suiteRunner) judgeAll(j *history.Judge) []judgedOp {
-	r.t.Helper()
 	usual := map[string]time.Duration{}
 	for _, kind := range []string{stow, qido, retrieve, tokenOnly} {
 		for _, server := range []string{archive, control} {
 			usual[kind+server] = r.quietMedian(kind, server)
 		}
 	}
-	all, printed := make([]judgedOp, 0, len(r.load.ops)), 0
+	all := make([]judgedOp, 0, len(r.load.ops))
 	for _, o := range r.load.ops {
 		v := judgedOp{clientOp: o, verdict: r.verdictFor(j, o)}
 		if longer := v.waitTime() - usual[o.kind+o.server]; v.Failed == "" && v.Node >= 0 && v.tried == 1 && j.Lent(o.Op) {
 			v.stall = max(longer, 0)
-		}
-		if violation := v.isProductFailure() || v.verdict == history.Slow && o.server == archive && o.tried == 1; violation && printed < maxPrinted {
-			printed++
-			r.t.Logf("%s: %s of node %d from %v to %v: %s%s%s", v.verdict, v.kind, v.Node+1, v.Begun, v.Over, v.Failed, r.describeReachableTokens(j, v), r.describeFaultsDuring(v.Begun, v.Over))
 		}
 		all = append(all, v)
 	}
@@ -118,13 +114,6 @@ func (r *suiteRunner) verdictFor(j *history.Judge, o clientOp) history.Verdict {
 		}
 	}
 	return history.Broken
-}
-
-func (r *suiteRunner) describeReachableTokens(j *history.Judge, o judgedOp) string {
-	if o.Node < 0 {
-		return ""
-	}
-	return j.Within(o.Op)
 }
 
 // recordAnswerTimes fills in when the archive answered each transfer.
@@ -155,17 +144,6 @@ func (r *suiteRunner) quietMedian(kind, server string) time.Duration {
 	return took[len(took)/2]
 }
 
-// describeFaultsDuring lists the faults that overlap a span of time.
-func (r *suiteRunner) describeFaultsDuring(from, to time.Duration) string {
-	var out strings.Builder
-	for _, f := range r.injector.Faults() {
-		if f.Begun <= to && from <= f.End {
-			fmt.Fprintf(&out, "\n\t%s: %v to %v", f.What, f.Begun.Round(time.Millisecond), f.End.Round(time.Millisecond))
-		}
-	}
-	return out.String()
-}
-
 func (r *suiteRunner) summarizeOps(all []judgedOp, kind, server string) (t report.Tally) {
 	t.Median = r.quietMedian(kind, server).Seconds()
 	for _, o := range all {
@@ -180,7 +158,7 @@ func (r *suiteRunner) summarizeOps(all []judgedOp, kind, server string) (t repor
 			t.Ours++
 		}
 		if s := o.stall.Seconds(); s > t.Stall.Seconds {
-			during := strings.ReplaceAll(strings.TrimSpace(r.describeFaultsDuring(o.Begun, o.Over)), "\n\t", "; ")
+			during := strings.Join(describeFaultsDuring(r.injector.Faults(), o.Begun, o.Over), "; ")
 			t.Stall = report.Stall{Seconds: s, At: o.Begun.Seconds(), During: cmp.Or(during, "nothing")}
 		}
 	}
@@ -255,38 +233,72 @@ var (
 	meanBounds  = map[string]float64{"gossip": history.MeanExtra}
 )
 
-// checkPromises records a failure for each broken promise. The time limit applies only to the wait
-// for a token. The duration of a whole transfer depends on the machine's load, so it is only
-// reported.
-func (r *suiteRunner) checkPromises(run report.Run, ledger *history.Book, gate idptest.GateCounts, extras []history.Extra) {
-	r.t.Helper()
-	for _, e := range extras {
-		r.t.Logf("extra: %v%s", e, r.describeFaultsDuring(e.Grant.Arrived-history.FaultTail, e.Grant.Arrived))
+// checkRequests records a violation if a request has failed because of the product.
+func (r *suiteRunner) checkRequests(j *history.Judge, all []judgedOp) {
+	var cases []string
+	for _, o := range all {
+		if o.isProductFailure() {
+			cases = append(cases, describeRequest(j, o))
+		}
 	}
-	if n := run.Ours() + run.Tokens.Ours; n > 0 {
-		r.addFailure("%d requests failed because of the product", n)
+	if len(cases) > 0 {
+		r.addJudgedViolation("%s failed although a token was available and no fault explains the failure:%s", countOf(len(cases), "request"), listCases(cases))
+	}
+}
+
+// checkExtras records a violation if the fleet has acquired too many unnecessary tokens.
+func (r *suiteRunner) checkExtras(run report.Run, extras []history.Extra) {
+	var all, withoutFault []string
+	for _, e := range extras {
+		all = append(all, describeExtra(e))
+		if e.Fault == nil {
+			withoutFault = append(withoutFault, describeExtra(e))
+			if e.Grant.Served < r.quietTo {
+				r.verdict.blamed = true // No fault had begun, so not even one that failed can explain this token.
+			}
+		}
 	}
 	if run.Quiet.Extra > 0 {
-		r.addFailure("%d extra acquisitions without a fault", run.Quiet.Extra)
+		r.addJudgedViolation("While no fault was active, the Orthancs requested %s instead of using one that the fleet already had:%s",
+			countOf(run.Quiet.Extra, "unnecessary token"), listCases(withoutFault))
 	}
 	if limit, ok := meanBounds[run.Backend]; ok && run.MeanExtra() > limit {
-		r.addFailure("%.2f extra acquisitions per fault, at most %.2f are allowed", run.MeanExtra(), limit)
+		r.addJudgedViolation("In the whole run, the Orthancs requested %s, or %.2f per fault, and at most %.2f per fault are allowed:%s",
+			countOf(run.Extra, "unnecessary token"), run.MeanExtra(), limit, listCases(all))
 	}
-	if limit, ok := stallBounds[run.Backend]; ok && run.Tokens.Stall.Seconds > limit.Seconds() {
-		r.addFailure("a token took %.2f s longer than usual although one was in reach, at most %v is allowed (at %.1f s, during %s)",
-			run.Tokens.Stall.Seconds, limit, run.Tokens.Stall.At, run.Tokens.Stall.During)
+}
+
+// listCases puts each of the first cases of a violation on a new line.
+func listCases(cases []string) string {
+	text := "\n  " + strings.Join(cases[:min(len(cases), maxPrinted)], "\n  ")
+	if len(cases) > maxPrinted {
+		text += fmt.Sprintf("\n  … and %d more", len(cases)-maxPrinted)
 	}
-	for _, problem := range slices.Concat(ledger.Regressed, ledger.Expired, r.w.crashes) {
-		r.addFailure("%s", problem)
+	return text
+}
+
+// checkPromises records a violation for each other broken promise. The time limit applies only to the
+// wait for a token. The duration of a whole transfer depends on the machine's load, so it is only
+// reported.
+func (r *suiteRunner) checkPromises(run report.Run, ledger *history.Book, gate idptest.GateCounts) {
+	stall := run.Tokens.Stall
+	if limit, ok := stallBounds[run.Backend]; ok && stall.Seconds > limit.Seconds() {
+		r.addJudgedViolation("At %s, getting a token took %.2f s longer than usual although the fleet had one. The limit is %s, which a busy machine can also exceed.\n  Active at that time: %s",
+			formatClock(time.Duration(stall.At*float64(time.Second))), stall.Seconds, formatSeconds(limit), stall.During)
+	}
+	if cases := slices.Concat(ledger.Regressed, ledger.Expired); len(cases) > 0 {
+		r.addJudgedViolation("The archive received %s with a token that the Orthanc knew to be revoked or expired:%s", countOf(len(cases), "request"), listCases(cases))
+	}
+	for _, crash := range r.w.crashes {
+		r.addViolation("%s", crash)
 	}
 	if gate.Unknown > 0 || gate.Missing > 0 {
-		r.addFailure("the archive saw %d unknown and %d missing tokens", gate.Unknown, gate.Missing)
+		r.addViolation("The archive received %d requests with an unknown token, and %d without a token", gate.Unknown, gate.Missing)
 	}
 }
 
 // checkPrometheus checks that Prometheus scrapes every node.
 func (r *suiteRunner) checkPrometheus(ctx context.Context) {
-	r.t.Helper()
 	var up struct {
 		Data struct {
 			Result []struct{ Value [2]any }
@@ -296,19 +308,16 @@ func (r *suiteRunner) checkPrometheus(ctx context.Context) {
 	c.Base, c.User = "http://127.0.0.1:"+r.w.metrics, ""
 	err := c.Get(ctx, "/api/v1/query?query=sum(up)", &up)
 	if err != nil || len(up.Data.Result) != 1 || up.Data.Result[0].Value[1] != fmt.Sprint(orthancCount) {
-		r.addFailure("Prometheus scrapes %+v, want %d nodes up: %v", up.Data.Result, orthancCount, err)
+		r.addFailure("Prometheus does not get the metrics of all %d Orthancs:\n  sum(up) is %v; error: %v", orthancCount, up.Data.Result, err)
 	}
 }
 
 // checkForLeaks searches all logs and responses for the planted secrets.
 func (r *suiteRunner) checkForLeaks(ctx context.Context, run *report.Run) {
-	r.t.Helper()
 	found, searched, err := r.w.findLeaks(ctx)
-	if err != nil {
-		r.addFailure("%v", err)
-	}
+	r.addError("search the logs", err)
 	for _, leak := range found {
-		r.addFailure("leaked: %s", leak)
+		r.addViolation("A secret has leaked: %s", leak)
 	}
 	run.Leaks, run.Searched = len(found), searched
 }
@@ -342,32 +351,15 @@ func (r *suiteRunner) collectVersions(ctx context.Context) map[string]string {
 	return v
 }
 
-func (r *suiteRunner) logSummary(run report.Run) {
-	r.t.Helper()
-	all, failed := run.Total()
-	r.t.Logf("%s: %d faults, %d transfers, %d failed (%d by us): %v", run.Backend, run.Faults, all, failed, run.Ours(), run.Excused)
-	r.t.Logf("%d token requests, %d acquisitions, %d of them extra: %.2f a fault, %d at most, %d in quiet", run.Requests, run.Acquisitions, run.Extra, run.MeanExtra(), run.MostExtra, run.Quiet.Extra)
-	r.t.Logf("in quiet: %d in %.0f s, %.1f a refresh period", run.Quiet.Acquisitions, run.Quiet.Seconds, run.Quiet.PerPeriod)
-	r.t.Logf("longest stall of a transfer: %.2f s (without OAuth: %.2f s), of a token: %.2f s", run.Stall().Seconds, run.ControlStall().Seconds, run.Tokens.Stall.Seconds)
-	for _, kind := range []string{stow, qido, retrieve} {
-		r.t.Logf("%s: %+v, without OAuth %+v", kind, run.Transfers[kind], run.Controls[kind])
-	}
-	r.t.Logf("token: %+v", run.Tokens)
-	r.t.Logf("Orthanc aborted by itself in %d of its stops (dicom-web 1.7 with jobs under way)", r.w.aborts)
-	r.t.Logf("%d bytes of logs and answers searched, %d secrets found; took %.0f s", run.Searched, run.Leaks, run.Duration)
-	r.t.Log("\n" + run.Table())
-}
-
 // writeReport adds the run to the report in the documentation folder, if one was given.
-func (r *suiteRunner) writeReport(run report.Run) {
-	r.t.Helper()
+func writeReport(run report.Run) error {
 	if *docsFlag == "" {
-		return
+		return nil
 	}
 	all, err := report.Load(*docsFlag)
 	if err == nil {
 		all.Runs[run.Backend] = run
 		err = all.Write(*docsFlag)
 	}
-	r.must(errors.Join(err))
+	return err
 }

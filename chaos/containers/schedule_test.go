@@ -20,7 +20,7 @@ func TestDeck_HasEveryKindOfItsBackendAndIsReplayedByItsSeed(t *testing.T) {
 		}
 		describe := func(plans []faultPlan) (out []string) {
 			for _, p := range plans {
-				out = append(out, p.String())
+				out = append(out, fmt.Sprint(p.kind.name, p.node, p.leader, p.duration))
 			}
 			return out
 		}

@@ -2,6 +2,7 @@ package history
 
 import (
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -165,20 +166,29 @@ func (j *Judge) tokenHolders(o Op, at time.Duration) map[int]bool {
 	return found
 }
 
-// Within describes, for a failure message, which reachable node held which token when the request
-// ended.
-func (j *Judge) Within(o Op) string {
-	var out strings.Builder
-	m := j.Time.At(o.Over)
-	for _, g := range j.Book.Grants {
-		if g.Key != o.Key || !g.Alive(o.Over) {
-			continue
-		}
-		for n := range m.Component(o.Node) {
-			if g.isSharedBy(n, m, o.Over) {
-				fmt.Fprintf(&out, "\n\tnode %d lends what node %d got at %v", n, g.Node, g.Served.Round(time.Millisecond))
+// ReachableTokens yields each reachable node that held a live token when the request ended, with that
+// token.
+func (j *Judge) ReachableTokens(o Op) iter.Seq2[int, *Grant] {
+	return func(yield func(int, *Grant) bool) {
+		m := j.Time.At(o.Over)
+		for _, g := range j.Book.Grants {
+			if g.Key != o.Key || !g.Alive(o.Over) {
+				continue
+			}
+			for n := range m.Component(o.Node) {
+				if g.isSharedBy(n, m, o.Over) && !yield(n, g) {
+					return
+				}
 			}
 		}
+	}
+}
+
+// Within describes the result of ReachableTokens for a failure message.
+func (j *Judge) Within(o Op) string {
+	var out strings.Builder
+	for n, g := range j.ReachableTokens(o) {
+		fmt.Fprintf(&out, "\n\tnode %d lends what node %d got at %v", n, g.Node, g.Served.Round(time.Millisecond))
 	}
 	return out.String()
 }

@@ -41,6 +41,10 @@ type Book struct {
 	Regressed []string // descriptions of revoked tokens that were presented again after their replacement
 	Expired   []string // descriptions of tokens that were presented after their expiry
 
+	// FormatNode and FormatTime write the nodes and the times in those descriptions.
+	FormatNode func(node int) string
+	FormatTime func(at time.Duration) string
+
 	timeline   *Timeline
 	byToken    map[string]*Grant
 	lastToken  map[Holder]string
@@ -50,7 +54,11 @@ type Book struct {
 
 // NewBook returns an empty ledger for the run that t describes.
 func NewBook(t *Timeline) *Book {
-	return &Book{timeline: t, byToken: map[string]*Grant{}, lastToken: map[Holder]string{}, tokenOrder: map[Holder][]string{}, cooldowns: map[string]*serverCooldown{}}
+	return &Book{
+		FormatNode: func(node int) string { return fmt.Sprintf("node %d", node) },
+		FormatTime: time.Duration.String,
+		timeline:   t, byToken: map[string]*Grant{}, lastToken: map[Holder]string{}, tokenOrder: map[Holder][]string{}, cooldowns: map[string]*serverCooldown{},
+	}
 }
 
 // Granted records an acquisition.
@@ -135,7 +143,7 @@ func (b *Book) recordExpiredUse(who Holder, g *Grant, now time.Duration) {
 			return
 		}
 	}
-	b.Expired = append(b.Expired, fmt.Sprintf("node %d presented a token of %q %v after its end, at %v", who.Node, who.Key, now-g.expiresAt, now))
+	b.Expired = append(b.Expired, fmt.Sprintf("%s presented a token of %q %v after its end, at %v", b.FormatNode(who.Node), who.Key, now-g.expiresAt, b.FormatTime(now)))
 }
 
 // recordTokenSwitch records that a holder now presents g, and detects the return of a revoked
@@ -159,8 +167,8 @@ func (b *Book) recordTokenSwitch(who Holder, g *Grant, now time.Duration) {
 		last.replacedBy[who] = last.replacedBy[who] || last.rejectedFor[who] && !goesBack
 	}
 	if g.replacedBy[who] && !g.repeated { // repeated bytes may have arrived anew from another node
-		b.Regressed = append(b.Regressed, fmt.Sprintf("node %d (life %d) presented a revoked token of %q again at %v: granted at %v, revoked at %v, replaced at %v",
-			who.Node, who.Life, who.Key, now, g.Served, g.Revoked, g.droppedAt[who]))
+		b.Regressed = append(b.Regressed, fmt.Sprintf("%s (life %d) presented a revoked token of %q again at %v: granted at %v, revoked at %v, replaced at %v",
+			b.FormatNode(who.Node), who.Life, who.Key, b.FormatTime(now), b.FormatTime(g.Served), b.FormatTime(g.Revoked), b.FormatTime(g.droppedAt[who])))
 	}
 	delete(g.droppedAt, who)
 	b.lastToken[who] = g.Token

@@ -24,6 +24,8 @@ type Step struct {
 	Kind, What string
 	After      time.Duration // start time, counted from the call of Rage
 	Inject     func(ctx context.Context) error
+	// Describe is optional. It replaces What after Inject has returned, when the real target is known.
+	Describe func() string
 }
 
 // Storm injects faults and records them. Its methods are safe for concurrent use.
@@ -57,12 +59,15 @@ func (s *Storm) inject(ctx context.Context, p Step) {
 	f := &history.Fault{Kind: p.Kind, What: p.What, Begun: s.timeline.Now(), Extras: map[int]int{}}
 	err := p.Inject(ctx)
 	f.End = s.timeline.Now()
+	if p.Describe != nil {
+		f.What = p.Describe()
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
 	case errors.Is(err, ErrBusy):
 	case err != nil:
-		s.errs = append(s.errs, fmt.Errorf("%s: %w", p.What, err))
+		s.errs = append(s.errs, fmt.Errorf("%s: %w", f.What, err))
 	default:
 		s.faults = append(s.faults, f)
 	}
@@ -75,12 +80,15 @@ func (s *Storm) Faults() []*history.Fault {
 	return s.faults
 }
 
-// Err returns the errors of the faults that could not be injected.
-func (s *Storm) Err() error {
+// Errors returns the error of each fault that could not be injected.
+func (s *Storm) Errors() []error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return errors.Join(s.errs...)
+	return s.errs
 }
+
+// Err joins the results of Errors.
+func (s *Storm) Err() error { return errors.Join(s.Errors()...) }
 
 // Last returns the time at which the last fault ended.
 func (s *Storm) Last() (end time.Duration) {
