@@ -14,14 +14,23 @@ import (
 const makeChaosOnAFakeMachine = `
 cp "$0/Makefile" "$0/VERSION" . && cp "$0/scripts/suite" "$0/scripts/require-chaos-host" "$0/scripts/require-clone" scripts
 sed -E "s#/usr/bin/|/usr/sbin|/snap/bin/|/run/#./#" "$0/scripts/with-docker" >scripts/with-docker
-chmod +x scripts/with-docker
+sed "s#/usr/bin/#./#" "$0/scripts/require-local-docker" >scripts/require-local-docker
+chmod +x scripts/with-docker scripts/require-local-docker
+mkdir -p chaos/containers
 touch .git running compose
 real make cat grep rm dirname mktemp mkdir setsid seq sleep tail touch mv
 for program in bin/git bin/apt-cache scripts/chaos-base scripts/require-plain-paths scripts/install-oauth2-proxy; do fake $program true; done
 fake bin/id 'echo 0'
 fake bin/nm 'printf " T OrthancPlugin%s\n" Initialize Finalize GetName GetVersion'
 fake bin/go '[ $1 = test ] || exit 0; echo "TEST $*"; eval "$DURING_TEST"'
-fake bin/docker 'if [ $1 = compose ]; then [ -e compose ]; else [ -e running ] && echo ${ENGINE:-28.5.2}; fi'
+fake bin/uname 'echo 6.1'
+fake bin/docker 'case "$*" in
+	compose*) [ -e compose ] ;;
+	context*) echo ${ADDRESS:-unix:///var/run/docker.sock} ;;
+	*KernelVersion*) echo ${KERNEL:-6.1} ;;
+	info*) echo ${SYSTEM:-Debian} ;;
+	*) [ -e running ] && echo ${ENGINE:-28.5.2} ;;
+esac'
 fake bin/dockerd 'touch running; exec sleep 600'
 fake scripts/install-deps 'echo "INSTALL $*."; case $1 in docker.io) mv build/dockerd bin ;; docker-compose*) touch compose ;; esac'
 fake scripts/before 'echo "RELEASES $ORTHANC_OAUTH_RELEASES."'
@@ -33,6 +42,7 @@ func TestMakeChaos_ChangesOnlyWhatItMust(t *testing.T) {
 	testenv.RequireCommand(t, "make")
 	const compose1 = "rm compose; fake bin/docker-compose 'echo 1.29.2'; "
 	const dockersRepository = `fake bin/apt-cache 'echo $2'`
+	const writeVerdict = `export DURING_TEST='while [ $1 != -chaos.verdict ]; do shift; done; echo "${RESULT:-PASSED} with $4" >"$2"; [ $4 != "$FAILING" ]'; `
 	const headlines = "./chaos/report -update"
 	for _, c := range []struct {
 		name, change, arguments, want, unwanted string
@@ -44,6 +54,18 @@ func TestMakeChaos_ChangesOnlyWhatItMust(t *testing.T) {
 		{name: "source archive", change: "rm .git", want: "git clone", unwanted: "INSTALL", fails: true},
 		{name: "shallow clone", change: "fake bin/git '[ $2 = --git-dir ]'", want: "--unshallow", unwanted: "INSTALL", fails: true},
 		{name: "unknown backend", arguments: "BACKEND=reddis", want: "BACKEND=reddis", unwanted: "INSTALL", fails: true},
+		{name: "bad seed", arguments: "SEED=x", want: "SEED=x", unwanted: "INSTALL", fails: true},
+		{name: "Docker Desktop", change: "export SYSTEM='Docker Desktop'", want: "cannot use Docker Desktop", unwanted: "INSTALL", fails: true},
+		{name: "stopped Desktop", change: "rm running; export ADDRESS=unix:///home/a/.docker/desktop/docker.sock", want: "cannot use Docker Desktop", unwanted: "INSTALL", fails: true},
+		{name: "rootless", change: "export SYSTEM=name=rootless", want: "rootless engine", unwanted: "INSTALL", fails: true},
+		{name: "stopped rootless", change: "rm running; export DOCKER_HOST=unix:///run/user/1000/docker.sock", want: "rootless engine", unwanted: "INSTALL", fails: true},
+		{name: "remote context", change: "export ADDRESS=ssh://docker.invalid", want: "remote engine", unwanted: "INSTALL", fails: true},
+		{name: "remote host is no skip", change: "rm running; export DOCKER_HOST=tcp://docker.invalid:2376", want: "remote engine", unwanted: "Error 75", fails: true},
+		{name: "forwarded socket", change: "export KERNEL=6.8", want: "remote engine", unwanted: "INSTALL", fails: true},
+		{name: "seed", arguments: "SHORT=1 SEED=7", want: "-chaos.seed 7", unwanted: "-chaos.seed 1"},
+		{name: "verdicts", change: writeVerdict, want: "PASSED with gossip\nPASSED with redis\nPASSED with memory\n", unwanted: "FAILED"},
+		{name: "failed verdict", change: writeVerdict + "export RESULT=FAILED FAILING=gossip", arguments: "SHORT=1", want: "FAILED with gossip\n  To repeat these faults, run as root: make chaos SHORT=1 BACKEND=gossip SEED=1\n", unwanted: "PASSED", fails: true},
+		{name: "another test fails", change: writeVerdict + "export FAILING=redis", want: "FAILED with redis", unwanted: "PASSED with redis", fails: true},
 		{name: "stopped engine", change: "rm running", want: "TEST", unwanted: "INSTALL docker"},
 		{name: "no engine", change: "rm running; mv bin/dockerd build", want: "INSTALL docker.io.", unwanted: "INSTALL docker-compose"},
 		{name: "no Compose", change: "rm compose", want: "INSTALL docker-compose.", unwanted: "INSTALL docker.io"},
