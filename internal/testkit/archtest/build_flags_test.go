@@ -22,7 +22,7 @@ fake bin/go 'case "$1 $2" in
 	"env GOVERSION") case $GOTOOLCHAIN in go*) exec echo $GOTOOLCHAIN ;; *) exec echo go1.99.0 ;; esac ;;
 	install*) tool=${2%@*}; cp deploy/release "$GOBIN/${tool##*/}" ;;
 esac
-echo "$1 cgo=$CGO_ENABLED [$GOFLAGS]"
+echo "$1 cgo=$CGO_ENABLED [$GOFLAGS] $*"
 [ "$CGO_ENABLED$NO_CC" != 11 ]'
 fake deploy/release 'echo "uses $(go env GOVERSION) [$GOFLAGS]"'
 after_demo() { fake build/orthanc-oauth-demo true; "$@"; }
@@ -35,7 +35,7 @@ func TestMake_ChoosesTheSettingsOfGo(t *testing.T) {
 	if err != nil || !strings.Contains(ours, "-buildvcs=false") {
 		t.Fatalf("make build-flags: %v\n%s", err, ours)
 	}
-	const debug = `GOFLAGS="-buildvcs=true '-gcflags=all=-N -l' -buildvcs"`
+	const debug = `GOFLAGS="'-buildvcs=true' '-gcflags=all=-N -l' -buildvcs"`
 	const withDebug = "build cgo=1 [OURS '-gcflags=all=-N -l']"
 	const static, dynamic = "run cgo=0 [OURS]", "run cgo=1 [-buildmode=pie OURS]"
 	for name, c := range map[string]struct{ commands, want string }{
@@ -44,6 +44,7 @@ func TestMake_ChoosesTheSettingsOfGo(t *testing.T) {
 		"flags on the command line":       {"after_demo make demo " + debug, withDebug},
 		"flags from go env -w":            {"after_demo env SAVED_FLAGS=-p=1 make demo", "build cgo=1 [OURS -p=1]"},
 		"tests":                           {"make test", static},
+		"a pattern for tests":             {`make test PKG="./a -run 'A\$|B'"`, "./a -run A$|B\n"},
 		"tests after a demo":              {"after_demo make test", dynamic},
 		"tests without a C compiler":      {"after_demo env NO_CC=1 make test", static},
 		"static tests on request":         {"after_demo make test TEST_LINK=static", static},

@@ -20,7 +20,7 @@ export GIT_CONFIG_NOSYSTEM=1 GOFLAGS=-buildvcs=auto GOPROXY=off PATH="$2/bin:$PA
 go telemetry off # Its child process would write into the folder while the test removes it.
 git init -q && chown -R 4321 .
 trap '! git status >/dev/null 2>&1 || echo "Git now trusts the clone"' EXIT
-make -s $1`
+make -s -j4 $1`
 
 func TestMake_InACloneOfAnotherUser(t *testing.T) {
 	testenv.RequireCommand(t, "make")
