@@ -112,7 +112,8 @@ func (r *suiteRunner) startFleet(ctx context.Context) error {
 	r.load = newLoadGenerator(ctx, r.w, sent, kept, ids)
 	fmt.Fprintf(r.screen, "\n%s, while clients send, query and retrieve studies.\n", fleetDescriptions[r.w.backend])
 	fmt.Fprintf(r.screen, "Each of these transfers is repeated without OAuth, for comparison. Tokens expire after %s.\n", formatSeconds(tokenLifetime))
-	fmt.Fprint(r.screen, "The suite injects these faults, in rounds. Times are minutes and seconds.\n\n")
+	fmt.Fprint(r.screen, "The suite injects these faults, in rounds. Times are minutes and seconds.\n")
+	fmt.Fprint(r.screen, "The seed sets the plan, but timing decides which faults are skipped or hit another Orthanc.\n\n")
 	return nil
 }
 

@@ -206,7 +206,7 @@ func (fi *faultInjector) restartAll(ctx context.Context, p faultPlan) error {
 		return storm.ErrBusy
 	}
 	slices.Sort(names)
-	p.announce("all Orthancs that are up restart at once: " + strings.Join(names, ", "))
+	p.announce("the fleet restarts at once, except for Orthancs with another fault; this restarts " + strings.Join(names, ", "))
 	each := func(f func(n *orthancNode) error) error {
 		return fi.w.forEachNode(func(n *orthancNode) error {
 			if !reserved[n] {

@@ -13,7 +13,7 @@ import (
 
 // fleetDescriptions say, by backend, what is under test.
 var fleetDescriptions = map[string]string{
-	"gossip": "Three Orthancs share tokens by gossip",
+	"gossip": "Three Orthancs share tokens by gossip (one of them, the leader, requests each token for all)",
 	"redis":  "Three Orthancs share tokens through Redis",
 	"memory": "Three Orthancs each keep their own token in memory",
 }

@@ -75,7 +75,7 @@ func (r *suiteRunner) evaluateRun(ctx context.Context) {
 	run.Duration = time.Since(r.began).Seconds()
 	fmt.Fprintf(r.screen, "\n%s\nchaos/README.md explains this table.\n", run.Table())
 	if r.w.aborts > 0 {
-		fmt.Fprintln(r.screen, "Orthanc's own DICOMweb plugin can crash at a shutdown, even without orthanc-oauth. That does not fail the run.")
+		fmt.Fprintln(r.screen, "Orthanc's own DICOMweb plugin can crash at a shutdown, even without orthanc-oauth. These crashes left no Go stack trace, so they do not fail the run.")
 	}
 	r.addError("save the details", r.writeDetails(run, j, all, extras))
 	r.addError("write the figures", writeReport(run))

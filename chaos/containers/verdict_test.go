@@ -101,7 +101,7 @@ func (v runVerdict) describe(backend, folder string) string {
 		summary = "a fault could not be injected or undone. That can also cause other failures, so the run does not show whether the product is at fault."
 	}
 	if v.blamed {
-		summary = "the product has broken a guarantee."
+		summary = "the product has broken a guarantee. See docs/design/protocol.md#guarantees."
 	}
 	lines := append([]string{summary}, v.reasons...)
 	return fmt.Sprintf("FAILED with %s: %s\n  The logs are in %s\n", backend, strings.Join(lines, "\n  - "), folder)

@@ -62,6 +62,8 @@ func TestMakeChaos_ChangesOnlyWhatItMust(t *testing.T) {
 		{name: "remote context", change: "export ADDRESS=ssh://docker.invalid", want: "remote engine", unwanted: "INSTALL", fails: true},
 		{name: "remote host is no skip", change: "rm running; export DOCKER_HOST=tcp://docker.invalid:2376", want: "remote engine", unwanted: "Error 75", fails: true},
 		{name: "forwarded socket", change: "export KERNEL=6.8", want: "remote engine", unwanted: "INSTALL", fails: true},
+		{name: "silent socket", change: "rm running; export DOCKER_HOST=unix://$PWD/none", want: "unset DOCKER_HOST", unwanted: "INSTALL", fails: true},
+		{name: "huge seed", arguments: "SEED=99999999999999999999", want: "19 digits", unwanted: "INSTALL", fails: true},
 		{name: "seed", arguments: "SHORT=1 SEED=7", want: "-chaos.seed 7", unwanted: "-chaos.seed 1"},
 		{name: "verdicts", change: writeVerdict, want: "PASSED with gossip\nPASSED with redis\nPASSED with memory\n", unwanted: "FAILED"},
 		{name: "failed verdict", change: writeVerdict + "export RESULT=FAILED FAILING=gossip", arguments: "SHORT=1", want: "FAILED with gossip\n  To repeat these faults, run as root: make chaos SHORT=1 BACKEND=gossip SEED=1\n", unwanted: "PASSED", fails: true},
