@@ -33,7 +33,7 @@ type deleteReportKey struct{}
 //
 // With a report, a gossip member also tries the addresses of its peer list at which it knows no
 // member. That can take a second. With Redis, the report does not cover the other nodes, which use
-// the token until they hear of the delete, normally a moment later.
+// the token until the delete reaches them, normally a moment later.
 func WithDeleteReport(ctx context.Context) (context.Context, *DeleteReport) {
 	report := new(DeleteReport)
 	return context.WithValue(ctx, deleteReportKey{}, report), report
