@@ -173,7 +173,7 @@ func configCases(t *testing.T) []configCase {
 		singleFileCase("gossip, malformed peer", configWith(`"CacheBackend": "gossip", "Gossip": {"BindPort": 0, "Peers": ["a:b:c"], "SecretKey": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="}, `), false),
 		singleFileCase("gossip, no key", configWith(`"CacheBackend": "gossip", "Gossip": {"Peers": ["192.0.2.7"]}, `), false),
 		singleFileCase("gossip, short key", configWith(`"CacheBackend": "gossip", "Gossip": {"Peers": ["192.0.2.7"], "SecretKey": "c2hvcnQ="}, `), false),
-		singleFileCase("gossip, own address as the only peer", configWith(`"CacheBackend": "gossip", "Gossip": {"BindAddr": "127.0.0.1", "BindPort": 0, "Peers": ["127.0.0.1"], "SecretKey": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="}, `), true),
+		singleFileCase("gossip, own address as the only peer", configWith(`"CacheBackend": "gossip", "Gossip": {"BindAddr": "127.0.0.1", "BindPort": 0, "Peers": ["127.0.0.1:1"], "SecretKey": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="}, `), true),
 		singleFileCase("redis unreachable", configWith(`"CacheBackend": "redis", "Redis": {"Host": "127.0.0.1", "Port": 1}, `), true),
 		singleFileCase("redis, incomplete Sentinel settings", configWith(`"CacheBackend": "redis", "Redis": {"Mode": "sentinel"}, `), false),
 		singleFileCase("unknown backend", configWith(`"CacheBackend": "memcached", `), false),
