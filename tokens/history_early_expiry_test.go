@@ -180,17 +180,18 @@ func TestEndsEarly_DoesNotWarnIfProcessesShare(t *testing.T) {
 			s.latency = 50 * time.Millisecond
 			s.get()
 		}
+		var requests sync.WaitGroup
 		for range 10 * 60 * 20 {
 			for _, s := range []*fakeServer{x, y} {
-				go func() {
+				requests.Go(func() {
 					if r := s.get(); r.status != http.StatusOK {
-						t.Errorf("status %d, %v", r.status, r.Cause)
+						t.Errorf("status %d, %v, cause %v", r.status, r.err, r.Cause)
 					}
-				}()
+				})
 			}
 			time.Sleep(50 * time.Millisecond)
 		}
-		time.Sleep(time.Second)
+		requests.Wait()
 		if n := p.requestCount(); n < 10 || n > 15 {
 			t.Errorf("%d acquisitions in 10 minutes", n)
 		}
