@@ -35,6 +35,8 @@ type networkCase struct {
 	extraGossip func(i int) map[string]any
 	// nat puts a NAT router in front of the last host.
 	nat bool
+	// firewall has the filter rules of the last host. They apply before the nodes open any connection.
+	firewall []string
 	// change modifies the network once the fleet is healthy or, if statusBeforeChange is set, once
 	// every node's status contains that text.
 	change             func(t *testing.T, f *networkFixture)
@@ -214,9 +216,7 @@ func networkCases() []networkCase {
 			hosts: withProblems(threeHosts(func(i int) hostConfig { return lanHost(fmt.Sprintf("10.20.0.%d/16", i)) }),
 				`"n2" advertises the address 10.20.0.3:7946`, `"n2" advertises the address 10.20.0.3:7946`, "cannot connect to this instance at 10.20.0.3:7946"),
 			extraGossip: func(i int) map[string]any { return map[string]any{"Name": "n" + strconv.Itoa(i)} },
-			change: func(t *testing.T, f *networkFixture) {
-				must(t, f.places[2].setFilter([]string{"-A INPUT -p tcp --syn --dport 7946 -j DROP"}))
-			},
+			firewall:    []string{"-A INPUT -p tcp --syn --dport 7946 -j DROP"},
 		},
 		{
 			name: "peers that are one's own", peers: []string{"10.20.0.1", "127.0.0.1"},
@@ -242,6 +242,9 @@ func TestNetworks_EachFleetSharesOneTokenOrSaysWhyNot(t *testing.T) {
 			t.Cleanup(f.close)
 			if err := f.buildNetwork(); err != nil {
 				testenv.SkipOrFail(t, "no namespaces: %v", err)
+			}
+			if r.firewall != nil {
+				must(t, f.places[len(f.places)-1].setFilter(r.firewall))
 			}
 			must(t, f.startNodes(t.Context()))
 			f.verifyOutcome(t)
@@ -414,9 +417,7 @@ func (f *networkFixture) startNodes(ctx context.Context) (err error) {
 			client: &http.Client{Transport: &http.Transport{DialContext: p.dial}},
 		})
 	}
-	// These cases begin while the nodes derive their keys. Ready nodes already have connections to each
-	// other, which a firewall that blocks only new connections would not affect.
-	return forEachNode(f.nodes, func(n *nodeProcess) error { return n.startAndAwait(ctx, "live") })
+	return forEachNode(f.nodes, func(n *nodeProcess) error { return n.start(ctx) })
 }
 
 // The provider and the archive have the same addresses on every host, because the nodes would
