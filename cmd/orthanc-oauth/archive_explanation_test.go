@@ -37,14 +37,16 @@ func TestArchiveExplanation_ReachesOnlyInitAndTest(t *testing.T) {
 	if !strings.Contains(diagnosis, "orthanc-oauth test pacs") {
 		t.Errorf("doctor does not point to test:\n%s", diagnosis)
 	}
-	for place, text := range map[string]string{
-		"doctor":           diagnosis,
-		"status":           run("status", "--json").out,
-		"failures":         run("failures", "--json").out,
-		"the bundle":       fmt.Sprint(readBundle(t, bundle)),
-		"the log":          p.logs.String(),
-		"the security log": e.readFile("security.log"),
-	} {
+	outputs := map[string]string{
+		"doctor":     diagnosis,
+		"status":     run("status", "--json").out,
+		"failures":   run("failures", "--json").out,
+		"the bundle": fmt.Sprint(readBundle(t, bundle)),
+	}
+	p.stop()
+	outputs["the log"] = p.logs.String()
+	outputs["the security log"] = e.readFile("security.log")
+	for place, text := range outputs {
 		if text == "" || strings.Contains(text, mistypedStore) {
 			t.Errorf("%s is empty or quotes the archive:\n%s", place, text)
 		}

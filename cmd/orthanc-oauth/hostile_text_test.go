@@ -239,7 +239,7 @@ func TestHostileText_FromProvidersAndArchivesLeaksNoNames(t *testing.T) {
 	}
 	bundle := filepath.Join(t.TempDir(), "b.tar.gz")
 	got := runCommand(t, "", "doctor", "--token-file", filepath.Join(p.dir, "admin.token"), "--bundle", bundle, "http://"+p.admin)
-	others := map[string]string{"doctor": got.out, "log": p.logs.String()}
+	others := map[string]string{"doctor": got.out}
 	for _, route := range adminRoutes {
 		if strings.HasPrefix(route, "GET") {
 			_, _, _, body := requestRoute(t, "http://"+p.admin, route)
@@ -249,6 +249,7 @@ func TestHostileText_FromProvidersAndArchivesLeaksNoNames(t *testing.T) {
 	p.stop()
 	events, err := os.ReadFile(filepath.Join(p.dir, "security.log"))
 	must(t, err)
+	others["log"] = p.logs.String()
 	others["security log"] = string(events)
 	for name, text := range others {
 		if wantPlainText(t, name, text); strings.Contains(text, patient) {

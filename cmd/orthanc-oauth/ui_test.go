@@ -62,6 +62,7 @@ func TestUI_LoginLinkIsSingleUse(t *testing.T) {
 			t.Errorf("%s: %d %s", c.what, code, body)
 		}
 	}
+	p.stop()
 	if strings.Contains(p.logs.String(), "code=") && strings.Contains(p.logs.String(), strings.Split(link, "code=")[1]) {
 		t.Error("the log contains the login link")
 	}
