@@ -127,6 +127,9 @@ func TestVerify_ComparesTwoRealOrthancs(t *testing.T) {
 	}
 	l.expect("archive --since 1ms", exitOK, "0 studies")
 
+	// The copy would count as skipped or as unchecked, depending on whether it is read before the third failure.
+	_, err := l.orthanc.Do(t.Context(), http.MethodDelete, "/studies/"+anonymized.ID, "", nil)
+	l.must(err)
 	if got := l.expect("wrong-url --ids", exitInconclusive, "0 missing", "3 unchecked", "HTTP 404", "three failures in a row"); got.out != "" {
 		t.Errorf("unchecked studies are printed as findings: %s", got.out)
 	}
