@@ -189,3 +189,29 @@ func TestStore_OutageBackoffEndsWithTheToken(t *testing.T) {
 		}
 	})
 }
+
+func TestBackoff_OnlyAnotherNodesOutageSavesTheSecondOpinion(t *testing.T) {
+	down := Refusal{Code: "AUTH-003", Reach: ProviderDown, RetryAfter: 5 * time.Second}
+	noResponse := Refusal{Code: "AUTH-003", Reach: Unanswered}
+	blockPage := Refusal{Code: "AUTH-002", Reach: Unanswered, RetryAfter: 30 * time.Second}
+	byPeer := func(b *Backoff) { b.adoptFromPeer(0, &down) }
+	for name, c := range map[string]struct {
+		before func(b *Backoff)
+		at     time.Duration
+		result Refusal
+		want   Reach
+	}{
+		"a peer's outage":             {byPeer, 6 * time.Second, noResponse, ProviderDown},
+		"more than a minute later":    {byPeer, 66 * time.Second, noResponse, Unanswered},
+		"a block page":                {byPeer, 6 * time.Second, blockPage, Unanswered},
+		"a token has ended it":        {func(b *Backoff) { byPeer(b); b.Granted(time.Second) }, 6 * time.Second, noResponse, Unanswered},
+		"its own outage":              {func(b *Backoff) { b.Refused(0, 0, &down) }, 6 * time.Second, noResponse, Unanswered},
+		"its own, repeated by a peer": {func(b *Backoff) { b.Refused(0, 0, &down); byPeer(b) }, 6 * time.Second, noResponse, Unanswered},
+	} {
+		var b Backoff
+		c.before(&b)
+		if got := b.continueOutage(c.at, &c.result).Reach; got != c.want {
+			t.Errorf("%s: the reach is %v, want %v", name, got, c.want)
+		}
+	}
+}

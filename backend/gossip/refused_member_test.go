@@ -1,0 +1,186 @@
+package gossip
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"orthanc-oauth/backend"
+)
+
+var (
+	deletedKey  = backend.Refusal{Code: "TOK-001", Clue: "HNFJ7BY", NodeSpecific: true, RetryAfter: 30 * time.Second}
+	wrongSecret = backend.Refusal{Code: "AUTH-001", Clue: "WXPHK35", Client: true, NodeSpecific: true, RetryAfter: 30 * time.Second}
+	blockPage   = backend.Refusal{Code: "AUTH-002", Reach: backend.Unanswered, NodeSpecific: true, RetryAfter: 30 * time.Second}
+	badGateway  = backend.Refusal{Code: "AUTH-003", Reach: backend.Unanswered}
+)
+
+// refuseNodes makes the token requests of the given nodes fail with r, and grants those of the others.
+func (f *testFleet) refuseNodes(r backend.Refusal, nodes ...*testNode) {
+	f.idp.configure(func(p *fakeProvider) {
+		p.refuse = func(i int) error {
+			if slices.Contains(nodes, f.nodes[i]) {
+				return &r
+			}
+			return nil
+		}
+	})
+}
+
+// fillFor lets all nodes ask for a token every second, and returns the errors of the last round.
+func (f *testFleet) fillFor(d time.Duration) (errs []error) {
+	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(time.Second) {
+		_, errs = f.fillAll(1, backend.Stamp{})
+	}
+	return errs
+}
+
+func TestFill_RefusedLeaderDoesNotStopTheFleet(t *testing.T) {
+	for _, r := range []backend.Refusal{deletedKey, wrongSecret, blockPage, badGateway} {
+		t.Run(r.Code, func(t *testing.T) {
+			inFleet(t, 3, func(_ *testing.T, f *testFleet) {
+				f.refuseNodes(r, f.nodesInOrder()[0])
+				first := f.mustFillAll(3, backend.Stamp{})
+				time.Sleep(time.Minute)
+				f.mustFillAllWant(1, backend.Want{Stale: first.Stamp})
+				f.wantCalls(4)
+			})
+		})
+	}
+}
+
+// A refusal is a response, so it must not make one request without a response look like an outage.
+func TestFill_RefusedNodeAndBrokenProxyDoNotStopTheThirdNode(t *testing.T) {
+	for _, results := range [][]backend.Refusal{{deletedKey, badGateway}, {blockPage, badGateway}, {badGateway, wrongSecret}, {badGateway, blockPage}} {
+		t.Run(results[0].Code+" and "+results[1].Code, func(t *testing.T) {
+			inFleet(t, 3, func(t *testing.T, f *testFleet) {
+				order := f.nodesInOrder()
+				f.idp.configure(func(p *fakeProvider) {
+					p.refuse = func(i int) error {
+						if rank := slices.Index(order, f.nodes[i]); rank < len(results) {
+							return &results[rank]
+						}
+						return nil
+					}
+				})
+				if _, err := order[2].fillNewerThan(t.Context(), backend.Stamp{}); err != nil {
+					t.Error(err)
+				}
+			})
+		})
+	}
+}
+
+func TestFill_RefusedLeaderDoesNotProlongAFailureOfAllNodes(t *testing.T) {
+	for _, c := range []struct {
+		all, leader backend.Refusal
+		within      time.Duration
+	}{
+		{badGateway, deletedKey, 7 * time.Second},
+		{badGateway, blockPage, 7 * time.Second},
+		{badGateway, badGateway, 75 * time.Second},
+		{wrongSecret, wrongSecret, 33 * time.Second},
+		{blockPage, blockPage, 32 * time.Second},
+	} {
+		t.Run(c.all.Code+" then "+c.leader.Code, func(t *testing.T) {
+			inFleet(t, 3, func(t *testing.T, f *testFleet) {
+				f.refuseNodes(c.all, f.nodes...)
+				f.fillFor(10 * time.Second)
+				f.refuseNodes(c.leader, f.nodesInOrder()[0])
+				if err := errors.Join(f.fillFor(c.within)...); err != nil {
+					t.Error(err)
+				}
+			})
+		})
+	}
+}
+
+// The callers of the refused nodes come first, and those of the good node only later.
+func TestFill_OneGoodNodeIsEnough(t *testing.T) {
+	for _, r := range []backend.Refusal{deletedKey, wrongSecret, blockPage} {
+		t.Run(r.Code, func(t *testing.T) {
+			inFleet(t, 5, func(t *testing.T, f *testFleet) {
+				order := f.nodesInOrder()
+				f.refuseNodes(r, order[:4]...)
+				var stale backend.Stamp
+				for range 3 {
+					for _, n := range order[:4] {
+						_, _ = n.fillNewerThan(t.Context(), stale)
+					}
+					e, err := order[4].fillNewerThan(t.Context(), stale)
+					if err != nil {
+						t.Fatal(err)
+					}
+					stale = e.Stamp
+					time.Sleep(20 * time.Second)
+				}
+			})
+		})
+	}
+}
+
+func TestFill_NodeThatIsAcceptedAgainGetsItsTurn(t *testing.T) {
+	for size, within := range map[int]time.Duration{3: 50 * time.Second, 5: 5 * time.Minute} {
+		for _, r := range []backend.Refusal{wrongSecret, blockPage} {
+			t.Run(fmt.Sprint(size, r.Code), func(t *testing.T) {
+				inFleet(t, size, func(t *testing.T, f *testFleet) {
+					f.refuseNodes(r, f.nodes...)
+					f.fillFor(5 * time.Second)
+					f.refuseNodes(r, f.nodesInOrder()[:size-1]...)
+					if err := errors.Join(f.fillFor(within)...); err != nil {
+						t.Error(err)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestFill_OperatorNeedNotWaitForTheTurnOfAnAcceptedNode(t *testing.T) {
+	inFleet(t, 5, func(t *testing.T, f *testFleet) {
+		order := f.nodesInOrder()
+		f.refuseNodes(wrongSecret, order...)
+		f.fillFor(45 * time.Second)
+		f.refuseNodes(wrongSecret, order[:4]...)
+		if _, err := order[4].fillWant(t.Context(), backend.Want{Insists: true}); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestFill_RefusalOfAllNodesCostsOneRequestEachAndThenSixAMinute(t *testing.T) {
+	for _, size := range []int{1, 2, 5, 12} {
+		t.Run(fmt.Sprint(size), func(t *testing.T) {
+			inFleet(t, size, func(t *testing.T, f *testFleet) {
+				f.refuseNodes(wrongSecret, f.nodes...)
+				f.fillFor(20 * time.Second)
+				f.wantCalls(size)
+				for _, err := range f.fillFor(2 * time.Minute) {
+					if r := backend.AsRefusal(err); r.Code != wrongSecret.Code || r.Clue != wrongSecret.Clue || r.Reach != backend.ProviderRefused {
+						t.Errorf("got %#v", r)
+					}
+				}
+				if further := f.idp.callCount() - size; further > 12 {
+					t.Errorf("%d further requests in two minutes", further)
+				}
+			})
+		})
+	}
+}
+
+func TestFill_ThrottleStopsNodesThatWereNeverRefused(t *testing.T) {
+	inFleet(t, 7, func(_ *testing.T, f *testFleet) {
+		f.idp.configure(func(p *fakeProvider) {
+			p.refuse = func(int) error {
+				if f.idp.callCount() <= 3 {
+					return &wrongSecret
+				}
+				return &backend.Refusal{Code: "AUTH-003", RetryAfter: time.Minute}
+			}
+		})
+		f.fillFor(50 * time.Second)
+		f.wantCalls(4)
+	})
+}
