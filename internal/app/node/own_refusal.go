@@ -1,0 +1,34 @@
+package node
+
+import (
+	"cmp"
+
+	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/util/phrase"
+	"orthanc-oauth/tokens"
+)
+
+// This file describes an instance that the identity provider refuses, while its peers obtain its tokens.
+
+const (
+	ownRefusalText = "the identity provider refuses this instance, so it depends on the tokens of other instances"
+	// ownRefusalAdvice comes first, because a refusal's own hint does not know that other instances work.
+	ownRefusalAdvice = "compare its key, IP address and proxy with those of the other instances"
+)
+
+// adviceForOwnRefusal returns what to do about [tokens.SourceStatus.OwnRefusal].
+func adviceForOwnRefusal(e *tokens.Error) string {
+	return ownRefusalAdvice + "; " + cmp.Or(e.Hint, "the identity provider's log may name the reason")
+}
+
+// ownRefusalReason returns the reason why the refusal makes the instance degraded.
+func ownRefusalReason(e *tokens.Error) string {
+	return "server " + e.Server + ": " + ownRefusalText + "; run orthanc-oauth doctor on it"
+}
+
+// ownRefusalFinding returns the failed check for the refusal, with its cause.
+func ownRefusalFinding(e *tokens.Error) doctor.Finding {
+	return doctor.Finding{
+		Name: "token", State: doctor.StateFailed, Observed: ownRefusalText + phrase.DetailsFollow + e.Err.Error(), Fix: adviceForOwnRefusal(e),
+	}
+}
