@@ -242,6 +242,38 @@ func TestReleased_MixedFleetRecoversFromAnOutageOfTheProvider(t *testing.T) {
 	}
 }
 
+// The current build marks its refusal with a header, or with a word in Redis. Released builds know neither,
+// and must request a token although the backoff of that refusal is still running.
+func TestReleased_IgnoresTheRefusalOfACurrentInstance(t *testing.T) {
+	t.Parallel()
+	builds := allBuilds(t)
+	current := builds[len(builds)-1]
+	for _, backend := range []string{"gossip", "redis"} {
+		for _, released := range builds[:len(builds)-1] {
+			t.Run(backend+"/"+released.Name, func(t *testing.T) {
+				t.Parallel()
+				m := newMixedFleet(t, backend)
+				m.startNodes(t, current, released)
+				refused, accepted := m.nodes[0], m.nodes[1]
+				accepted.Stop()
+				m.idp.Always(idptest.Response{Kind: idptest.Refuse, Error: "invalid_grant"})
+				if checkQuery(t.Context(), refused, archive) == nil {
+					t.Fatal("the provider has not refused the current build")
+				}
+				refusals := m.tokenRequests()
+				m.idp.ClearScript()
+				m.restartWithBuild(t, accepted, released)
+				eventually(t, func(ctx context.Context) error { return checkQuery(ctx, refused, archive) })
+				m.assertTokenRequests(t, refusals+1)
+				// A build that has no errors lacks this metric.
+				if n, _ := accepted.Metric(t.Context(), "orthanc_oauth_cache_errors_total"); n > 0 {
+					t.Errorf("%s has counted %v errors of the cache", released.Name, n)
+				}
+			})
+		}
+	}
+}
+
 // The test takes a fleet from each released build to the current one and back, node by node.
 // The nodes that are not being restarted send all the time, and one token serves all of them.
 func TestReleased_RollingUpgradeAndRollback(t *testing.T) {
