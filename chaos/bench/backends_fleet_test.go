@@ -4,8 +4,15 @@ package bench
 
 import (
 	"context"
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"os"
 	"slices"
@@ -61,15 +68,16 @@ type faultSidecar struct {
 	config proctest.SidecarConfig
 	// inService stays true if the process ends by itself, so that its queries count as failed.
 	inService bool
+	key       crypto.PublicKey // It is nil if the sidecar uses the client secret.
 	queries   sync.WaitGroup
 }
 
 // startFaultFleet returns a fleet that is ready, and has not requested a token yet.
-func (e *benchEnv) startFaultFleet(t *testing.T, name, backend string, lifetime time.Duration, schedule faultSchedule) *faultFleet {
+func (e *benchEnv) startFaultFleet(t *testing.T, name, backend string, situation faultSituation, schedule faultSchedule) *faultFleet {
 	t.Helper()
 	f := &faultFleet{
 		t: t, env: e, name: name, backend: backend, schedule: schedule,
-		idp: idptest.New(idptest.Options{Clients: providerClients(), Lifetime: lifetime}),
+		idp: idptest.New(idptest.Options{Clients: providerClients(), Lifetime: situation.lifetime}),
 	}
 	noStudies := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
 	server := e.serverConfig(serve(t, idptest.NewGate(idptest.GateConfig{State: f.idp.State, Handler: noStudies})).URL)
@@ -97,9 +105,42 @@ func (e *benchEnv) startFaultFleet(t *testing.T, name, backend string, lifetime 
 		}
 		f.sidecars = append(f.sidecars, &faultSidecar{config: config})
 	}
+	if situation.usesKeys {
+		f.useKeys(server)
+	}
 	must(t, f.startStopped())
 	must(t, proctest.Eventually(t.Context(), waitfor.HangTimeout, f.checkReady))
 	return f
+}
+
+// useKeys gives each sidecar its own private key in place of the secret in the server's settings.
+func (f *faultFleet) useKeys(server map[string]any) {
+	for _, s := range f.sidecars {
+		key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+		must(f.t, err)
+		der, err := x509.MarshalPKCS8PrivateKey(key)
+		must(f.t, err)
+		own := maps.Clone(server)
+		delete(own, "ClientSecretFile")
+		own["PrivateKeyFile"] = f.env.writeFile(f.t, s.config.Name+".key", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))
+		s.config.Section["Servers"] = map[string]any{"pacs": own}
+		if redis, ok := s.config.Section["Redis"].(map[string]any); ok {
+			redis["EncryptionKey"] = sidecarFleetSecret // Without a common client secret, the instances need this to share.
+		}
+		s.key = key.Public()
+	}
+	f.registerKeysExcept(nil)
+}
+
+// registerKeysExcept makes the provider accept the keys of all sidecars but one, which may be nil.
+func (f *faultFleet) registerKeysExcept(refused *faultSidecar) {
+	var keys []crypto.PublicKey
+	for _, s := range f.sidecars {
+		if s != refused {
+			keys = append(keys, s.key)
+		}
+	}
+	f.idp.SetKeys(clientID(0), keys...)
 }
 
 // checkReady returns an error until each sidecar has derived its key and has found its peers.
@@ -181,23 +222,37 @@ func (f *faultFleet) restartAll() error {
 	return f.startStopped()
 }
 
-// killOne kills the leader of a gossip fleet, or the first sidecar of another fleet.
-func (f *faultFleet) killOne() error {
+// leaderOrFirst returns the leader of a gossip fleet, or the first sidecar of another fleet.
+func (f *faultFleet) leaderOrFirst() (*faultSidecar, error) {
 	if f.backend != "gossip" {
-		f.sidecars[0].kill()
-		return nil
+		return f.sidecars[0], nil
 	}
 	cluster, err := f.sidecars[0].readCluster(f.t.Context())
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, s := range f.sidecars {
 		if len(cluster.Leaders) == 1 && cluster.Leaders[0].Leader == s.Name {
-			s.kill()
-			return nil
+			return s, nil
 		}
 	}
-	return fmt.Errorf("no sidecar is the leader: %+v", cluster.Leaders)
+	return nil, fmt.Errorf("no sidecar is the leader: %+v", cluster.Leaders)
+}
+
+func (f *faultFleet) killOne() error {
+	s, err := f.leaderOrFirst()
+	if err == nil {
+		s.kill()
+	}
+	return err
+}
+
+func (f *faultFleet) withdrawOneKey() error {
+	s, err := f.leaderOrFirst()
+	if err == nil {
+		f.registerKeysExcept(s)
+	}
+	return err
 }
 
 func (f *faultFleet) killLeaderOrRedis() error {

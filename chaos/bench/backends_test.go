@@ -17,7 +17,7 @@ import (
 const colLag = "Longest lag behind the schedule (s)"
 
 const (
-	// parallelSituations leaves two cores mostly idle. All situations at once need 90 sidecars, which
+	// parallelSituations leaves two cores mostly idle. All situations at once need 99 sidecars, which
 	// fall behind their schedules if the machine has other work.
 	parallelSituations = 3
 	// faultTime is when a fault begins, counted from the first query.
@@ -35,6 +35,7 @@ type faultSituation struct {
 	id       string // It begins the names of the processes.
 	name     string
 	lifetime time.Duration // Tokens last an hour if it is zero.
+	usesKeys bool          // Each sidecar signs in with a private key of its own, instead of the client secret.
 	rounds   []faultSchedule
 	// failing has the backends with which queries must fail, which shows that the fault has taken
 	// effect. With the others, no query may fail.
@@ -56,6 +57,10 @@ func faultSituations(outages []time.Duration) []faultSituation {
 		{
 			id: "sharing", name: "The leader or Redis fails before a renewal", lifetime: shortLifetime,
 			rounds: once(faultStep{beforeRenewal, (*faultFleet).killLeaderOrRedis}),
+		},
+		{
+			id: "refused", name: "The provider withdraws one instance's key", lifetime: shortLifetime, usesKeys: true, failing: []string{"memory"},
+			rounds: once(faultStep{faultTime, (*faultFleet).withdrawOneKey}),
 		},
 		{
 			id: "one-token", name: "The provider allows one token per client", failing: []string{"memory"},
@@ -114,7 +119,7 @@ func runSideBySide(t *testing.T, situations []faultSituation, queries int) (comp
 		for round, schedule := range situation.rounds {
 			for _, backend := range report.Backends {
 				name := fmt.Sprintf("%s-round%d-%s", situation.id, round+1, backend)
-				fleets[i] = append(fleets[i], env.startFaultFleet(t, name, backend, situation.lifetime, schedule))
+				fleets[i] = append(fleets[i], env.startFaultFleet(t, name, backend, situation, schedule))
 			}
 		}
 	}
@@ -163,8 +168,9 @@ func describeFaultMethod(queries int, outages []time.Duration) string {
 	return fmt.Sprintf("Each backend meets the same faults at the same times. Its %d sidecars get %d queries in %d s, in turn. "+
 		"A stopped sidecar gets none: the others get its share, and if all are stopped, the queries wait until they listen again. "+
 		"Every failed query counts, and so does every token request, including the first and those that fail.\n\n"+
-		"- Faults begin after %.0f s. Tokens last an hour, or %.0f s in the situations with short-lived tokens, a renewal or an expiry.\n"+
+		"- Faults begin after %.0f s. Tokens last an hour, or %.0f s in the situations with short-lived tokens, a renewal, a withdrawn key or an expiry.\n"+
 		"- The gossip leader or the Redis server is killed just before the first renewal, and does not return. `memory` has neither, so nothing is killed there.\n"+
+		"- Where a key is withdrawn, each instance has its own. With gossip it is the leader's.\n"+
 		"- The limit of one token per client applies from the start.\n"+
 		"- A provider that is down responds with 503. In the situations with restarts, it stays down. The one instance that restarts is killed, and with gossip it is the leader.\n"+
 		"- The last situation depends on the phase of the backoff, so it shows the range for %s of %.0f to %.0f s. The others have one round.",

@@ -145,6 +145,9 @@ func (e *benchEnv) serverConfig(url string) map[string]any {
 	}
 }
 
+// sidecarFleetSecret is the gossip secret of every fleet, and its encryption key for Redis if it needs one.
+const sidecarFleetSecret = "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="
+
 // gossipSettings returns the Gossip setting of an instance whose peers are on this machine.
 func gossipSettings(name, port string, peerPorts []string) map[string]any {
 	var peers []string
@@ -153,7 +156,7 @@ func gossipSettings(name, port string, peerPorts []string) map[string]any {
 	}
 	return map[string]any{
 		"Name": name, "BindAddr": "127.0.0.1", "BindPort": json.Number(port), "Peers": peers,
-		"SecretKey": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=",
+		"SecretKey": sidecarFleetSecret,
 	}
 }
 

@@ -67,6 +67,7 @@ func faultKinds() []faultKind {
 		{"provider out of reach", "22", 1, 2 * s, 6 * s, nil, (*faultInjector).dropProviderTraffic},
 		{"provider slow", "23", 2, 3 * s, 8 * s, nil, providerResponseFault("responds slowly", idptest.Response{Delay: 3 * s})},
 		{"provider throttles", "24", 2, 2 * s, 5 * s, nil, providerResponseFault("throttles token requests", idptest.Response{Kind: idptest.Throttle, RetryAfter: "3"})},
+		{"provider refuses one or two Orthancs", "24b", 1, renewalAge, renewalAge + 5*s, []string{"gossip", "redis"}, (*faultInjector).refuseNodes},
 		{"provider 503", "25", 1, 2 * s, 5 * s, nil, providerResponseFault("responds with HTTP 503", idptest.Response{Kind: idptest.Refuse, Status: 503, Error: "temporarily_unavailable"})},
 		{"provider resets", "25", 1, 2 * s, 5 * s, nil, providerResponseFault("resets connections", idptest.Response{Kind: idptest.Reset})},
 		{"certificate expired", "25", 2, 2 * s, 6 * s, nil, (*faultInjector).expireCertificate},

@@ -33,6 +33,7 @@ type faultInjector struct {
 	w                        *testWorld
 	screen                   io.Writer
 	redisMu, fleetMu, ringMu sync.Mutex // each is held during a fault of Redis, the whole fleet or the key ring
+	refusalMu                sync.Mutex // held while the provider refuses some nodes
 	redisRestarts            int        // number of Redis faults so far, each of which counts as a restart
 	lastRevokedAt            time.Duration
 	rotations                int // number of client secret rotations so far
@@ -137,6 +138,7 @@ func (fi *faultInjector) rollBackAndUpgrade(ctx context.Context, p faultPlan) er
 	}
 	defer fi.fleetMu.Unlock()
 	p.announce("each Orthanc in turn is rolled back to the plugin's first release, then upgraded again; this can take minutes")
+	defer fi.w.recordRollback(fi.w.timeline.Now())
 	return errors.Join(fi.replaceContainersOneByOne(ctx, previousTag), fi.replaceContainersOneByOne(ctx, currentTag))
 }
 
@@ -280,6 +282,29 @@ func (fi *faultInjector) dropProviderTraffic(ctx context.Context, p faultPlan) e
 		return func() error { return fi.w.idp.setFilter(ctx, lines) }
 	}
 	return fi.withProviderFault(ctx, p, "is unreachable", rules("-A INPUT -p tcp --dport 8443 -j DROP"), rules())
+}
+
+// refuseNodes makes the provider refuse the addresses of one or two nodes, for long enough that a renewal
+// is due meanwhile. With gossip, one of them is the leader. Other faults of the provider can overlap.
+func (fi *faultInjector) refuseNodes(ctx context.Context, p faultPlan) error {
+	if !fi.refusalMu.TryLock() {
+		return storm.ErrBusy
+	}
+	defer fi.refusalMu.Unlock()
+	p.leader = true
+	first, _ := fi.targetNode(ctx, p)
+	var hosts, names []string
+	for i := range 1 + p.percent%2 {
+		n := fi.w.nodes[(first+i)%len(fi.w.nodes)]
+		hosts = append(hosts, n.address())
+		names = append(names, n.hostname)
+	}
+	p.announce("the identity provider refuses " + strings.Join(names, " and ") + p.forDuration())
+	if err := fi.providerCommandSender(ctx, idptest.ControlRequest{RefusedHosts: &hosts})(); err != nil {
+		return err
+	}
+	storm.Pause(ctx, p.duration)
+	return fi.providerCommandSender(ctx, idptest.ControlRequest{RefusedHosts: &[]string{}})()
 }
 
 // minRevokeInterval is the shortest time between two revocations. If they were closer together, the

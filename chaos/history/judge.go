@@ -135,6 +135,8 @@ func (j *Judge) nodeNetworkDisturbed(o Op) bool {
 func (j *Judge) judgeFailure(o Op) Verdict {
 	provider, holders := j.sourcesAt(o.Node, o.Key, o.Over).provider, j.tokenHolders(o, o.Over)
 	switch {
+	case j.isRefusedDuringRotation(o):
+		return Unlendable
 	case len(holders) > 0:
 	case !provider, j.Book.isWithinRetryAfter(o.Key, o.Over):
 		return Unlendable

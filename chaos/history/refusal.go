@@ -16,6 +16,8 @@ const (
 	outageBackoff        = 5 * time.Second
 	malformedBackoff     = 5 * time.Second
 	misconfiguredBackoff = 30 * time.Second
+	refusedPeerBackoff   = 10 * time.Second // Another node's refusal of that kind binds a refused node this long.
+	refusalMemory        = 5 * time.Minute  // A node counts as refused this long, unless it gets a token.
 )
 
 // backoffMargin allows for the time between the provider's record of a refusal and the start of the
@@ -33,9 +35,14 @@ const (
 	Malformed     RefusalKind = "malformed response" // any other response without a token
 )
 
+// AnyNode stands for the sender of a refusal that may bind every node: the sender is unknown, or has a
+// version that does not tell its own refusal from one of the whole fleet.
+const AnyNode = -1
+
 // Refusal is a token request that the provider has received and not granted.
 type Refusal struct {
 	Key        string
+	Node       int           // the node that sent it, or AnyNode
 	At         time.Duration // when the request ended
 	Kind       RefusalKind
 	RetryAfter time.Duration // the wait that the provider asked for, or 0
@@ -43,8 +50,8 @@ type Refusal struct {
 
 // Refused records a token request that was not granted. The status is 0 if there was no response,
 // and retryAfter is the response's Retry-After header in seconds, or "".
-func (b *Book) Refused(key string, at time.Duration, status int, retryAfter string) {
-	r := Refusal{Key: key, At: at, Kind: refusalKindOf(status)}
+func (b *Book) Refused(key string, node int, at time.Duration, status int, retryAfter string) {
+	r := Refusal{Key: key, Node: node, At: at, Kind: refusalKindOf(status)}
 	if seconds, err := strconv.Atoi(retryAfter); err == nil {
 		r.RetryAfter = time.Duration(seconds) * time.Second
 	}
@@ -70,15 +77,53 @@ func (b *Book) isWithinRetryAfter(key string, at time.Duration) bool {
 	})
 }
 
+// isNodeSpecific reports whether the refusal may be due to its node's own key or address.
+func (r Refusal) isNodeSpecific() bool {
+	return r.Kind == Misconfigured && r.RetryAfter == 0 && r.Node != AnyNode
+}
+
 // mayWaitToRetry reports whether a refusal explains why the node of a request has not asked the
 // provider again by the given time.
+//
+// The node-specific refusal of another node explains nothing if this node would have got a token alone.
+// That is so unless it has been refused itself, or cannot reach the provider.
 func (j *Judge) mayWaitToRetry(o Op, at time.Duration) bool {
 	return slices.ContainsFunc(j.Book.Refusals, func(r Refusal) bool {
-		if r.Key != o.Key || r.At > at {
+		if r.Key != o.Key || r.At > at || at-r.At > max(AvailableBound, j.documentedBackoff(r, o.Node)+backoffMargin) {
 			return false
 		}
-		return at-r.At <= max(AvailableBound, j.documentedBackoff(r, o.Node)+backoffMargin)
+		if !r.isNodeSpecific() || r.Node == o.Node || j.hasLostProvider(o.Node, at) {
+			return true
+		}
+		return at-r.At <= refusedPeerBackoff+backoffMargin && j.countsAsRefused(o, at)
 	})
+}
+
+// hasLostProvider reports whether the node's own traffic to the provider was disturbed shortly before the
+// given time, so that it depended on its peers.
+func (j *Judge) hasLostProvider(node int, at time.Duration) bool {
+	return slices.ContainsFunc(j.Time.During(at-AvailableBound, at), func(m Moment) bool { return m.NoWay[node] > 0 })
+}
+
+// countsAsRefused reports whether the node of a request has had a node-specific refusal within
+// refusalMemory before the given time, and has not used a newer token since.
+func (j *Judge) countsAsRefused(o Op, at time.Duration) bool {
+	self, m := map[int]bool{o.Node: true}, j.Time.At(at)
+	return slices.ContainsFunc(j.Book.Refusals, func(r Refusal) bool {
+		if r.Key != o.Key || r.Node != o.Node || !r.isNodeSpecific() || r.At > at || at-r.At > refusalMemory {
+			return false
+		}
+		return !slices.ContainsFunc(j.Book.Grants, func(g *Grant) bool {
+			return g.Key == o.Key && g.Arrived > r.At && g.HeldIn(self, m, at)
+		})
+	})
+}
+
+// isRefusedDuringRotation reports whether the node of a request was refused while the nodes had different
+// client secrets. It can then use neither the provider nor the tokens of its peers.
+func (j *Judge) isRefusedDuringRotation(o Op) bool {
+	isRotating := slices.ContainsFunc(j.Time.During(o.Over-AvailableBound, o.Over), func(m Moment) bool { return m.Secrets > 0 })
+	return isRotating && j.countsAsRefused(o, o.Over)
 }
 
 // documentedBackoff returns the longest backoff that a node may observe after a refusal.

@@ -45,7 +45,7 @@ func TestJudge_AllowsOnlyTheDocumentedBackoff(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			h := newRecoveredHistory()
-			h.ledger.Refused(test.key, recoveredAt, test.status, test.retryAfter)
+			h.ledger.Refused(test.key, AnyNode, recoveredAt, test.status, test.retryAfter)
 			h.wantVerdicts(t, test.want)
 		})
 	}
@@ -74,7 +74,7 @@ func TestJudge_AllowsTheBackoffOfAnOutageToGrowOnlyWhileATokenIsUsable(t *testin
 			}
 			h.addGrant(1, recoveredAt-40*second).Revoked = test.revokedAt
 			for i := range test.refusals {
-				h.ledger.Refused("short", recoveredAt-time.Duration(i)*second, 503, "")
+				h.ledger.Refused("short", 1, recoveredAt-time.Duration(i)*second, 503, "")
 			}
 			h.wantVerdicts(t, test.want)
 		})
@@ -84,6 +84,48 @@ func TestJudge_AllowsTheBackoffOfAnOutageToGrowOnlyWhileATokenIsUsable(t *testin
 func TestJudge_ABackoffExcusesNothingWhileAPeerHasAToken(t *testing.T) {
 	h := newRecoveredHistory()
 	h.addGrant(1, 40*second)
-	h.ledger.Refused("short", recoveredAt, 429, "45")
+	h.ledger.Refused("short", 1, recoveredAt, 429, "45")
 	h.wantVerdicts(t, map[int]Verdict{1: Broken})
+}
+
+// The failing request is that of node 0.
+func TestJudge_AnotherNodesRefusalExcusesOnlyANodeThatWouldFailAlone(t *testing.T) {
+	refuseSelf := func(ago time.Duration) func(h *testHistory) {
+		return func(h *testHistory) { h.ledger.Refused("short", 0, recoveredAt-ago, 400, "") }
+	}
+	for _, test := range []struct {
+		name       string
+		retryAfter string
+		before     func(h *testHistory)
+		want       map[int]Verdict
+	}{
+		{"never refused", "", func(*testHistory) {}, map[int]Verdict{1: Broken, 20: Broken}},
+		{"the provider asks to wait", "20", func(*testHistory) {}, map[int]Verdict{1: Unlendable, 21: Recovering, 23: Broken}},
+		{"refused just now", "", refuseSelf(0), map[int]Verdict{1: Recovering, 31: Recovering, 33: Broken}},
+		{"refused a minute ago", "", refuseSelf(time.Minute), map[int]Verdict{1: Recovering, 11: Recovering, 13: Broken}},
+		{"refused before its last token", "", func(h *testHistory) {
+			refuseSelf(time.Minute)(h)
+			h.addGrant(0, 10*second).Revoked = 20 * second
+		}, map[int]Verdict{1: Broken}},
+		{"without a route to the provider", "", func(h *testHistory) {
+			h.changeAt(50*second, func(m *Moment) { m.NoWay[0] = 1 })
+		}, map[int]Verdict{31: Recovering, 33: Broken}},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			h := newHistory()
+			test.before(h)
+			h.ledger.Refused("short", 1, recoveredAt, 400, test.retryAfter)
+			h.wantVerdicts(t, test.want)
+		})
+	}
+}
+
+func TestJudge_ARefusedNodeMustUseThePeersTokenUnlessTheirSecretsDiffer(t *testing.T) {
+	for secrets, want := range []Verdict{Broken, Unlendable} {
+		h := newHistory()
+		h.changeAt(50*second, func(m *Moment) { m.Secrets = secrets })
+		h.addGrant(1, 40*second)
+		h.ledger.Refused("short", 0, recoveredAt, 400, "")
+		h.wantVerdicts(t, map[int]Verdict{1: want})
+	}
 }

@@ -54,6 +54,7 @@ func faultKinds() []faultKind {
 		{"packet loss 1-30%", 4, 3 * s, 12 * s, true, (*faultInjector).losePackets},
 		{"packets to the provider dropped", 4, 3 * s, 15 * s, true, (*faultInjector).dropProviderTraffic},
 		{"connections to the provider reset", 4, 3 * s, 15 * s, true, (*faultInjector).resetProviderTraffic},
+		{"provider refuses one or two nodes", 3, 15 * s, 25 * s, true, (*faultInjector).refuseNodes},
 		{"provider slow", 3, 3 * s, 8 * s, false, (*faultInjector).providerSlow},
 		{"provider 429", 2, 2 * s, 5 * s, false, (*faultInjector).providerThrottles},
 		{"provider 503", 2, 2 * s, 5 * s, false, (*faultInjector).providerUnavailable},
@@ -271,6 +272,26 @@ func (fi *faultInjector) dropProviderTraffic(ctx context.Context, p faultPlan) e
 
 func (fi *faultInjector) resetProviderTraffic(ctx context.Context, p faultPlan) error {
 	return fi.links.Spoil(ctx, p.duration, fi.targetNode(ctx, p), storm.Reset)
+}
+
+// refuseNodes makes the provider refuse the addresses of one or two nodes. One of them leads the key
+// "brief", which is renewed during the fault.
+func (fi *faultInjector) refuseNodes(ctx context.Context, p faultPlan) error {
+	if !fi.refusalMu.TryLock() {
+		return storm.ErrBusy
+	}
+	defer fi.refusalMu.Unlock()
+	p.leader = true
+	p.key = "brief"
+	first := fi.targetNode(ctx, p)
+	hosts := []string{fi.w.nodes[first].place.addr}
+	if p.percent%2 == 0 {
+		hosts = append(hosts, fi.w.nodes[(first+1)%len(fi.w.nodes)].place.addr)
+	}
+	fi.w.services.refuseHosts(hosts...)
+	defer fi.w.services.refuseHosts()
+	storm.Pause(ctx, p.duration)
+	return nil
 }
 
 // scriptProvider makes the provider give the response a for the duration of the fault.

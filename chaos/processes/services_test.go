@@ -135,7 +135,7 @@ func (e *externalServices) recordTokenResponse(g *history.Grant, response *teeWr
 	defer e.mu.Unlock()
 	g.Served, g.Token = e.timeline.Now(), answer.AccessToken
 	if g.Token == "" {
-		e.ledger.Refused(g.Key, g.Served, response.status, response.Header().Get("Retry-After"))
+		e.ledger.Refused(g.Key, g.Node, g.Served, response.status, response.Header().Get("Retry-After"))
 		return
 	}
 	g.Life = time.Duration(answer.ExpiresIn) * time.Second
@@ -274,6 +274,13 @@ func (e *externalServices) recordDelete(key string) (answered func()) {
 func (e *externalServices) setProviderAnswer(a idptest.Response) {
 	for _, idp := range e.idps {
 		idp.Always(a)
+	}
+}
+
+// refuseHosts makes the providers of all keys refuse the given addresses, and no others.
+func (e *externalServices) refuseHosts(hosts ...string) {
+	for _, idp := range e.idps {
+		idp.RefuseHosts(hosts...)
 	}
 }
 

@@ -186,6 +186,8 @@ type faultInjector struct {
 	linkMu     sync.Mutex
 	downCounts map[string]int // by device: the number of faults that want it down
 
+	refusalMu sync.Mutex // held while the provider refuses some nodes
+
 	revokeMu  sync.Mutex
 	revokedAt map[string]time.Duration
 }

@@ -40,6 +40,13 @@ func (i *IdP) SetSecrets(client string, secrets ...string) {
 	i.clients[client] = &Client{ID: client, Secrets: slices.Clone(secrets)}
 }
 
+// SetKeys replaces the keys that verify the assertions of a registered client.
+func (i *IdP) SetKeys(client string, keys ...crypto.PublicKey) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.clients[client].Keys = slices.Clone(keys)
+}
+
 // maxFormBytes limits the size of a token request. Real requests are far smaller.
 const maxFormBytes = 64 << 10
 

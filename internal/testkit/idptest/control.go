@@ -37,18 +37,19 @@ type Report struct {
 // ControlRequest changes how a World behaves. Every field that is set is applied, in the order of
 // the fields.
 type ControlRequest struct {
-	Behave    bool                `json:"behave,omitempty"` // see IdP.ClearScript
-	Forget    bool                `json:"forget,omitempty"` // see IdP.ResetCounts
-	Script    []Response          `json:"script,omitempty"`
-	Always    *Response           `json:"always,omitempty"`
-	Secrets   map[string][]string `json:"secrets,omitempty"` // by client
-	Revoke    []string            `json:"revoke,omitempty"`
-	RevokeAll bool                `json:"revoke_all,omitempty"`
-	Single    *bool               `json:"single,omitempty"` // see IdP.SetSingleToken
-	Gate      *GateScript         `json:"gate,omitempty"`
-	Other     *GateScript         `json:"other,omitempty"`
-	Expired   *bool               `json:"expired,omitempty"` // see Endpoint.Expire
-	Down      *bool               `json:"down,omitempty"`    // whether the endpoint stops listening
+	Behave       bool                `json:"behave,omitempty"` // see IdP.ClearScript
+	Forget       bool                `json:"forget,omitempty"` // see IdP.ResetCounts
+	Script       []Response          `json:"script,omitempty"`
+	Always       *Response           `json:"always,omitempty"`
+	Secrets      map[string][]string `json:"secrets,omitempty"`       // by client
+	RefusedHosts *[]string           `json:"refused_hosts,omitempty"` // see IdP.RefuseHosts
+	Revoke       []string            `json:"revoke,omitempty"`
+	RevokeAll    bool                `json:"revoke_all,omitempty"`
+	Single       *bool               `json:"single,omitempty"` // see IdP.SetSingleToken
+	Gate         *GateScript         `json:"gate,omitempty"`
+	Other        *GateScript         `json:"other,omitempty"`
+	Expired      *bool               `json:"expired,omitempty"` // see Endpoint.Expire
+	Down         *bool               `json:"down,omitempty"`    // whether the endpoint stops listening
 }
 
 // Do applies a control request. It fails only if the endpoint cannot listen again.
@@ -65,6 +66,9 @@ func (w World) Do(request ControlRequest) error {
 	}
 	for client, secrets := range request.Secrets {
 		w.IdP.SetSecrets(client, secrets...)
+	}
+	if request.RefusedHosts != nil {
+		w.IdP.RefuseHosts(*request.RefusedHosts...)
 	}
 	for _, token := range request.Revoke {
 		w.IdP.Revoke(token)

@@ -2,6 +2,7 @@ package idptest
 
 import (
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 )
@@ -36,6 +37,8 @@ type IdP struct {
 	last    map[string]string // by client id: the token issued last, for Response.Repeat
 	single  bool
 	ledger  requestLedger
+
+	refusedHosts []string // see RefuseHosts
 
 	assertions        map[string]bool // the ids (jti) of the assertions received so far
 	document          map[string]any  // see Publish
@@ -76,6 +79,14 @@ func (i *IdP) Always(response Response) {
 	i.always = response
 }
 
+// RefuseHosts makes the provider refuse the token requests from the given IP addresses, in place of those
+// of the previous call. The response is that of Entra ID's Conditional Access (AADSTS53003).
+func (i *IdP) RefuseHosts(hosts ...string) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.refusedHosts = slices.Clone(hosts)
+}
+
 // SetSingleToken makes the provider keep only one live token per client, as some real providers do:
 // each grant revokes the client's earlier tokens.
 func (i *IdP) SetSingleToken(on bool) {
@@ -92,9 +103,12 @@ func (i *IdP) ClearScript() {
 	i.queue, i.always = nil, Response{}
 }
 
-func (i *IdP) nextResponse() Response {
+func (i *IdP) nextResponse(host string) Response {
 	i.mu.Lock()
 	defer i.mu.Unlock()
+	if slices.Contains(i.refusedHosts, host) {
+		return Response{Kind: Refuse, Error: "invalid_grant", Body: "AADSTS53003: blocked by a policy"}
+	}
 	if len(i.queue) == 0 {
 		return i.always
 	}
@@ -122,7 +136,7 @@ func (i *IdP) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w = recorder
 	defer i.recordEnd(entry, recorder)
 	w.Header().Set("Date", i.now().UTC().Format(http.TimeFormat))
-	response := i.nextResponse()
+	response := i.nextResponse(remoteHost(r))
 	if response.Hold != nil {
 		select {
 		case <-response.Hold:
