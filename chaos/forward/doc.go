@@ -8,7 +8,9 @@
 // (setting_scale_test.go and scale_test.go). Studies of real size must cross a slow line with limits
 // (line_test.go) and pauses (line_pauses_test.go), and keep their jobs on a fast one (fast_network_test.go).
 // A study that is dropped or cancelled on that line must not be sent (withhold_test.go). A file that Orthanc has
-// too little memory to send must be held (memory_test.go).
+// too little memory to send must be held (memory_test.go). A reader who follows the manual's steps to withhold a
+// study, to switch from the script or to restore an instance must get the right images into the archive
+// (manual_test.go).
 //
 // With Resend instead of Forward, a user sends studies while the archive or the provider refuses connections,
 // or while all packets to both are dropped. Orthanc is restarted with open jobs. Each study must arrive exactly

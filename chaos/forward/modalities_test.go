@@ -20,6 +20,9 @@ import (
 // content of that buffer, so it would acknowledge smaller images without having stored them.
 const imageSize = 20 << 10
 
+// lateAfter is the number of studies after which a sender delivers a late image.
+const lateAfter = 10
+
 // modalities send images by C-STORE. They never repeat one, because that could hide a loss.
 type modalities struct {
 	t *testing.T
@@ -52,7 +55,7 @@ func (m *modalities) ledger() []string {
 // start runs senders until stop is called. Each sends studies of one size, with a pause between two.
 // Every second study gets one more image ten studies later, when it has often been forwarded already.
 func (m *modalities) start(senders, size int, pause time.Duration) (stop func()) {
-	const lateAfter, studiesPerSender = 10, 1_000_000
+	const studiesPerSender = 1_000_000
 	ctx, cancel := context.WithCancel(m.t.Context())
 	var sending sync.WaitGroup
 	for sender := range senders {

@@ -1,0 +1,334 @@
+//go:build chaos
+
+package forward
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"orthanc-oauth/chaos/testsite"
+	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/testkit/testenv"
+)
+
+const (
+	operationsFolder = "../../docs/operations/"
+	// arrivingSize is the number of images in each study that arrives during a procedure.
+	arrivingSize = 2
+	// ownStudyNumber is above the numbers of the studies that one sender creates.
+	ownStudyNumber = 900_000
+)
+
+var (
+	numberedStep = regexp.MustCompile(`(?m)^\d+\. .*(\n+ +.*)*`)
+	shellBlock   = regexp.MustCompile("(?s)```sh\n(.*?)```")
+)
+
+func TestManual_WithholdAStudy(t *testing.T) {
+	t.Parallel()
+	// The reader has this long to delete the study, so it must suffice on a busy machine.
+	const stableAge = 20 * time.Second
+	for name, isDown := range map[string]bool{"the archive works": false, "the archive is down": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newReader(t, stableAge)
+			r.site.Servers[server].Forward = true
+			r.Start()
+			if isDown {
+				r.site.gate.Down()
+			}
+			images := proctest.SyntheticStudy(ownStudyNumber, 5)
+			study := store(t, r, images)[0].ParentStudy
+			r.startSenders(2 * time.Second)
+
+			isDeleted := false
+			deleteStudy := func() {
+				r.deleteStudy(study)
+				isDeleted = true
+			}
+			r.follow("forwarding.md", "Withhold a study", map[string]func(){
+				"Stop the study's sender": func() {}, // It has sent all its images.
+				"delete the study in Orthanc at once": func() {
+					if !isDown {
+						deleteStudy()
+					}
+				},
+				"for Orthanc's `StableAge`": func() {
+					if !isDeleted {
+						time.Sleep(stableAge)
+					}
+				},
+				"orthanc-oauth unsent --details": func() {
+					if !isDeleted && !r.findsUnsent(study) {
+						deleteStudy()
+					}
+				},
+				"orthanc-oauth unsent drop": func() {
+					if !isDeleted {
+						r.run(strings.ReplaceAll(readCommands(t, "forwarding.md", "Withhold a study"), "STUDY", study))
+					}
+				},
+				"Look for the study in each archive": func() {}, // The verdict below does that.
+				"reports a dropped study as missing": func() {},
+			})
+
+			if isDown {
+				if isDeleted {
+					t.Error("the study was deleted, although it could have been dropped")
+				}
+				must(t, r.site.gate.Up())
+				r.Resend()
+			}
+			r.awaitAllImages()
+			r.awaitQueued(server, 0)
+			if arrived := len(images) - len(r.site.findMissing(testsite.UIDs(images))); arrived > 0 {
+				t.Errorf("%d of the %d withheld images have reached the archive", arrived, len(images))
+			}
+		})
+	}
+}
+
+func TestManual_SwitchFromTheScript(t *testing.T) {
+	t.Parallel()
+	const stableAge = 6 * time.Second
+	r := newReader(t, stableAge)
+	r.enableScript()
+	r.Start()
+	// The script's sweep after a start would also send a study that is still arriving.
+	testsite.Await(t, time.Minute, func() error {
+		if !strings.Contains(r.Log(1<<20), "the sweep has finished") {
+			return errors.New("the script's sweep has not finished")
+		}
+		return nil
+	})
+	r.startSenders(500 * time.Millisecond)
+
+	// This study keeps arriving from before the reload until the restart, so the script never sees it stable.
+	var slowStudy []string
+	receiveImage := func() {
+		image := proctest.SyntheticStudy(ownStudyNumber, len(slowStudy)+1)[len(slowStudy):]
+		store(t, r, image)
+		slowStudy = append(slowStudy, image[0].SOP)
+	}
+	receiveImage()
+	r.follow("forwarding.md", "Switch from the script", map[string]func(){
+		"#turn-it-on": func() {
+			r.run(readCommands(t, "forwarding.md", "Turn it on"))
+			r.site.Servers[server].Forward = true // The next start writes the configuration again.
+		},
+		"Wait for `StableAge`": func() {
+			for endsAt := time.Now().Add(stableAge); time.Now().Before(endsAt); time.Sleep(time.Second) {
+				receiveImage()
+			}
+		},
+		"Remove `forward.lua`": func() { delete(r.Config.Settings, "LuaScripts") },
+		"restart Orthanc": func() {
+			receiveImage()
+			r.restart()
+		},
+		"#send-missing-studies": r.sendMissingStudies,
+	})
+	r.awaitAllImages(slowStudy...)
+}
+
+func TestManual_RestoreOneInstance(t *testing.T) {
+	t.Parallel()
+	for name, usesScript := range map[string]bool{"with Forward": false, "with the script": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newReader(t, settingStableAge)
+			r.site.Servers[server].Forward = !usesScript
+			if usesScript {
+				r.enableScript()
+			}
+			r.Start()
+			// The old machine is lost with a study that it could not send.
+			r.site.gate.Down()
+			unsent := proctest.SyntheticStudy(ownStudyNumber, 3)
+			store(t, r, unsent)
+			r.Kill()
+			must(t, r.site.gate.Up())
+
+			r.follow("secrets.md", "Restore one instance", map[string]func(){
+				"#debian-packages": func() {
+					r.installOnEmptyMachine()
+					r.startSenders(500 * time.Millisecond)
+					r.awaitFurtherStudies(3)
+				},
+				// TestRecovery_CommandsWork runs these commands. They restore only the plugin's settings.
+				"Unpack the files": func() { r.SectionSettings = nil },
+				"#enable-the-script": func() {
+					if usesScript {
+						r.enableScript()
+					}
+				},
+				"Restart Orthanc":          r.restart,
+				"has a new host name":      func() {}, // It has kept its name.
+				"have the modalities send": func() { store(t, r, unsent) },
+				"#send-missing-studies":    r.sendMissingStudies,
+			})
+			r.awaitAllImages(testsite.UIDs(unsent)...)
+		})
+	}
+}
+
+// reader follows a procedure of the manual on an Orthanc at which studies keep arriving. Its archive is a real
+// Orthanc too.
+type reader struct {
+	*member
+	senders     *modalities
+	stopSending func()
+}
+
+// newReader configures the Orthanc, without starting it.
+func newReader(t *testing.T, stableAge time.Duration) *reader {
+	t.Helper()
+	testenv.RequireCommand(t, "curl")
+	s := newSite(t)
+	s.addOrthancArchive()
+	r := &reader{senders: newModalities(t)}
+	r.member = s.newReceiver("orthanc", r.senders)
+	r.Config.Settings["StableAge"] = stableAge.Seconds()
+	return r
+}
+
+// follow reads the numbered steps of a section. For each step, it calls the actions whose phrases the step contains,
+// in the order of the text. An action that the page lacks is thus left out, as a person would leave it out.
+func (r *reader) follow(page, heading string, actions map[string]func()) {
+	t := r.site.T
+	t.Helper()
+	for _, step := range numberedStep.FindAllString(readSection(t, page, heading), -1) {
+		phrases := slices.DeleteFunc(slices.Collect(maps.Keys(actions)), func(phrase string) bool { return !strings.Contains(step, phrase) })
+		if len(phrases) == 0 {
+			t.Fatalf("the test has no action for this step of %s:\n%s", page, step)
+		}
+		slices.SortFunc(phrases, func(a, b string) int { return strings.Index(step, a) - strings.Index(step, b) })
+		for _, phrase := range phrases {
+			actions[phrase]()
+		}
+	}
+}
+
+// run runs commands of the manual, and returns their output. They get the address and the configuration file of this
+// Orthanc in place of the defaults, which are those of the machine's own Orthanc.
+func (r *reader) run(commands string) string {
+	const wrapper = `orthanc-oauth() {
+		if [ "$1" = init ]; then "$BINARY" "$@" --output "$CONFIG"; else "$BINARY" "$@" "$ADDRESS"; fi
+	}
+	`
+	t := r.site.T
+	t.Helper()
+	shell := exec.CommandContext(t.Context(), "bash", "-c", wrapper+strings.ReplaceAll(commands, "http://127.0.0.1:8042", r.Base))
+	shell.Dir = t.TempDir()
+	shell.Env = append(os.Environ(), "BINARY="+r.site.binary, "ADDRESS="+r.Base, "CONFIG="+filepath.Join(r.site.Fleet.Dir(), r.Name+".json"))
+	output, err := shell.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s%v\n%s", commands, err, output)
+	}
+	return string(output)
+}
+
+// findsUnsent reports whether a study is listed, which happens only after its first upload has failed.
+func (r *reader) findsUnsent(study string) bool {
+	return testsite.Poll(time.Minute, func() error {
+		if !strings.Contains(r.run("orthanc-oauth unsent --details"), study) {
+			return errors.New("the study is not listed")
+		}
+		return nil
+	}) == nil
+}
+
+// enableScript loads forward.lua from the next start on, with the present time as SINCE.
+func (r *reader) enableScript() {
+	maps.Copy(r.Config.Settings, r.site.scriptSettings(time.Now().UTC().Format("20060102T150405")))
+}
+
+// installOnEmptyMachine starts the Orthanc as the packages do: without images, scripts and servers.
+func (r *reader) installOnEmptyMachine() {
+	storage := filepath.Join(r.site.Fleet.Dir(), "new-storage")
+	r.Config.Settings["StorageDirectory"] = storage
+	r.Config.Settings["IndexDirectory"] = storage
+	delete(r.Config.Settings, "LuaScripts")
+	r.SectionSettings = map[string]any{"Enabled": false}
+	must(r.site.T, r.Launch())
+}
+
+// restart restarts the Orthanc when its job queue is empty.
+func (r *reader) restart() {
+	testsite.Await(r.site.T, catchUpTimeout, r.CheckIdle)
+	r.Terminate()
+	r.Start()
+}
+
+// sendMissingStudies follows that section of the manual. It first waits until the studies that Orthanc has now are
+// complete and stable.
+func (r *reader) sendMissingStudies() {
+	t := r.site.T
+	var affected []string
+	must(t, r.Get(t.Context(), "/studies", &affected))
+	r.awaitFurtherStudies(lateAfter + 2)
+	for _, study := range affected {
+		must(t, r.AwaitStable(t.Context(), study))
+	}
+	t.Logf("Send missing studies:\n%s", r.run(readCommands(t, "verify.md", "Send missing studies")))
+}
+
+func (r *reader) startSenders(pause time.Duration) {
+	r.stopSending = r.senders.start(1, arrivingSize, pause)
+}
+
+// awaitFurtherStudies waits until at least this number of studies has arrived, each of which may bring a late image.
+func (r *reader) awaitFurtherStudies(count int) {
+	r.senders.awaitAcknowledged(len(r.senders.ledger()) + count*(arrivingSize+1))
+}
+
+// awaitAllImages is the verdict on a procedure. The archive must get every image that the modalities have sent during
+// and after it, and the given ones.
+func (r *reader) awaitAllImages(others ...string) {
+	t := r.site.T
+	t.Helper()
+	r.awaitFurtherStudies(3)
+	r.stopSending()
+	wanted := append(r.senders.ledger(), others...)
+	testsite.Await(t, 2*time.Minute, func() error {
+		if missing := r.site.findMissing(wanted); len(missing) > 0 {
+			return fmt.Errorf("the archive lacks %d of %d images", len(missing), len(wanted))
+		}
+		return nil
+	})
+	t.Logf("all %d images have arrived", len(wanted))
+}
+
+// readSection returns the text between a heading of a page and the next heading.
+func readSection(t *testing.T, page, heading string) string {
+	t.Helper()
+	text, err := os.ReadFile(operationsFolder + page)
+	must(t, err)
+	_, section, isFound := strings.Cut(string(text), "# "+heading+"\n")
+	if !isFound {
+		t.Fatalf("%s has no section %q", page, heading)
+	}
+	section, _, _ = strings.Cut(section, "\n#")
+	return section
+}
+
+// readCommands returns the shell blocks of a section as one script.
+func readCommands(t *testing.T, page, heading string) (commands string) {
+	t.Helper()
+	for _, block := range shellBlock.FindAllStringSubmatch(readSection(t, page, heading), -1) {
+		commands += block[1]
+	}
+	if commands == "" {
+		t.Fatalf("the section %q of %s has no commands", heading, page)
+	}
+	return commands
+}
