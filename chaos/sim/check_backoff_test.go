@@ -180,13 +180,26 @@ func (c *invariantChecker) mayBeBackingOff(request *clientRequest) bool {
 	if c.unreachableAt > 0 {
 		until = max(until, c.unreachableAt+maxOutageBackoff)
 	}
-	switch {
-	case !c.w.idp.reachableFrom(in.node.i):
-		until = max(until, b.severalFailedUntil)
-	case b.wasRefusedSince(in, 0, request.startedAt):
+	if b.wasRefusedSince(in, 0, request.startedAt) && c.w.idp.reachableFrom(in.node.i) {
 		until = max(until, b.ownUntil[in], b.refusedPeersUntil)
 	}
-	return request.startedAt < until
+	if c.hasOwnRoute(in.node.i, request.startedAt) {
+		return request.startedAt < until
+	}
+	// The instance depends on its peers, and so on their backoffs.
+	return request.startedAt < max(until, b.severalFailedUntil) || c.isPeerRefused(request)
+}
+
+// isPeerRefused reports whether a request began during the backoff of another instance that the provider has
+// refused, but would accept by now.
+func (c *invariantChecker) isPeerRefused(request *clientRequest) bool {
+	b := c.backoffsOf(request.key)
+	for peer := range b.refusedAt {
+		if peer != request.in && c.w.idp.reachableFrom(peer.node.i) && request.startedAt < b.ownUntil[peer] {
+			return true
+		}
+	}
+	return false
 }
 
 // checkBackoff checks that a token request, which has just reached the provider, does not violate a
