@@ -82,6 +82,38 @@ func TestUnsentActions_NeverSelectMoreThanWasMeant(t *testing.T) {
 	}
 }
 
+func TestUnsentActions_SayWhatIsNotListedYet(t *testing.T) {
+	const (
+		incomplete = "; the list is incomplete, because studies are still being added to it (repeat the command in a few seconds)"
+		unfinished = "; Orthanc has 2 unfinished upload jobs, which this does not cover (see orthanc-oauth status)"
+	)
+	for _, c := range []struct {
+		action, server string
+		selected       resend.Selected
+		want           string
+	}{
+		{"resend", "idle", resend.Selected{}, "no study to resend"},
+		{"resend", "busy", resend.Selected{}, "no study to resend" + unfinished},
+		{"drop", "busy", resend.Selected{}, "no waiting or held study to drop" + unfinished},
+		{"resend", "idle", resend.Selected{AwaitsFormerQueue: true}, "any images that were queued when Forward was turned off are sent as they enter the list"},
+		{"resend", "idle", resend.Selected{IsListIncomplete: true}, "no study to resend" + incomplete},
+		{"drop", "idle", resend.Selected{IsListIncomplete: true}, "no waiting or held study to drop" + incomplete},
+	} {
+		busy := resend.ServerSummary{UnfinishedJobs: resend.JobCounts{Total: 2}}
+		h := newTestHandler(t, func(config *Config) {
+			config.Backlog = &fakeBacklog{
+				summary: resend.Summary{Servers: map[string]resend.ServerSummary{"idle": {}, "busy": busy}, Total: busy},
+				act:     func(resend.Selection) (resend.Selected, error) { return c.selected, nil },
+			}
+		})
+		var response struct{ Data UnsentResult }
+		w := serveRequest(t, h, http.MethodPost, routePrefix+"unsent/"+c.action, `{"server": "`+c.server+`"}`, "Content-Type", "application/json")
+		must(t, json.Unmarshal(w.Body.Bytes(), &response))
+		wantEqual(t, c.action+" "+c.server, response.Data.Summary, c.want)
+		wantEqual(t, "notes", len(response.Data.Notes), strings.Count(c.want, "; "))
+	}
+}
+
 func TestUnsent_SelectsAnEntryWithoutAServerAndAdvisesVerify(t *testing.T) {
 	var selected resend.Selection
 	h := newTestHandler(t, func(c *Config) {

@@ -38,7 +38,8 @@ func isAboutForwarding(notice admin.Notice, servers []admin.ServerStatus) bool {
 	switch notice.Kind {
 	case admin.NoticeForwardOff:
 		return true
-	case admin.NoticeHeld, admin.NoticeLost, admin.NoticeUntracked, admin.NoticeKeepsFailing, admin.NoticeRetrying, admin.NoticeListFull:
+	case admin.NoticeHeld, admin.NoticeLost, admin.NoticeUntracked, admin.NoticeKeepsFailing, admin.NoticeRetrying,
+		admin.NoticeListFull, admin.NoticeListIncomplete, admin.NoticeUnfinishedJobs:
 		return false
 	}
 	return slices.ContainsFunc(servers, func(s admin.ServerStatus) bool { return s.Forward != nil && slices.Contains(notice.Servers, s.Name) })

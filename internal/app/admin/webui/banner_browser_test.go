@@ -89,8 +89,12 @@ func TestBanner_ShowsTheSituationOfAServerWithForward(t *testing.T) {
 			s.backlog.changeAzure = func(azure *resend.ServerSummary) { azure.IsNotShrinking = true }
 		}, "warning", "Too slow", "the backlog has not shrunk"},
 		"all has arrived": {deliverAll(forward.Status{IsWorking: true}), "good", "Sending", "No study is waiting for azure; the last upload was "},
-		"arriving":        {deliverAll(forward.Status{IsWorking: true, ArrivingStudies: 1, ArrivingImages: 120}), "good", "Sending", "1 study (120 images) is arriving"},
-		"deleted":         {deliverAll(forward.Status{IsWorking: true, DeletedImages: 72, HasForwarded: true}), "good", "Sending", "72 new images were deleted before"},
+		"unfinished jobs": {func(s *nodeScene) {
+			deliverAll(forward.Status{IsWorking: true})(s)
+			s.backlog.changeAzure = func(azure *resend.ServerSummary) { azure.UnfinishedJobs.Total = 20 }
+		}, "good", "Sending", "Orthanc has 20 unfinished upload jobs for azure."},
+		"arriving": {deliverAll(forward.Status{IsWorking: true, ArrivingStudies: 1, ArrivingImages: 120}), "good", "Sending", "1 study (120 images) is arriving"},
+		"deleted":  {deliverAll(forward.Status{IsWorking: true, DeletedImages: 72, HasForwarded: true}), "good", "Sending", "72 new images were deleted before"},
 		"broken": {
 			deliverAll(forward.Status{Problem: resend.Limitation{Text: "Orthanc is ReadOnly", Advice: "remove Forward"}}),
 			"bad", "Sending", "Forward does not work for azure. Orthanc is ReadOnly.",

@@ -68,12 +68,14 @@ function describeLastUpload(servers) {
   return last ? 'The last upload arrived at ' + last.name + ' ' + formatAge(last.last_sent) + '.' : '';
 }
 
-// describeGoodNews joins the notices about forwarding that need no attention.
+// describeGoodNews joins the notices about forwarding and unfinished jobs that need no attention.
 function describeGoodNews(status, servers) {
   const forwarding = servers.filter((server) => server.forward);
-  const news = forwarding.flatMap((server) => situationOf(status, server.name)).filter((notice) => notice.level === 'ok');
+  const news = forwarding.flatMap((server) => situationOf(status, server.name))
+      .filter((notice) => notice.level === 'ok' && notice.kind !== 'unfinished_jobs');
+  const jobs = remarksOf(status, 'unfinished_jobs').slice(0, maxGoodNewsShown);
   const first = forwarding.length === 0 ? describeLastUpload(servers) : 'New images are forwarded to ' + listNames(forwarding.map((server) => server.name)) + '.';
-  return [first, ...news.slice(0, maxGoodNewsShown).map((notice) => notice.text), ...remarksOf(status, 'forward_off')].join(' ').trim();
+  return [first, ...jobs, ...news.slice(0, maxGoodNewsShown).map((notice) => notice.text), ...remarksOf(status, 'forward_off')].join(' ').trim();
 }
 
 // remarksOf returns the texts of one kind of notices that need no attention.
