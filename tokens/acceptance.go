@@ -188,6 +188,7 @@ func (s *Source) Accepted(t Token) {
 	a.responses.rejections.Store(0)
 	a.mark.active.Store(false)
 	a.releaseWaiters(s.manager.now())
+	s.forgetFailedReplacementLocked()
 }
 
 // startFallback returns the previous token, to be sent after the server has rejected a new one. It
