@@ -10,12 +10,12 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// errDerivationPanicked means that Server.Root has panicked, or has returned too short a key.
+// errDerivationPanicked means that Server.Root has panicked.
 var errDerivationPanicked = errors.New("internal error while preparing the encryption of cached tokens; please report this bug with the log")
 
 // derivation is the work of deriving the keys of one server. It runs at most once.
 type derivation struct {
-	run  func()
+	run  func() error
 	done chan struct{} // closed when run has ended
 	err  error         // valid once done is closed
 
@@ -24,7 +24,7 @@ type derivation struct {
 	waiters   [numPriorities]int
 }
 
-func newDerivation(run func()) *derivation {
+func newDerivation(run func() error) *derivation {
 	return &derivation{run: run, done: make(chan struct{}), err: errDerivationPanicked}
 }
 
@@ -104,8 +104,7 @@ func (q *derivationQueue) startNextLocked() {
 	q.running++
 	q.tasks.Go("derive key", func(context.Context) { // If the manager is closed, all waiters have been released.
 		defer q.finish(d)
-		d.run()
-		d.err = nil
+		d.err = d.run()
 	})
 }
 

@@ -165,7 +165,7 @@ func TestDerivation_ACallerCanGiveUp(t *testing.T) {
 		}
 		source, _ := s.Source("d")
 		req, _ := http.NewRequestWithContext(ctx, http.MethodGet, "https://d.example/studies", nil)
-		_, transportErr := source.Transport(unknownServerTransport("none")).RoundTrip(req)
+		_, transportErr := source.Transport(mockTransport(func(*http.Request) *http.Response { return nil })).RoundTrip(req)
 		_, provenErr := source.Proven(ctx)
 		_, _, renewErr := source.Renew(ctx)
 		_, _, invalidateErr := source.Invalidate(ctx)

@@ -81,7 +81,7 @@ func (c Credential) encodeIdentity() []byte {
 // entries would otherwise overwrite them forever.
 func (c Credential) cacheKey() (string, error) {
 	if len(c.Root) < minRootSize {
-		return "", fmt.Errorf("the encryption key has %d bytes, but needs at least %d", len(c.Root), minRootSize)
+		return "", fmt.Errorf("the root key has %d bytes, but needs at least %d; Server.Root and Credential.Root must provide a result of tokens.Root", len(c.Root), minRootSize)
 	}
 	k, err := c.deriveSubkey("key")
 	if err != nil {

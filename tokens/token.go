@@ -67,7 +67,7 @@ func (t Token) Header() string {
 	return *t.g.header
 }
 
-// Scheme returns the authentication scheme, "Bearer".
+// Scheme returns the authentication scheme, which is "Bearer" unless a program's own Fetcher has set another.
 func (t Token) Scheme() string {
 	if t.g == nil {
 		return ""

@@ -82,7 +82,11 @@ func (a *clientAttempts) Send(token Token) (*http.Response, error) {
 		}
 		r.Body = body
 	}
-	return a.base.RoundTrip(r)
+	resp, err := a.base.RoundTrip(r)
+	if resp == nil && err == nil {
+		return nil, fmt.Errorf("the base transport (%T) returned neither a response nor an error", a.base)
+	}
+	return resp, err
 }
 
 // maySendToken reports whether the token may be sent to the request's URL.

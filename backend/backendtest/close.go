@@ -49,9 +49,9 @@ func closedBackendRejectsCalls(t *testing.T, h Harness) {
 
 func closeEndsFlights(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
-	entered := make(chan struct{})
+	entered, markEntered := newSignal()
 	f.idp.setScript(func(ctx context.Context, _ int, _ backend.Entry) (backend.Entry, error) {
-		close(entered)
+		markEntered()
 		<-ctx.Done()
 		return backend.Entry{}, ctx.Err()
 	})

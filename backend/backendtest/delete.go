@@ -21,9 +21,10 @@ func deleteDuringAFill(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	b := f.members[0]
 	first := f.mustFill(t, 0, backend.Stamp{})
-	entered, release := make(chan struct{}), make(chan struct{})
+	entered, markEntered := newSignal()
+	release := make(chan struct{})
 	f.idp.setScript(func(_ context.Context, _ int, e backend.Entry) (backend.Entry, error) {
-		close(entered)
+		markEntered()
 		<-release
 		return e, nil
 	})

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -178,9 +179,12 @@ func repeatedTokenKeepsID(t *testing.T, h Harness) {
 func flightOutlivesCancelledCaller(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	b := f.members[0]
-	entered, release := make(chan struct{}), make(chan struct{})
+	entered, markEntered := newSignal()
+	release := make(chan struct{})
+	var flight atomic.Pointer[context.Context] // of the first fill
 	f.idp.setScript(func(ctx context.Context, _ int, e backend.Entry) (backend.Entry, error) {
-		close(entered)
+		flight.CompareAndSwap(nil, &ctx)
+		markEntered()
 		select {
 		case <-release:
 			return e, nil
@@ -198,6 +202,9 @@ func flightOutlivesCancelledCaller(t *testing.T, h Harness) {
 	cancel()
 	if err := <-gone; !errors.Is(err, context.Canceled) {
 		t.Fatalf("the cancelled caller got %v", err)
+	}
+	if errors.Is((*flight.Load()).Err(), context.Canceled) {
+		t.Fatal("the backend passes the caller's context to the fill, so one caller can cancel the token request of all others; give the fill a context of the backend, as backend.Flights does")
 	}
 	close(release)
 	f.mustFill(t, 0, backend.Stamp{})
@@ -238,12 +245,13 @@ func panicIsAnError(t *testing.T, h Harness) {
 func keysAreIndependent(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	b := f.members[0]
-	entered, release := make(chan struct{}), make(chan struct{})
+	entered, markEntered := newSignal()
+	release := make(chan struct{})
 	f.idp.setScript(func(ctx context.Context, call int, e backend.Entry) (backend.Entry, error) {
 		if call > 1 {
 			return e, nil
 		}
-		close(entered)
+		markEntered()
 		select {
 		case <-release:
 		case <-ctx.Done():

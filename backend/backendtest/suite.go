@@ -26,6 +26,7 @@ package backendtest
 import (
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -193,3 +194,10 @@ func (h Harness) eventuallyWithin(t testing.TB, d time.Duration, check func() er
 
 // sleep waits for d, which is virtual time inside a bubble.
 func sleep(d time.Duration) { <-time.After(d) }
+
+// newSignal returns a channel and the function that closes it. A script may call the function again, so
+// that a backend which runs a fill too often fails its case, and does not panic.
+func newSignal() (signalled <-chan struct{}, signal func()) {
+	done := make(chan struct{})
+	return done, sync.OnceFunc(func() { close(done) })
+}
