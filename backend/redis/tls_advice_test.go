@@ -32,3 +32,28 @@ func TestAdvice_SaysWhatIsWrongWithTLS(t *testing.T) {
 		})
 	}
 }
+
+func TestAdvice_SaysWhatIsWrongWithTheTLSOfSentinels(t *testing.T) {
+	t.Parallel()
+	a := redistest.NewAuthority(t)
+	port := redistest.FreePort(t)
+	redistest.StartSentinel(t, "tls-port "+port, "tls-cert-file "+a.Cert, "tls-key-file "+a.Key, "tls-ca-cert-file "+a.CA)
+	stopped := net.JoinHostPort("127.0.0.1", redistest.FreePort(t))
+	for want, settings := range map[string]*redis.TLS{
+		"set Redis.CAFile to":           {ServerName: "redis.test"},
+		"is for a different host name":  {ServerName: "other.test", CAFile: a.CA},
+		"cannot read Redis.CAFile":      {ServerName: "redis.test", CAFile: filepath.Join(t.TempDir(), "missing")},
+		"requires a client certificate": {ServerName: "redis.test", CAFile: a.CA},
+		"Set Redis.SSL to true":         nil,
+	} {
+		options := redis.Options{Mode: redis.ModeSentinel, MasterName: "main", Addrs: []string{stopped, net.JoinHostPort("127.0.0.1", port)}, TLS: settings}
+		m := newMember(t, withGenerousTimeouts(redis.Config{Prefix: prefix, Options: options}))
+		eventually(t, func() error {
+			reason := m.Inspect(t.Context()).Reason
+			if advice := m.Advice(reason); (reason == "tls") != (settings != nil) || !strings.Contains(advice, want) {
+				return fmt.Errorf("want %q, got %s: %s", want, reason, advice)
+			}
+			return nil
+		})
+	}
+}

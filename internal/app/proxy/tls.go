@@ -124,7 +124,6 @@ func underlyingTLSError(conn net.Conn, err error) error {
 
 // The alerts that have a hint of their own (RFC 8446, 6.2; 100: RFC 5246, 7.2.2).
 var (
-	alertsHandshakeFailure      = []tls.AlertError{40, 71}
 	alertsProtocolVersion       = []tls.AlertError{70}
 	alertsNoRenegotiation       = []tls.AlertError{100}
 	alertsUnrecognizedName      = []tls.AlertError{112}
@@ -147,7 +146,7 @@ func tlsHint(err error) string {
 		return "the server does not support TLS version 1.2 or newer; upgrade the server"
 	case netutil.HasTLSAlert(err, alertsUnrecognizedName):
 		return "the server does not recognize the host name; check the host in Url"
-	case netutil.HasTLSAlert(err, alertsHandshakeFailure):
+	case netutil.HasTLSAlert(err, netutil.HandshakeFailureAlerts):
 		return "the server offers no supported cipher, or requires a client certificate; set CertificateFile and CertificateKeyFile, or set LegacyTLS for a server from before 2015 (servers with only DHE ciphers are not supported)"
 	}
 	return "check the host name and the validity dates of the server's certificate; for a private CA, set VerifySSL to the CA's file"
