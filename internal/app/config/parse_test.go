@@ -441,7 +441,8 @@ func TestParse_Orthanc(t *testing.T) {
 DicomWeb.ServersInDatabase: Orthanc stores the plugin's local address and password in its database until it shuts down cleanly; set this to false unless you need it
 JobsHistorySize: is 0, so Resend cannot see jobs that fail immediately; set it to 10 or more
 DicomWeb.Servers: "pacs" is also an OAuth server, which replaces this entry; remove the entry
-HttpsCACertificates: file "/ca.pem": no such file or directory; these servers cannot be used until you fix the file: pacs`
+HttpsCACertificates: file "/ca.pem": no such file or directory; these servers cannot be used until you fix the file: pacs
+HttpsVerifyPeers: is false, so certificates are not verified even if VerifySSL is true, and an attacker on the network can read tokens and images; set it to true, or set VerifySSL to the path of a CA file on these servers: pacs`
 	if got := warningsOf(cfg); got != warnings {
 		t.Errorf("warnings\n%s", got)
 	}
