@@ -94,6 +94,26 @@ func TestUnknownKey_GeneralWordIsNotSentToAServer(t *testing.T) {
 	}
 }
 
+func TestUnknownKey_IsNotSentWhereItHasNoEffect(t *testing.T) {
+	objects := sectionSchema.Properties
+	connections := []string{"Redis", "Gossip", "Proxy", "ListenTLS"}
+	for _, from := range connections {
+		for _, other := range connections {
+			for key := range objects[other].Properties {
+				if got := unknownKeyMessage(objects[from], key, nil); other != from && strings.Contains(got, "move it into "+other) {
+					t.Errorf("%s: %s", from, got)
+				}
+			}
+		}
+		for key, setting := range objects {
+			got := unknownKeyMessage(objects[from], key, nil)
+			if setting.Sidecar && strings.Contains(got, "move it") && !strings.Contains(got, "sidecar") {
+				t.Errorf("%s: %s", from, got)
+			}
+		}
+	}
+}
+
 func TestUnknownKey_NamesTheSettingForThePurpose(t *testing.T) {
 	for setting, want := range map[string]string{
 		`"Redis": {"VerifySSL": false}`:           "Redis.CAFile",
@@ -101,6 +121,13 @@ func TestUnknownKey_NamesTheSettingForThePurpose(t *testing.T) {
 		`"Redis": {"TimeoutSeconds": 5}`:          "Redis.ReadTimeoutMs",
 		`"Redis": {"CertificateFile": "a"}`:       "Redis.CertFile",
 		`"Redis": {"ManagedIdentity": true}`:      "Redis.IdentityOf",
+		`"Redis": {"Servers": ["a"]}`:             "Redis.Host",
+		`"Redis": {"Peers": ["a"]}`:               "Redis.Addrs",
+		`"Gossip": {"Listen": "a"}`:               "Gossip.BindAddr",
+		`"Gossip": {"Servers": ["a"]}`:            "Gossip.Peers",
+		`"Gossip": {"Hosts": ["a"]}`:              "Gossip.Peers",
+		`"Gossip": {"ListenTLS": {}}`:             "Gossip.TLS",
+		`"Gossip": {"TLS": {"Peers": ["a"]}}`:     "move it into Gossip",
 		`"Gossip": {"Url": "a"}`:                  "Gossip.Peers",
 		`"Gossip": {"Timeout": 5}`:                "Gossip.Profile",
 		`"Gossip": {"PrivateKeyFile": "a"}`:       "Gossip.TLS.KeyFile",
