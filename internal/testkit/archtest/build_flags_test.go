@@ -10,7 +10,7 @@ import (
 )
 
 // makeWithAFakeGo runs the commands in $1 with a copy of the Makefile. The stand-in for Go prints its settings.
-// It is newer than the toolchain in go.mod, and has a C compiler unless NO_CC is set.
+// It is newer than the toolchain in go.mod unless INSTALLED_GO is set, and has a C compiler unless NO_CC is set.
 const makeWithAFakeGo = `
 cp "$0/Makefile" "$0/VERSION" . && cp "$0/scripts/with-release-go" scripts && echo 'toolchain go1.26.1' >go.mod
 mkdir deploy
@@ -19,7 +19,7 @@ fake bin/nm 'printf " T OrthancPlugin%s\n" Initialize Finalize GetName GetVersio
 fake bin/go 'case "$1 $2" in
 	"env GOFLAGS") exec echo "${GOFLAGS:-$SAVED_FLAGS}" ;;
 	"env GOTOOLCHAIN") exec echo "${GOTOOLCHAIN:-auto}" ;;
-	"env GOVERSION") case $GOTOOLCHAIN in go*) exec echo $GOTOOLCHAIN ;; *) exec echo go1.99.0 ;; esac ;;
+	"env GOVERSION") case $GOTOOLCHAIN in go*) exec echo $GOTOOLCHAIN ;; *) exec echo ${INSTALLED_GO:-go1.99.0} ;; esac ;;
 	install*) tool=${2%@*}; cp deploy/release "$GOBIN/${tool##*/}" ;;
 esac
 echo "$1 cgo=$CGO_ENABLED [$GOFLAGS] $*"
@@ -60,6 +60,22 @@ func TestMake_ChoosesTheSettingsOfGo(t *testing.T) {
 		out = strings.ReplaceAll(out, strings.TrimSpace(ours), "OURS")
 		if err != nil || !strings.Contains(out, c.want) {
 			t.Errorf("%s: want %q; error: %v\n%s", name, c.want, err, out)
+		}
+	}
+}
+
+func TestMake_SaysThatGoIsTooOld(t *testing.T) {
+	testenv.RequireCommand(t, "make")
+	for commands, isTooOld := range map[string]bool{
+		"INSTALLED_GO=go1.19.8 make test":  true,
+		"INSTALLED_GO=go1.20 make test":    true,
+		"INSTALLED_GO=go1.21.0 make test":  false, // It downloads the toolchain of go.mod.
+		"INSTALLED_GO=go1.19.8 make":       false,
+		"INSTALLED_GO=go1.19.8 make clean": false,
+	} {
+		out, err := runWithStandIns(t, makeWithAFakeGo, commands)
+		if (err != nil) != isTooOld || strings.Contains(out, "Install Go 1.26 or newer") != isTooOld {
+			t.Errorf("%s: %v\n%s", commands, err, out)
 		}
 	}
 }
