@@ -206,6 +206,27 @@ func (l *forwardLab) testTurningOff() {
 	l.wantDelivery("/dicomweb-oauth/resend", 0, "pacs:2.1")
 }
 
+func (l *forwardLab) testResendingJustAfterTurningOff() {
+	l.settings["StableAge"] = neverStable
+	l.start()
+	var images []string
+	for study := 1; study < 10; study++ {
+		l.importStudy(fmt.Sprintf("%d.1", study))
+		images = append(images, fmt.Sprintf("pacs:%d.1", study))
+	}
+	l.awaitQueued("pacs", len(images))
+	l.reload()
+	l.mustCall(l.t, http.MethodPost, "/dicomweb-oauth/resend", "")
+	var got []string
+	eventually(l.t, func() error {
+		got = append(got, l.archive.takeStored()...)
+		if slices.Sort(got); !slices.Equal(got, images) {
+			return fmt.Errorf("the archive has stored %q, want %q", got, images)
+		}
+		return nil
+	})
+}
+
 // Both Orthancs that cannot forward must start and say so. The oldest one is only tested where it is installed.
 func (l *forwardLab) testCannotWork() {
 	l.orthancProcess = startOrthanc(l.t, l.library, l.settings)
@@ -235,6 +256,7 @@ func TestLibraryForward(t *testing.T) {
 		"continues after a stop, a kill and a broken upload":     (*forwardLab).testRestarts,
 		"does not send a dropped study after a restart":          (*forwardLab).testDroppedStudy,
 		"sends a correction that arrives during the upload":      (*forwardLab).testCorrectionDuringUpload,
+		"resends the queue just after it is turned off":          (*forwardLab).testResendingJustAfterTurningOff,
 		"lists the queue when it is turned off":                  (*forwardLab).testTurningOff,
 		"says when it cannot work":                               (*forwardLab).testCannotWork,
 	} {

@@ -37,6 +37,8 @@ func TestBacklog_DegradesOnlyIfAnOperatorIsNeeded(t *testing.T) {
 		"2 studies (0 images) for pacs are lost":                    {resend.ServerSummary{Lost: aged(0)}, doctor.StateFailed},
 		"Images from unknown studies for pacs are lost":             {resend.ServerSummary{Lost: resend.Counts{Studies: 1, UnknownStudies: 1}}, doctor.StateFailed},
 		"1 study and images from unknown studies for pacs are lost": {resend.ServerSummary{Lost: resend.Counts{Studies: 2, UnknownStudies: 1}}, doctor.StateFailed},
+		"Orthanc has 3 unfinished upload jobs for pacs":             {resend.ServerSummary{UnfinishedJobs: resend.JobCounts{Total: 3}}, doctor.StateOK},
+		"The list of unsent studies is incomplete":                  {resend.ServerSummary{HasFormerQueue: true}, doctor.StateNote},
 		"1 upload job for pacs failed":                              {resend.ServerSummary{Untracked: 1}, doctor.StateNote},
 	} {
 		assessment := assessWith(c.server, nil)

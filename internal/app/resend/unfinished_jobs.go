@@ -20,8 +20,12 @@ type JobCounts struct {
 func (e *Engine) countUnfinishedJobsLocked() map[string]JobCounts {
 	unattached := slices.DeleteFunc(slices.Collect(e.sender.allSubmissionsLocked()), func(own *jobs.Submission) bool { return own.Job() != nil })
 	byServer := map[string]JobCounts{}
+	// A script can queue thousands of jobs for one server, so the map is used only when the server changes.
+	var server string
+	var counts JobCounts
 	for j := range e.jobs.AllOpenLocked() {
-		if j.IsOwn() || e.jobs.IsFailingLocked(j) {
+		hasFailed := j.HasStarted() && e.jobs.IsFailingLocked(j)
+		if j.IsOwn() || hasFailed {
 			continue
 		}
 		// The tracker can see one of the engine's jobs before the worker has been told its id.
@@ -29,7 +33,11 @@ func (e *Engine) countUnfinishedJobsLocked() map[string]JobCounts {
 			unattached = slices.Delete(unattached, i, i+1)
 			continue
 		}
-		counts := byServer[j.To().Server]
+		if j.To().Server != server {
+			byServer[server] = counts
+			server = j.To().Server
+			counts = byServer[server]
+		}
 		counts.Total++
 		if j.IsPaused() {
 			counts.Paused++
@@ -37,8 +45,8 @@ func (e *Engine) countUnfinishedJobsLocked() map[string]JobCounts {
 		if !j.IsIdentified() {
 			counts.Unidentified++
 		}
-		byServer[j.To().Server] = counts
 	}
+	byServer[server] = counts
 	return byServer
 }
 

@@ -23,3 +23,15 @@ func TestUnsent_NamesACommandThatSelectsALostEntry(t *testing.T) {
 		}
 	}
 }
+
+func TestUnsent_DoesNotCallAnIncompleteListEmpty(t *testing.T) {
+	var result UnsentResult
+	result.Situation = []admin.Notice{{Kind: admin.NoticeListIncomplete, Servers: []string{"pacs"}, Text: "The list is incomplete."}}
+	var out strings.Builder
+	if err := PrintUnsent(&out, []UnsentResult{result}, false); err != nil {
+		t.Fatal(err)
+	}
+	if text := out.String(); !strings.Contains(text, "unknown") || !strings.Contains(text, "incomplete") || strings.Contains(text, "no failed job") {
+		t.Errorf("the output is\n%s", text)
+	}
+}
