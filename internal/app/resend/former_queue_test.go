@@ -23,7 +23,7 @@ func withFormerQueue(t *testing.T, next Server, restarts bool, test func(m *memb
 			m.stop()
 			options := m.orthanc.orthancOptions
 			options.server = &next
-			options.markDelay = 400 * time.Millisecond
+			options.initialMarkDelay = 400 * time.Millisecond
 			m = m.start(options)
 		} else {
 			m.locked(func() { m.orthanc.markDelay = 400 * time.Millisecond })
