@@ -94,6 +94,9 @@ func (in *nodeInstance) sendRequest(k, to int, nonReplayable bool) error {
 		}
 		resp.Body.Close()
 	}
+	if status == http.StatusOK {
+		in.node.w.checkStatusAfterSuccess(request)
+	}
 	return in.node.w.recordResult(request, status, err)
 }
 

@@ -153,6 +153,8 @@ var rejectionScenarios = []tokenScenario{
 		},
 		expect: expectRecovery(191 * time.Second), summary: summarizeServers,
 	},
+	introspectionScenario("34 both servers reject tokens while the provider restarts: the alarm ends with the outage", func(p *fakeProvider) { p.failure = idpFailure{status: 503} }),
+	introspectionScenario("34 both servers reject tokens while the provider is silent: the alarm ends with the outage", func(p *fakeProvider) { p.failure = idpFailure{silent: true} }),
 	permissionScenario("34 every third request to x is not allowed: the cooldown grows, and y is unaffected", unauthorized, rejectEveryThirdRequest(), 11),
 	permissionScenario("34 x rejects every third attempt for no reason: y is unaffected", unauthorized, rejectEveryThirdAttempt(), 0),
 	permissionScenario("33b x forbids every third request for missing permissions: the cooldown for ambiguous rejections applies", forbidden, rejectEveryThirdRequest(), 6),
