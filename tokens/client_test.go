@@ -89,7 +89,7 @@ func TestClient_AllocatesNoMoreThanTheTransportOfItsSource(t *testing.T) {
 	req := newQuery(t, "https://archive.test/studies")
 	countAllocations := func(transport http.RoundTripper) float64 {
 		return testing.AllocsPerRun(100, func() {
-			if _, err := transport.RoundTrip(req); err != nil { //nolint:bodyclose // The response has no body.
+			if _, err := transport.RoundTrip(req); err != nil {
 				t.Fatal(err)
 			}
 		})

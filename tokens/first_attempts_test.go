@@ -63,7 +63,7 @@ func TestTransport_ReplaysAfterARejectionWithoutABody(t *testing.T) {
 
 func TestTransport_NamesABaseThatReturnsNothing(t *testing.T) {
 	transport := newTestProcess(t, newFakeProvider(time.Hour)).source.Transport(mockTransport(func(*http.Request) *http.Response { return nil }))
-	_, err := transport.RoundTrip(newQuery(t, "https://archive.test/studies")) //nolint:bodyclose // There is no response.
+	_, err := transport.RoundTrip(newQuery(t, "https://archive.test/studies"))
 	if err == nil || !strings.Contains(err.Error(), "neither a response nor an error") {
 		t.Errorf("the error is %v", err)
 	}
