@@ -163,7 +163,7 @@ func TestFetch_AutoReportsTheMostInformativeRefusal(t *testing.T) {
 	}{
 		{"at once: a wrong Audience, whatever the style", jsonResponse(403, audience), jsonResponse(401, client), CodeScope, 403, "no API with this Audience"},
 		{"a wrong style, then a wrong Audience", jsonResponse(401, client), jsonResponse(403, audience), CodeScope, 403, "no API with this Audience"},
-		{"at once: no service account, whatever the style", jsonResponse(401, grant), jsonResponse(401, bare), CodeCredentials, 401, "Service accounts"},
+		{"at once: no service account, whatever the style", jsonResponse(401, grant), jsonResponse(401, bare), CodeCredentials, 401, "Service account roles"},
 		{"an expired secret, then credentials not found", jsonResponse(401, expired), jsonResponse(401, unseen), CodeCredentials, 401, "has expired"},
 		{"credentials not found, then an expired secret", jsonResponse(401, unseen), jsonResponse(401, expired), CodeCredentials, 401, "has expired"},
 		{"a scope, after a wrong style", jsonResponse(401, client), jsonResponse(400, scope), CodeScope, 400, "check Scope"},

@@ -186,11 +186,7 @@ func (c *ClientCredentials) requestToken(ctx context.Context, style AuthStyle, a
 	if e != nil {
 		return Response{}, e
 	}
-	r, e := c.endpoint.requestToken(ctx, c.buildRequest(style, assertion))
-	if e != nil && c.cfg.Assertion != nil && e.OAuthError == "invalid_client" && !e.rule.specific {
-		e.Hint = hintAssertion
-	}
-	return r, e
+	return c.endpoint.requestToken(ctx, c.buildRequest(style, assertion))
 }
 
 // minSecretParamLen is the length from which a parameter value is treated as a secret. Shorter
@@ -231,5 +227,5 @@ func (c *ClientCredentials) buildRequest(style AuthStyle, assertion string) Requ
 	case AuthBasicRaw:
 		basic.SetBasicAuth(c.cfg.ClientID, c.cfg.ClientSecret.Reveal())
 	}
-	return Request{Header: header, Form: f, Secrets: c.secretsToScrub(assertion)}
+	return Request{Header: header, Form: f, Secrets: c.secretsToScrub(assertion), credential: style.credentialKind()}
 }

@@ -96,6 +96,8 @@ type Request struct {
 	// Check, if set, validates the JSON body of a token response. Its error must not quote the
 	// body.
 	Check func(body []byte) error
+
+	credential credentialKind // selects the hint for a refusal; otherCredential if 0
 }
 
 // Fetch requests a token. Errors are *Error values.

@@ -85,13 +85,13 @@ func (c Code) HTTPStatus() int {
 func (c Code) Advice() []string {
 	switch c {
 	case CodeAcquisition:
-		return []string{"check how the server gets its tokens, for example TokenEndpoint, ClientId and the client secret", "run orthanc-oauth doctor to find the cause"}
+		return []string{"check how the server gets its tokens, for example TokenEndpoint, ClientId and its credential", "run orthanc-oauth doctor to find the cause"}
 	case CodeExpired:
 		return []string{"the next request gets a new token; if it fails, run orthanc-oauth doctor"}
 	case CodeRefreshDue:
 		return []string{phrase.NoActionNeeded + "; the token is renewed in the background"}
 	case CodeValidation:
-		return []string{"check that the archive trusts this identity provider, and that Scope, Audience and Resource have the values that the archive expects", "if the identity provider keeps issuing the same token, revoke that token there"}
+		return []string{"check that the archive trusts this identity provider, and that the token has the audience, scopes and roles that the archive expects (orthanc-oauth doctor shows the token's claims)", "if the identity provider keeps issuing the same token, revoke that token there"}
 	case CodeResponse:
 		return []string{"check that TokenEndpoint is the token endpoint and not a login page", "check whether a proxy returns an HTML page instead"}
 	case CodeRefresh:
@@ -103,7 +103,7 @@ func (c Code) Advice() []string {
 	case CodeTLS:
 		return []string{"check the server's certificate, its name and its dates", "for a private CA, set VerifySSL to the CA's certificate file"}
 	case CodeCredentials:
-		return []string{"check ClientId and the client secret, and whether the secret has expired"}
+		return []string{"check ClientId and the credential in the server's settings, and whether that credential has expired"}
 	case CodeScope:
 		return []string{"check Scope, and the client's roles in the archive"}
 	case CodeUnavailable:

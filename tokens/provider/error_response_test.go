@@ -49,8 +49,9 @@ var refusalCases = []struct {
 	{"Entra ID, scope without default", "", 400, entraErrorBody("invalid_scope", 1002012, "The provided value for scope https://dicom.healthcareapis.azure.com is not valid. Client credential flows must have a scope value with /.default suffixed."), CodeScope, Answered, "must end in /.default"},
 	{"Entra ID, bad scope", "", 400, entraErrorBody("invalid_scope", 70011, "The provided request must include a 'scope' input parameter."), CodeScope, Answered, "Scope is invalid"},
 	{"Entra ID, policy", "", 400, entraErrorBody("access_denied", 53003, "Access has been blocked by Conditional Access policies."), CodeScope, Answered, "Conditional Access"},
-	{"Entra ID, assertion", "", 401, entraErrorBody("invalid_client", 700027, "The certificate with identifier used to sign the client assertion is not registered on application."), CodeCredentials, Answered, "signature is invalid"},
-	{"Entra ID, old assertion", "", 401, entraErrorBody("invalid_client", 700024, "Client assertion is not within its valid time range."), CodeCredentials, Answered, "clock"},
+	// TestFetch_ExplainsEntraIDsRefusalsOfAnAssertion has the hints for clients that do send an assertion.
+	{"Entra ID, assertion", "", 401, entraErrorBody("invalid_client", 700027, "The certificate with identifier used to sign the client assertion is not registered on application."), CodeCredentials, Answered, "does not accept this client"},
+	{"Entra ID, old assertion", "", 401, entraErrorBody("invalid_client", 700024, "Client assertion is not within its valid time range."), CodeCredentials, Answered, "does not accept this client"},
 	{"Entra ID, federation", "", 401, entraErrorBody("invalid_client", 70021, "No matching federated identity record found for presented assertion."), CodeCredentials, Answered, "no federated credential matches"},
 	{"Entra ID, federation, at 400", "", 400, entraErrorBody("invalid_request", 70021, "No matching federated identity record found for presented assertion."), CodeCredentials, Answered, "no federated credential matches"},
 	{"Entra ID, federation, issuer", "", 401, entraErrorBody("invalid_client", 700211, "No matching federated identity record found for presented assertion issuer 'https://aks'."), CodeCredentials, Answered, "no federated credential matches"},
@@ -59,23 +60,14 @@ var refusalCases = []struct {
 	{"Entra ID, federation, none or too new", "", 401, entraErrorBody("invalid_client", 70025, "The client '6731de76'(orthanc) has no configured federated identity credentials."), CodeCredentials, Answered, "needs a few minutes"},
 	{"Entra ID, common in place of a tenant", "", 400, entraErrorBody("invalid_request", 50059, "No tenant-identifying information found in either the request or implied by any provided credentials."), CodeAcquisition, Answered, "use the tenant's ID or its domain name"},
 	{"Entra ID, assignment required", "", 400, entraErrorBody("invalid_client", 501051, "Application '6731de76'(orthanc) is not assigned to a role for the application 'api://archive'(archive)."), CodeScope, Answered, "API permissions"},
-	{"Entra ID, expired certificate", "", 401, entraErrorBody("invalid_client", 1000502, "The provided certificate is not within its specified validity window."), CodeCredentials, Answered, "certificate has expired"},
-	{"Entra ID, expired certificate, by its key", "", 401, entraErrorBody("invalid_client", 700027, "Client assertion contains an invalid signature. [Reason - The key used is expired., Thumbprint of key used by client: 'C49C']"), CodeCredentials, Answered, "certificate has expired"},
+	{"Entra ID, expired certificate", "", 401, entraErrorBody("invalid_client", 1000502, "The provided certificate is not within its specified validity window."), CodeCredentials, Answered, "does not accept this client"},
+	{"Entra ID, expired certificate, by its key", "", 401, entraErrorBody("invalid_client", 700027, "Client assertion contains an invalid signature. [Reason - The key used is expired., Thumbprint of key used by client: 'C49C']"), CodeCredentials, Answered, "does not accept this client"},
 	{"Entra ID, no scope", "", 400, entraErrorBody("invalid_request", 900144, "The request body must contain the following parameter: 'scope'."), CodeAcquisition, Answered, "check Scope"},
 	{"Entra ID, code only in the description", "", 401, `{"error":"invalid_client","error_description":"AADSTS7000222: expired"}`, CodeCredentials, Answered, "has expired; create a new secret"},
 
-	{"Keycloak, no service account", "", 401, oauthErrorBody("unauthorized_client", "Client not enabled to retrieve service account"), CodeCredentials, Answered, "Service accounts roles"},
-	{"Keycloak, public client", "", 401, oauthErrorBody("unauthorized_client", "Public client not allowed to retrieve service account"), CodeCredentials, Answered, "Client authentication"},
-	{"Keycloak, no secret", "", 401, oauthErrorBody("unauthorized_client", "Client secret not provided in request"), CodeCredentials, Answered, "contained no client secret"},
-	{"Keycloak, wrong secret", "", 401, oauthErrorBody("unauthorized_client", "Invalid client or Invalid client credentials"), CodeCredentials, Answered, "realm in TokenEndpoint"},
-	{"Keycloak, wrong secret, by its name", "", 401, oauthErrorBody("invalid_client", "Invalid client or Invalid client credentials"), CodeCredentials, Answered, "Credentials tab"},
-	{"Keycloak, signed JWT", "", 400, oauthErrorBody("unauthorized_client", "Client authentication with signed JWT failed: Invalid token audience"), CodeCredentials, Answered, "AssertionAudience"},
-	{"Keycloak, no realm", "", 404, `{"error":"Realm does not exist"}`, CodeAcquisition, Unanswered, "check the realm"},
-	{"Keycloak, old path", "", 404, `{"error":"RESTEASY003210: Could not find resource for full path: https://kc/auth/realms/r"}`, CodeAcquisition, Unanswered, "begins with /realms"},
-	{"Keycloak, wrong path", "", 404, oauthErrorBody("Unable to find matching target resource method", "For more on this error consult the server log."), CodeAcquisition, Unanswered, "begins with /realms"},
-	{"Keycloak, path of another version", "kc.example/realms/r/protocol/openid-connect", 404, htmlPage, CodeAcquisition, Unanswered, "/auth/realms in older versions"},
-	{"Keycloak, http", "", 403, oauthErrorBody("invalid_request", "HTTPS required"), CodeScope, Answered, "X-Forwarded-Proto"},
-	{"Keycloak, scope", "", 400, oauthErrorBody("invalid_scope", "Invalid scopes: dicom"), CodeScope, Answered, "check Scope"},
+	// keycloakRefusals has the responses of current versions. These two were read, not observed.
+	{"older Keycloak, no secret", "", 401, oauthErrorBody("unauthorized_client", "Client secret not provided in request"), CodeCredentials, Answered, "contained no client secret"},
+	{"older Keycloak, wrong path", "", 404, `{"error":"RESTEASY003210: Could not find resource for full path: https://kc/auth/realms/r"}`, CodeAcquisition, Unanswered, "begins with /realms"},
 
 	{"Auth0, not authorized", "t.eu.auth0.com", 403, oauthErrorBody("access_denied", `Client is not authorized to access "https://dicom". You need to create a "client-grant" associated to this API.`), CodeScope, Answered, "authorize it under Applications"},
 	{"Auth0, no audience there", "", 403, oauthErrorBody("access_denied", "Service not found: https://dicom"), CodeScope, Answered, "no API with this Audience"},
@@ -143,6 +135,7 @@ var refusalCases = []struct {
 	{"a gateway", "", 502, `upstream connect error`, CodeUnavailable, Unanswered, "gateway"},
 	{"gateway error, HTML page", "", 502, htmlPage, CodeUnavailable, Unanswered, "gateway"},
 	{"captive portal", "", 511, htmlPage, CodeUnavailable, Unanswered, "login page"},
+	{"Spring Authorization Server, wrong path", "", 302, ``, CodeResponse, Unanswered, "only if it is not a login page"},
 	{"moved", "", 308, ``, CodeResponse, Unanswered, "redirects"},
 }
 
@@ -208,15 +201,7 @@ func TestFetch_DoesNotBlameAFirewallForTheRefusalOfACloudAPI(t *testing.T) {
 
 // Every hint rule is needed: some response matches it.
 func TestHintRules_EachIsReached(t *testing.T) {
-	var reached []string
-	for _, r := range refusalCases {
-		host := r.host
-		if host == "" {
-			host = "idp.example"
-		}
-		e := mustFailFetch(t, newTestClient(t, Config{TokenEndpoint: "https://" + host + "/token", AuthStyle: AuthPost, Transport: fixedResponder(r.status, nil, r.body)}))
-		reached = append(reached, e.Hint)
-	}
+	reached := reachedHints(t)
 	for _, c := range hintRules {
 		if c.hint == "" {
 			continue // this rule sets only the code, and another one supplies the hint
@@ -224,7 +209,7 @@ func TestHintRules_EachIsReached(t *testing.T) {
 		if !slices.Contains(reached, c.hint) {
 			t.Errorf("no test response produces the hint %q", c.hint)
 		}
-		if cause, advice, both := strings.Cut(c.hint, "; "); !both || cause == "" || strings.HasSuffix(advice, ".") || c.code+c.aadsts+strings.Join(c.phrases, "") == "" && c.status == 0 && !c.needsHTML {
+		if cause, advice, both := strings.Cut(c.hint, "; "); !both || cause == "" || strings.HasSuffix(advice, ".") || c.code+c.aadsts+strings.Join(c.phrases, "") == "" && c.pattern == nil && c.status == 0 && !c.needsHTML {
 			t.Errorf("row %+v", c)
 		}
 	}

@@ -310,7 +310,7 @@ func TestScrubber_KeepsWhatWasNotSent(t *testing.T) {
 // Real provider messages are not mistaken for encoded text.
 func TestScrubber_KeepsRealProviderMessages(t *testing.T) {
 	s := NewScrubber("Abc8Q~xYz.12_-34567890QwErTyUiOpAsDfGhJk")
-	for _, r := range refusalCases {
+	for _, r := range knownResponses() {
 		if got := s.Clean(r.body, lineLimit); strings.Contains(got, "[redacted]") {
 			t.Errorf("%s: %q became %q", r.name, r.body, got)
 		}
