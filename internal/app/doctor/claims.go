@@ -4,6 +4,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 )
@@ -36,6 +37,7 @@ func ReadClaims(token string) (c Claims, ok bool) {
 		Scp   claimList   `json:"scp"` // Entra ID, Okta
 		Roles claimList   `json:"roles"`
 		Exp   json.Number `json:"exp"`
+		keycloakClaims
 	}
 	if err != nil || json.Unmarshal(raw, &payload) != nil {
 		return c, false
@@ -43,7 +45,10 @@ func ReadClaims(token string) (c Claims, ok bool) {
 	if exp, err := payload.Exp.Float64(); err == nil && exp > 0 && exp < maxExpiryUnix {
 		c.Expires = time.Unix(int64(exp), 0).UTC()
 	}
-	c.Issuer, c.Audience, c.Scopes, c.Roles = strings.Join(payload.Iss, " "), payload.Aud, append(payload.Scope, payload.Scp...), payload.Roles
+	c.Issuer = strings.Join(payload.Iss, " ")
+	c.Audience = payload.Aud
+	c.Scopes = slices.Concat(payload.Scope, payload.Scp)
+	c.Roles = mergeRoles(payload.Roles, payload.keycloakClaims)
 	return c, true
 }
 
@@ -68,9 +73,13 @@ func (l *claimList) UnmarshalJSON(raw []byte) error {
 	return nil
 }
 
-// String summarizes the audience, scopes and roles in one line.
+// String summarizes the audience, scopes, roles and issuer in one line.
 func (c Claims) String() string {
-	return fmt.Sprintf("for %s; scopes: %s; roles: %s", formatList(c.Audience, "no audience"), formatList(c.Scopes, "none"), formatList(c.Roles, "none"))
+	text := fmt.Sprintf("for %s; scopes: %s; roles: %s", formatList(c.Audience, "no audience"), formatList(c.Scopes, "none"), formatList(c.Roles, "none"))
+	if c.Issuer != "" {
+		text += fmt.Sprintf("; issuer: %.*q", maxItemLength, c.Issuer)
+	}
+	return text
 }
 
 // These limits keep the result of Claims.String short enough to read.
