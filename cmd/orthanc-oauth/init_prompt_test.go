@@ -111,3 +111,21 @@ func TestInit_AcceptsAConfirmationAtTheLastPrompt(t *testing.T) {
 		}
 	}
 }
+
+// A client that does not exist yet has no secret, so its steps must come before the secret.
+func TestInit_EmptySecretShowsTheStepsAndAsksAgain(t *testing.T) {
+	t.Parallel()
+	n := newInitEnv(t)
+	const command = "kcadm.sh create clients -r REALM -s clientId=orthanc -s publicClient=false -s standardFlowEnabled=false -s serviceAccountsEnabled=true -s clientAuthenticatorType=client-secret"
+	out, screen, err := runAtTerminal(
+		t, programCommand(t, "init", "keycloak", "--with", "secret", "--output", n.outputPath(), "--url", n.archive, "--token-endpoint", n.token, "--peers", "a,b"),
+		dialogTurn{"Client ID", "orthanc\n"}, dialogTurn{"Client secret (not shown): ", "\n"}, dialogTurn{"kcadm.sh create clients", ""},
+		dialogTurn{"Client secret (not shown): ", initSecret + "\n"}, dialogTurn{"Press Enter to test", "\n"},
+	)
+	if err != nil || !strings.Contains(out, "accepted the token") || n.readFile("archive.secret") != initSecret+"\n" {
+		t.Errorf("%v\n%s\n%s", err, out, screen)
+	}
+	if runtime.GOOS != "windows" && !strings.Contains(screen, command) { // The console of Windows breaks long lines.
+		t.Errorf("the command cannot be copied as one line:\n%s", screen)
+	}
+}

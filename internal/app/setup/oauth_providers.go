@@ -18,26 +18,36 @@ var (
 		clientIDQuestion,
 		{Name: "scope", Optional: true, FlagOnly: true, Prompt: "client scopes to request", Example: "dicomweb"},
 	})
-	keycloakCreateClient = "kcadm.sh create clients -r {realm} -s clientId={client-id} -s publicClient=false -s standardFlowEnabled=false -s serviceAccountsEnabled=true -s clientAuthenticatorType="
-	keycloakAudienceStep = Step{Instruction: "if the archive checks a token's audience, give the client an Audience mapper: Clients > {client-id} > Client scopes > {client-id}-dedicated > Add mapper"}
+	keycloakCreateClient      = "kcadm.sh create clients -r {realm} -s clientId={client-id} -s publicClient=false -s standardFlowEnabled=false -s serviceAccountsEnabled=true -s clientAuthenticatorType="
+	keycloakClientInstruction = `in the realm {realm}, create the client {client-id} under Clients > Create client, with "Client authentication" and "Service account roles" turned on. ` +
+		`If the client exists, turn on both in its Settings. After "kcadm.sh config credentials", this command creates the client too`
+	keycloakAudienceStep = Step{Instruction: "if the archive checks the token's audience or uses introspection, add a mapper: " +
+		"Clients > {client-id} > Client scopes > {client-id}-dedicated > Configure a new mapper (or Add mapper > By configuration) > Audience. " +
+		`Choose any name, and enter the archive's audience as "Included Custom Audience". For introspection, that is the archive's own client ID`}
+	keycloakRoleStep = Step{Instruction: "if the archive requires a role, assign that role: Clients > {client-id} > Service account roles > Assign role. " +
+		"The list shows either realm roles or client roles, so look in both"}
 
 	keycloak = Provider{Name: "keycloak", Title: "Keycloak", Methods: []AuthMethod{
 		{
 			Name: "secret", Title: "a client secret",
 			Questions: joinQuestions(keycloakQuestions, secretQuestions), Settings: mergeSettings(clientSettings, secretSettings),
 			GrantSteps: []Step{
-				{Instruction: "create the client in Keycloak if it does not exist. Its secret is under Clients > {client-id} > Credentials", Command: keycloakCreateClient + "client-secret"},
-				{Instruction: "if the client already exists, turn on \"Client authentication\" and \"Service accounts roles\" in its settings"},
+				{Instruction: keycloakClientInstruction, Command: keycloakCreateClient + "client-secret"},
+				{Instruction: "the secret that init asks for is under Clients > {client-id} > Credentials > Client Secret"},
 				keycloakAudienceStep,
+				keycloakRoleStep,
 			},
 		},
 		{
 			Name: "key", Title: "a private key (Signed JWT)",
 			Questions: joinQuestions(keycloakQuestions, keyQuestions), Settings: mergeSettings(clientSettings, keySettings, settingsMap{"AssertionAudience": "{issuer}"}),
 			GrantSteps: []Step{
-				{Instruction: "create the client in Keycloak if it does not exist", Command: keycloakCreateClient + "client-jwt"},
-				{Instruction: "under Clients > {client-id} > Keys > Import > JSON Web Key Set, " + jwksStep},
+				{Instruction: keycloakClientInstruction, Command: keycloakCreateClient + "client-jwt"},
+				{Instruction: `under Clients > {client-id} > Keys > Import, choose the archive format "JSON Web Key Set", and import {jwks-file}. That replaces the client's other keys. The file contains this public key: {jwks}`},
+				{Instruction: `under Clients > {client-id} > Credentials, select "Signed JWT" as "Client Authenticator", and save. ` +
+					"The client's secret stops working at once, so instances that still use it get no new token until they have the key too"},
 				keycloakAudienceStep,
+				keycloakRoleStep,
 			},
 		},
 	}}

@@ -50,6 +50,12 @@ func (p *Prompter) PrintLine(text string) {
 	}
 }
 
+// Output returns a writer for text between two prompts. Unlike PrintLine, it wraps nothing by itself,
+// so a command stays on one line and can be copied.
+func (p *Prompter) Output() io.Writer {
+	return sanitize.Writer{To: Screen{Writer: p.term, Width: p.width}}
+}
+
 // PromptLine prompts for a line. Empty input selects defaultAnswer.
 func (p *Prompter) PromptLine(prompt, defaultAnswer string) (string, error) {
 	p.PrintLine(prompt)

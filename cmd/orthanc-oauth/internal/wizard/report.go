@@ -84,14 +84,15 @@ func (r *Report) printDraft(cmd *cobra.Command, asJSON bool) error {
 		return err
 	}
 	r.printWarnings(cmd.ErrOrStderr())
-	r.printGrant(cmd.ErrOrStderr())
+	printGrant(cmd.ErrOrStderr(), r.Provider, r.Grant)
 	cmd.PrintErrf("\nDry run: no file was written and no request was sent. Without --dry-run, init writes these settings to %s\n", sanitize.Line(r.File))
 	return nil
 }
 
-func (r *Report) printGrant(w io.Writer) {
-	printSteps(w, "Set this up at the identity provider ("+r.Provider+"), unless it is already done:", r.Grant)
-	if machine.IsWindows && slices.ContainsFunc(r.Grant, func(s setup.Step) bool { return s.Command != "" }) {
+// printGrant prints the steps to take at the identity provider.
+func printGrant(w io.Writer, providerTitle string, steps []setup.Step) {
+	printSteps(w, "Set this up at the identity provider ("+providerTitle+"), unless it is already done:", steps)
+	if machine.IsWindows && slices.ContainsFunc(steps, func(s setup.Step) bool { return s.Command != "" }) {
 		fmt.Fprintln(w, "These commands are for Bash. Run them in the provider's Cloud Shell or on a Linux machine.")
 	}
 }
@@ -116,7 +117,7 @@ func (r *Report) printWritten(w io.Writer) {
 		fmt.Fprintf(w, "Secret file:   %s\n", sanitize.Line(file))
 	}
 	r.printWarnings(w)
-	r.printGrant(w)
+	printGrant(w, r.Provider, r.Grant)
 	fmt.Fprintln(w)
 }
 
