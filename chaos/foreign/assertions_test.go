@@ -103,7 +103,6 @@ func TestAssertions_SignedWithTheSecret(t *testing.T) {
 	w := newWorld(t)
 	port, err := freeport.Take()
 	must(t, err)
-	longSecret := secret + secret
 	w.startProgram(t, "oidc-provider-secret", port, serverProgram{args: []string{"node", "@/npm/oidc-provider.js"}, settings: map[string]any{
 		"life": tokenLifetimeSeconds, "clients": map[string]string{"orthanc": longSecret}, "method": "client_secret_jwt",
 	}})

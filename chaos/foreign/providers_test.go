@@ -262,7 +262,7 @@ func requestToken(ctx context.Context, s *proctest.Sidecar, server string) (stri
 func TestDocs_NameEveryTestedProvider(t *testing.T) {
 	page, err := os.ReadFile("../../docs/reference/providers.md")
 	must(t, err)
-	for _, p := range foreignProviders {
+	for _, p := range append([]foreignProvider{keycloakProvider}, foreignProviders...) {
 		if tried := p.name + " " + p.version; !strings.Contains(string(page), tried) {
 			t.Errorf("docs/reference/providers.md does not name %s", tried)
 		}
