@@ -66,6 +66,7 @@ func (s *keycloakSite) grantAccess(t *testing.T, c keycloakClient) {
 // initReport holds the parts of the output of init --json that the tests read.
 type initReport struct {
 	File    string
+	OK      bool
 	Grant   []struct{ Do, Run string }
 	Refused struct{ Do []string }
 }
@@ -159,6 +160,22 @@ func (k *keycloakServer) testInitWithKey(t *testing.T) {
 	registered.addAudienceMapper(t, introspectionClient)
 	wantDoctor(t, report.File, true)
 	s.sendStudyThroughOrthanc(t, report.File)
+}
+
+// testInitWithInternalName follows the advice of init for a Keycloak that expects its public name in an
+// assertion.
+func (k *keycloakServer) testInitWithInternalName(t *testing.T) {
+	s := k.newSite(t, "internal-name", nil)
+	registered := s.realm.createClient(t, "orthanc", object{"clientAuthenticatorType": "client-jwt"})
+	s.grantAccess(t, registered)
+	registered.importKeySet(t, readKeySet(t, s.runInit(t, "key", "")))
+	report := s.runInit(t, "key", "", "--update", "--realm-url", localURL(k.port)+s.realm.path())
+	if advice := strings.Join(report.Refused.Do, "; "); !strings.Contains(advice, "pass that issuer as --realm-url") {
+		t.Errorf("the advice of init is %q", advice)
+	}
+	if report = s.runInit(t, "key", "", "--update", "--token-endpoint", localURL(k.port)+s.realm.tokenPath()); !report.OK {
+		t.Errorf("init still fails: %q", report.Refused.Do)
+	}
 }
 
 // testMoveToKey checks what the steps of init say about an existing client: its secret works until

@@ -33,6 +33,7 @@ func TestKeycloak(t *testing.T) {
 	t.Run("refusals", k.testRefusals)
 	t.Run("init with a secret", k.testInitWithSecret)
 	t.Run("init with a key", k.testInitWithKey)
+	t.Run("init with an internal name", k.testInitWithInternalName)
 	t.Run("from a secret to a key", k.testMoveToKey)
 	t.Run("one token for three instances", k.testSharedToken)
 	t.Run("refused member", k.testRefusedMember)

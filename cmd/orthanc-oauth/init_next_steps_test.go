@@ -2,7 +2,11 @@ package main
 
 import (
 	"encoding/json"
+	"io"
+	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -115,5 +119,24 @@ func TestInit_SaysWhereUploadsAreRetriedAndWhichScriptToRemove(t *testing.T) {
 				t.Errorf("%v: %q: %+v", step.args, text, got)
 			}
 		}
+	}
+}
+
+// The command for the next attempt would undo a change of AssertionAudience in the file.
+func TestInit_NamesTheFlagsForKeycloaksPublicName(t *testing.T) {
+	t.Parallel()
+	n := newInitEnv(t)
+	keycloak := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusBadRequest)
+		io.WriteString(w, `{"error":"invalid_client","error_description":"Invalid token audience"}`) // as Keycloak 26.7.3 responds
+	}))
+	defer keycloak.Close()
+	_, key := signingKey(t)
+	keyFile := filepath.Join(t.TempDir(), "archive.key")
+	must(t, os.WriteFile(keyFile, []byte(key), 0o600))
+	got := runCommand(t, "", "init", "keycloak", "--output", n.outputPath(), "--url", n.archive, "--client-id", "orthanc",
+		"--realm-url", keycloak.URL+"/realms/hospital", "--private-key-file", keyFile)
+	if got.code != exitFailed || !strings.Contains(got.errOut, "pass that issuer as --realm-url") {
+		t.Errorf("%d\n%s%s", got.code, got.out, got.errOut)
 	}
 }

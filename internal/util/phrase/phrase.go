@@ -17,6 +17,10 @@ const (
 // replaces a general one.
 const GoogleHint = "Google: "
 
+// WrongRealmAudience is part of the hint for an assertion whose audience Keycloak does not accept. The
+// command init adds its own advice to that hint.
+const WrongRealmAudience = "AssertionAudience is not the realm's public URL"
+
 // Parts of the error for a failed token request. A support bundle finds the provider's free text by
 // the first two and removes it, but keeps the others.
 const (

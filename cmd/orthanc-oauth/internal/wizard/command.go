@@ -90,6 +90,9 @@ func (o Options) Run(cmd *cobra.Command, p setup.Provider, given []string) error
 	if r.Failure != nil && d.answers["ca-file"] == "" {
 		r.Failure.adviseCAFileFlag()
 	}
+	if r.Failure != nil && d.provider.Name == "keycloak" {
+		r.Failure.adviseRealmURLFlag()
+	}
 	if r.OK {
 		d.removeBackups()
 	}

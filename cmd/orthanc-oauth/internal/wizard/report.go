@@ -188,6 +188,14 @@ func (f *TestFailure) adviseCAFileFlag() {
 	}
 }
 
+// adviseRealmURLFlag adds the flags that correct AssertionAudience. Editing that setting would not help,
+// because the command for the next attempt derives it from --realm-url again.
+func (f *TestFailure) adviseRealmURLFlag() {
+	if strings.Contains(strings.Join(f.Advice, "\n"), phrase.WrongRealmAudience) {
+		f.Advice = append(f.Advice, "with init, pass that issuer as --realm-url. To keep using an internal name, also pass the present TokenEndpoint as --token-endpoint")
+	}
+}
+
 // printFinalResult prints the test result and the remaining steps. It returns ErrReported if the test failed.
 func (r *Report) printFinalResult(cmd *cobra.Command, asJSON bool) error {
 	var err error
