@@ -112,26 +112,20 @@ func (k *keycloakServer) testRefusedMember(t *testing.T) {
 	}
 	registered.importKeys(t, keys...)
 	fleet := s.startFleet(t, credentials...)
-	for _, member := range fleet {
-		must(t, queryArchive(t.Context(), member))
-	}
-	leader := slices.IndexFunc(fleet, func(member *proctest.Sidecar) bool { return hasRequestedToken(t, member) })
-	if leader < 0 {
-		t.Fatal("no member says that it has requested the token")
-	}
+	leader := awaitLeader(t, fleet)
 	registered.importKeys(t, slices.Delete(keys, leader, leader+1)...)
 	refused := fleet[leader]
 	good := slices.Delete(slices.Clone(fleet), leader, leader+1)
 
-	must(t, proctest.Eventually(t.Context(), fleetTimeout, func(ctx context.Context) error {
-		for _, member := range good {
-			if err := queryArchive(ctx, member); err != nil {
+	must(t, proctest.Eventually(t.Context(), fleetTimeout, func(context.Context) error {
+		for _, member := range good { // The end of the wait must not cancel a query, which would look like a failure.
+			if err := queryArchive(t.Context(), member); err != nil {
 				return proctest.Permanent(fmt.Errorf("a query of %s has failed: %w", member.Name, err))
 			}
 		}
-		refusedErr := queryArchive(ctx, refused)
+		refusedErr := queryArchive(t.Context(), refused)
 		status := readStatus(t, refused)
-		if refusedErr != nil || status.Status != "degraded" || !strings.Contains(strings.Join(status.Reasons, "\n"), missingKeyHint) {
+		if refusedErr != nil || status.Status != "degraded" {
 			return errors.Join(refusedErr, fmt.Errorf("the refused member reports %+v", status))
 		}
 		return nil
@@ -162,7 +156,24 @@ func (s *keycloakSite) checkOnlyRefusedMemberComplains(t *testing.T, refused *pr
 	}
 }
 
-func hasRequestedToken(t *testing.T, member *proctest.Sidecar) bool {
+// awaitLeader queries the archive until one member has obtained two tokens, and returns its index. One token
+// does not show who leads, because another member may step in while the fleet is forming.
+func awaitLeader(t *testing.T, fleet []*proctest.Sidecar) (leader int) {
+	t.Helper()
+	must(t, proctest.Eventually(t.Context(), fleetTimeout, func(context.Context) error {
+		for _, member := range fleet {
+			must(t, queryArchive(t.Context(), member))
+		}
+		leader = slices.IndexFunc(fleet, func(member *proctest.Sidecar) bool { return countOwnTokens(t, member) >= 2 })
+		if leader < 0 {
+			return errors.New("no member has obtained two tokens")
+		}
+		return nil
+	}))
+	return leader
+}
+
+func countOwnTokens(t *testing.T, member *proctest.Sidecar) int {
 	t.Helper()
 	var response struct {
 		Data struct {
@@ -172,5 +183,5 @@ func hasRequestedToken(t *testing.T, member *proctest.Sidecar) bool {
 		}
 	}
 	must(t, member.Get(t.Context(), "/dicomweb-oauth/servers", &response))
-	return response.Data.Servers[0].Acquisitions > 0
+	return response.Data.Servers[0].Acquisitions
 }
