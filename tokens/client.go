@@ -30,7 +30,7 @@ func (t *namedServerTransport) RoundTrip(req *http.Request) (*http.Response, err
 	source := t.currentSource()
 	if source == nil {
 		if req.Body != nil {
-			req.Body.Close() // a RoundTripper always closes it
+			_ = req.Body.Close() // A RoundTripper always closes the body, and the other error matters more.
 		}
 		return nil, fmt.Errorf("token: server %q is not configured", t.name)
 	}
