@@ -17,8 +17,8 @@ type tokenAdvice struct {
 
 // adviceForToken returns the advice for the identity provider that has issued the token.
 func adviceForToken(token string) tokenAdvice {
-	if isFromKeycloak(token) {
-		return keycloakAdvice()
+	if claims, _ := doctor.ReadClaims(token); isKeycloakIssuer(claims.Issuer) {
+		return keycloakAdvice(claims)
 	}
 	const checkClaims = "check that the archive trusts this identity provider, that Scope, Audience and Resource have the values that the archive expects, and that the client has any role that the archive requires"
 	return tokenAdvice{
@@ -30,13 +30,18 @@ func adviceForToken(token string) tokenAdvice {
 }
 
 // keycloakAdvice names neither Audience nor Resource, because Keycloak ignores both.
-func keycloakAdvice() tokenAdvice {
+func keycloakAdvice(claims doctor.Claims) tokenAdvice {
 	const (
 		checkClaims      = "in Keycloak, give the client an Audience mapper for the archive (Client scopes > its dedicated scope), and any role that the archive requires (Service account roles)"
-		ifRoleIsAssigned = `if the token lacks an assigned role, check the client scope "roles", and "Full scope allowed" in the dedicated scope`
+		ifRoleIsAssigned = `if the token lacks an assigned role, add "roles" to the client's Client scopes as Default, and turn on "Full scope allowed" under its dedicated scope > Scope`
+		checkIssuer      = "check that the archive expects the token's issuer, which orthanc-oauth doctor shows with its audience and roles"
 	)
+	notAccepted := []string{checkClaims, checkIssuer, ifRoleIsAssigned}
+	if len(claims.Audience) > 0 && len(claims.Roles) == 0 { // Even the default roles are missing, so a scope withholds them.
+		notAccepted = []string{ifRoleIsAssigned, checkClaims, checkIssuer}
+	}
 	return tokenAdvice{
-		notAccepted:      []string{checkClaims, "check that the archive expects the token's issuer, which orthanc-oauth doctor shows with its audience and roles", ifRoleIsAssigned},
+		notAccepted:      notAccepted,
 		checkClaims:      checkClaims,
 		assignRole:       "in Keycloak, assign the role to the client under Service account roles",
 		ifRoleIsAssigned: ifRoleIsAssigned,
@@ -46,9 +51,8 @@ func keycloakAdvice() tokenAdvice {
 // realmIssuerPattern matches the URL of a realm, which is the issuer of Keycloak's tokens.
 var realmIssuerPattern = regexp.MustCompile(`/realms/[^/]+$`)
 
-// isFromKeycloak recognizes Keycloak by a token's issuer, which a gateway in front of the token endpoint
+// isKeycloakIssuer recognizes Keycloak by a token's issuer, which a gateway in front of the token endpoint
 // does not change. ForgeRock's servers have realms too, but below /oauth2.
-func isFromKeycloak(token string) bool {
-	claims, _ := doctor.ReadClaims(token)
-	return realmIssuerPattern.MatchString(claims.Issuer) && !strings.Contains(claims.Issuer, "/oauth2/realms/")
+func isKeycloakIssuer(issuer string) bool {
+	return realmIssuerPattern.MatchString(issuer) && !strings.Contains(issuer, "/oauth2/realms/")
 }

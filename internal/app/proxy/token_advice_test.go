@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"orthanc-oauth/internal/app/doctor"
 )
 
 // adviceAfter returns the advice for an archive that responds with a status to a token of this issuer.
@@ -47,6 +49,17 @@ func TestRejection_GivesNoAdviceAboutKeycloakForOtherProviders(t *testing.T) {
 			if strings.Contains(advice, "Keycloak") || strings.Contains(advice, "mapper") || !strings.Contains(advice, "role") {
 				t.Errorf("%d, %s: %q", status, issuer, advice)
 			}
+		}
+	}
+}
+
+func TestKeycloakAdvice_BeginsWithTheScopesIfTheTokenHasNoRoleAtAll(t *testing.T) {
+	for first, claims := range map[string]doctor.Claims{
+		"Full scope allowed": {Audience: []string{"archive"}},
+		"Audience mapper":    {Audience: []string{"account"}, Roles: []string{"offline_access"}},
+	} {
+		if advice := keycloakAdvice(claims).notAccepted; !strings.Contains(advice[0], first) {
+			t.Errorf("%v: the advice begins with %q", claims, advice[0])
 		}
 	}
 }

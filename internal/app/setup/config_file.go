@@ -105,7 +105,7 @@ func (f ConfigFile) CheckMethodChange(name string, p Provider, m AuthMethod) err
 	for _, other := range p.Methods {
 		for _, key := range slices.Sorted(maps.Keys(other.Settings)) {
 			if _, written := m.Settings[key]; !written && f.server(name).member(key) != nil {
-				return fmt.Errorf("server %q has the setting %s, which the method %q does not use; remove that setting from the file first", name, key, m.Name)
+				return fmt.Errorf("server %q has the setting %s, which the method %q does not use; remove that setting from the file first, and run init again before you reload or restart", name, key, m.Name)
 			}
 		}
 	}

@@ -25,7 +25,7 @@ var (
 		"Clients > {client-id} > Client scopes > {client-id}-dedicated > Configure a new mapper (or Add mapper > By configuration) > Audience. " +
 		`Choose any name, and enter the archive's audience as "Included Custom Audience". For introspection, that is the archive's own client ID`}
 	keycloakRoleStep = Step{Instruction: "if the archive requires a role, assign that role: Clients > {client-id} > Service account roles > Assign role. " +
-		"The list shows either realm roles or client roles, so look in both"}
+		"Realm roles and client roles are listed separately, so look in both"}
 
 	keycloak = Provider{Name: "keycloak", Title: "Keycloak", Methods: []AuthMethod{
 		{
