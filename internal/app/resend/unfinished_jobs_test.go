@@ -45,6 +45,21 @@ func TestSummary_CountsNoJobThatHasEndedOrIsForAnotherServer(t *testing.T) {
 		m.resend(Selection{}, 1)
 		m.wait(2 * time.Second)
 		m.wantUnfinishedJobs("pacs", JobCounts{})
+		m.wantUnfinishedJobs("without-oauth", JobCounts{})
+	})
+}
+
+func TestSummary_CountsTheJobsOfARemovedServer(t *testing.T) {
+	withOrthanc(t, orthancOptions{}, func(m *member) {
+		defer m.hang("")()
+		m.submit("pacs", nil, "a.1")
+		m.wait(2 * time.Second)
+		m.engine.SetServers(nil)
+		m.wait(2 * time.Second)
+		m.wantUnfinishedJobs("pacs", JobCounts{Total: 1})
+		if got := m.engine.Summary().Total.UnfinishedJobs.Total; got != 1 {
+			m.Errorf("the total is %d", got)
+		}
 	})
 }
 
