@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"orthanc-oauth/backend"
 	"orthanc-oauth/tokens/provider"
 )
 
@@ -85,5 +86,21 @@ func TestRenewalWait_LeavesTheRequestMostOfItsTime(t *testing.T) {
 		defer cancel()
 		req := s.newRequest(ctx, http.MethodPost, &trackedBody{strings.NewReader("study"), func() {}})
 		expectAfter(t, func() exchangeResult { return s.exchange(req) }, time.Second/renewalWaitShare, "tok-1")
+	})
+}
+
+// The provider is silent, so neither the renewal nor the replacement ends.
+func TestRenewalWait_CountsTowardsTheWaitForAReplacement(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		idp := newFakeProvider(time.Hour)
+		s := serverWithTokenLeft(t, idp, time.Minute)
+		idp.latency = 30 * time.Second
+		expectAfter(t, s.get, 0, "tok-1")
+		time.AfterFunc(time.Second, func() {
+			held := s.cached.Load()
+			report := backend.Want{Stale: held.stamp, Refused: &backend.Rejection{Server: held.cred.serverID}}
+			s.applyChange(held.cred, backend.Change{Replacing: report})
+		})
+		expectAfter(t, s.upload, replacementWaitTimeout, "tok-1")
 	})
 }
