@@ -19,18 +19,24 @@ func (s *Source) endOutageLocked() {
 	}
 }
 
-// forgetFailedReplacementLocked ends the outage of a failed replacement if the server no longer rejects the
-// cached token. A server that checks tokens at the provider rejects them only while the provider is down.
-// No token request follows until the renewal, so Status would report the failure until then.
+// isReplacementNeedlessLocked reports whether a replacement that has failed with code no longer matters, because
+// the server accepts the cached token again. A server that checks tokens at the provider rejects them only while
+// the provider is down. No token request follows until the renewal, so Status would report the failure until then.
 //
-// The failure stays if it is a lasting one, or if the renewal is due, whose result then decides. The caller
+// The failure still matters if it is a lasting one, or if the renewal is due, whose result then decides. The
+// caller holds s.mu.
+func (s *Source) isReplacementNeedlessLocked(code provider.Code) bool {
+	g := s.cached.Load()
+	if g == nil || g.acceptance.mark.active.Load() {
+		return false
+	}
+	return s.manager.now() < g.refreshAt && !slices.Contains(lastingFailures, code)
+}
+
+// forgetFailedReplacementLocked ends the outage of a failed replacement that no longer matters. The caller
 // holds s.mu.
 func (s *Source) forgetFailedReplacementLocked() {
-	g := s.cached.Load()
-	if s.outage != tokenRejected || g == nil || g.acceptance.mark.active.Load() {
-		return
-	}
-	if s.manager.now() < g.refreshAt && !slices.Contains(lastingFailures, s.lastErr.Code) {
+	if s.outage == tokenRejected && s.isReplacementNeedlessLocked(s.lastErr.Code) {
 		s.endOutageLocked()
 	}
 }

@@ -2,6 +2,7 @@ package tokens
 
 import (
 	"net/http"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -27,7 +28,8 @@ func TestStatus_ForgetsAFailedReplacementIfTheTokenIsAcceptedAgain(t *testing.T)
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				idp := newFakeProvider(time.Hour)
-				archive := newTestProcess(t, idp).addServer("archive")
+				process := newTestProcess(t, idp)
+				archive := process.addServer("archive")
 				archive.warmUp("tok-1")
 				time.Sleep(c.tokenAge)
 				idp.latency = c.latency
@@ -49,6 +51,9 @@ func TestStatus_ForgetsAFailedReplacementIfTheTokenIsAcceptedAgain(t *testing.T)
 				rejected.Wait()
 				if got := archive.Status().LastError; got != c.want {
 					t.Errorf("the status reports %q, want %q", got, c.want)
+				}
+				if log := process.log.String(); c.latency > 0 && strings.Contains(log, "transfers to this server fail") {
+					t.Errorf("the log reports a failure although transfers work:\n%s", log)
 				}
 			})
 		})

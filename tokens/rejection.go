@@ -111,7 +111,6 @@ func (s *Source) endReplacement(ctx context.Context, rejected *grantedToken, err
 	a, now := rejected.acceptance, s.manager.now()
 	a.pending.localRequests--
 	a.releaseWaiters(now)
-	s.forgetFailedReplacementLocked() // The server may have accepted the token while the request was running.
 	if e == nil {
 		return nil
 	}
