@@ -124,8 +124,8 @@ func (f *faultFleet) useKeys(server map[string]any) {
 		delete(own, "ClientSecretFile")
 		own["PrivateKeyFile"] = f.env.writeFile(f.t, s.config.Name+".key", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))
 		s.config.Section["Servers"] = map[string]any{"pacs": own}
-		if redis, ok := s.config.Section["Redis"].(map[string]any); ok {
-			redis["EncryptionKey"] = sidecarFleetSecret // Without a common client secret, the instances need this to share.
+		if f.backend == "redis" {
+			s.config.Section["EncryptionKey"] = sidecarFleetSecret // Without a common client secret, the instances need this to share.
 		}
 		s.key = key.Public()
 	}
