@@ -183,6 +183,10 @@ func (c *invariantChecker) mayBeBackingOff(request *clientRequest) bool {
 	if b.wasRefusedSince(in, 0, request.startedAt) && c.w.idp.reachableFrom(in.node.i) {
 		until = max(until, b.ownUntil[in], b.refusedPeersUntil)
 	}
+	if request.startedAt < b.refusedPeersUntil || anotherEndsAfter(b.ownUntil, in, request.startedAt) {
+		// Its peers may be unable to ask in its place, and alone it would wait for its own backoff too.
+		until = max(until, b.ownUntil[in])
+	}
 	if c.hasOwnRoute(in.node.i, request.startedAt) {
 		return request.startedAt < until
 	}
