@@ -130,13 +130,13 @@ func (k *keycloakServer) testRefusedMember(t *testing.T) {
 		}
 		return nil
 	}))
-	s.checkOnlyRefusedMemberComplains(t, refused, good)
+	s.checkOnlyRefusedMemberReportsIt(t, refused, good)
 }
 
 // missingKeyHint is a part of the hint for a key that Keycloak does not have.
 const missingKeyHint = "does not have this instance's public key"
 
-func (s *keycloakSite) checkOnlyRefusedMemberComplains(t *testing.T, refused *proctest.Sidecar, good []*proctest.Sidecar) {
+func (s *keycloakSite) checkOnlyRefusedMemberReportsIt(t *testing.T, refused *proctest.Sidecar, good []*proctest.Sidecar) {
 	t.Helper()
 	isWarning := func(line string) bool {
 		return strings.Contains(line, "WARN") && strings.Contains(line, missingKeyHint)
