@@ -1,9 +1,11 @@
 package gossip
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -182,5 +184,28 @@ func TestFill_ThrottleStopsNodesThatWereNeverRefused(t *testing.T) {
 		})
 		f.fillFor(50 * time.Second)
 		f.wantCalls(4)
+	})
+}
+
+// A node that has just started can be alone when its token request begins, and have peers when it fails.
+func TestFill_BrokenProxyOfAFormerlyLoneNodeDoesNotStopItsNewPeer(t *testing.T) {
+	inFleet(t, 1, func(t *testing.T, f *testFleet) {
+		first := f.nodes[0]
+		hasPeer := make(chan struct{})
+		hangsUntilJoined := func(context.Context) (backend.Seal, error) {
+			<-hasPeer
+			return nil, &backend.Refusal{Code: badGateway.Code, Reach: backend.Unanswered, RetryAfter: time.Minute}
+		}
+		var request sync.WaitGroup
+		request.Go(func() { _, _ = first.gossip.Fill(t.Context(), testKey, backend.Want{}, hangsUntilJoined) })
+		time.Sleep(2 * time.Second)
+		second := f.startNode()
+		f.awaitMembers(2)
+		close(hasPeer)
+		request.Wait()
+		time.Sleep(time.Second)
+		if _, err := second.fillNewerThan(t.Context(), backend.Stamp{}); err != nil {
+			t.Error(err)
+		}
 	})
 }
