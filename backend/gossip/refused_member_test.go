@@ -198,12 +198,12 @@ func TestFill_BrokenProxyOfAFormerlyLoneNodeDoesNotStopItsNewPeer(t *testing.T) 
 		}
 		var request sync.WaitGroup
 		request.Go(func() { _, _ = first.gossip.Fill(t.Context(), testKey, backend.Want{}, hangsUntilJoined) })
-		time.Sleep(2 * time.Second)
+		time.Sleep(2 * time.Second) // The node gives up waiting for a first peer, and begins its request.
 		second := f.startNode()
 		f.awaitMembers(2)
 		close(hasPeer)
 		request.Wait()
-		time.Sleep(time.Second)
+		time.Sleep(time.Second) // The refusal reaches the peer.
 		if _, err := second.fillNewerThan(t.Context(), backend.Stamp{}); err != nil {
 			t.Error(err)
 		}

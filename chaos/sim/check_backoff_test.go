@@ -44,8 +44,8 @@ type providerRefusal struct {
 	nodeSpecific    bool // the backoff binds only instances that were refused too, and ends earlier for them
 }
 
-// keyBackoffs is what the judge knows of the backoffs of one key. Each field whose name ends in Until
-// holds the latest time at which a backoff of that kind may end.
+// keyBackoffs records the refusals and backoffs of one key. Each field whose name ends in Until holds
+// the latest time at which a backoff of that kind may end.
 type keyBackoffs struct {
 	lastRefusal *providerRefusal
 	jitterBound time.Duration // the upper bound of the jittered backoff, which the fleet shares
