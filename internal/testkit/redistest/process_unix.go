@@ -28,6 +28,9 @@ func requireRedisServer(t testing.TB) {
 // socketIn returns the path of the Unix socket for a server's folder.
 func socketIn(dir string) string { return filepath.Join(dir, "s") }
 
+// translatePath returns arg unchanged. Only under Wine do a test and its server use different paths.
+func translatePath(arg string) string { return arg }
+
 func startProcess(args []string) (*process, error) {
 	p := &process{cmd: exec.CommandContext(context.Background(), "redis-server", args...)} // ended by kill
 	p.cmd.Stdout, p.cmd.Stderr = &p.out, &p.out

@@ -46,6 +46,15 @@ func requireRedisServer(t testing.TB) {
 // socketIn returns "", because Wine has no Unix sockets.
 func socketIn(string) string { return "" }
 
+// translatePath turns an absolute Windows path into the Linux path under which the server finds the
+// file. It returns any other argument unchanged.
+func translatePath(arg string) string {
+	if !filepath.IsAbs(arg) {
+		return arg
+	}
+	return os.Getenv("WINEPREFIX") + "/dosdevices/" + strings.ToLower(arg[:1]) + filepath.ToSlash(arg[1:])
+}
+
 func startProcess(args []string) (*process, error) {
 	dir, err := os.MkdirTemp("", "redis-process")
 	if err != nil {
@@ -53,9 +62,7 @@ func startProcess(args []string) (*process, error) {
 	}
 	linuxArgs := make([]string, len(args))
 	for i, arg := range args {
-		if linuxArgs[i] = arg; filepath.IsAbs(arg) {
-			linuxArgs[i] = os.Getenv("WINEPREFIX") + "/dosdevices/" + strings.ToLower(arg[:1]) + filepath.ToSlash(arg[1:])
-		}
+		linuxArgs[i] = translatePath(arg)
 	}
 	p := &process{dir}
 	return p, p.runScript(superviseScript, "started", linuxArgs...)

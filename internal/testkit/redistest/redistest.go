@@ -93,7 +93,15 @@ func StartSentinel(t testing.TB, lines ...string) *Server {
 	t.Helper()
 	s := Prepare(t)
 	file := filepath.Join(s.dir, "sentinel.conf")
-	if err := os.WriteFile(file, []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
+	var config bytes.Buffer
+	for _, line := range lines {
+		args := strings.Split(line, " ")
+		for i, arg := range args {
+			args[i] = translatePath(arg)
+		}
+		config.WriteString(strings.Join(args, " ") + "\n")
+	}
+	if err := os.WriteFile(file, config.Bytes(), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	_, port, _ := net.SplitHostPort(s.Addr)
