@@ -72,6 +72,11 @@ func TestManual_WithholdAStudy(t *testing.T) {
 						deleteStudy()
 					}
 				},
+				"reports no unfinished upload jobs": func() {
+					if !isDeleted && strings.Contains(r.run("orthanc-oauth unsent --details"), "unfinished upload job") {
+						deleteStudy()
+					}
+				},
 				"orthanc-oauth unsent drop": func() {
 					if !isDeleted {
 						r.run(strings.ReplaceAll(readCommands(t, "forwarding.md", "Withhold a study"), "STUDY", study))
