@@ -15,6 +15,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"orthanc-oauth/internal/app/admin"
 )
 
 // The states of Orthanc's jobs.
@@ -296,6 +298,31 @@ func TestLibraryResend_NeverSendsACancelledJob(t *testing.T) {
 		l.awaitUnsent(1)
 		l.resend(resendAll, "pacs:wanted")
 	})
+}
+
+func TestLibraryResend_NeverSendsADroppedStudyForAQueuedJobThatFails(t *testing.T) {
+	t.Parallel()
+	l := startResendLab(t, libraryPath(t), reportsRunningJobs, nil)
+	listed := l.importInstances("dropped", 16, "1.1")
+	unlisted := l.importInstances("dropped", 16, "1.2")
+	l.send("pacs", listed.ID)
+	l.awaitSettled(1)
+
+	release := l.archive.hold()
+	l.send("pacs", l.importStudy("2.1"))
+	l.awaitJobs(1, running)
+	l.send("pacs", listed.ID)
+	l.send("pacs", unlisted.ID)
+	l.mustPost(adminRoot+"unsent/drop", admin.UnsentSelection{Study: listed.ParentStudy})
+	release()
+	l.awaitSettled(3)
+
+	l.respond(l.storeAll)
+	l.mustPost(adminRoot+"unsent/resend", admin.UnsentSelection{Server: "pacs"})
+	l.awaitSettled(2)
+	if got := l.archive.takeStored(); !slices.Equal(got, []string{"pacs:2.1"}) {
+		t.Errorf("%q arrived, want only the study that was not dropped", got)
+	}
 }
 
 func TestLibraryResend_RemembersCancelsAcrossARestart(t *testing.T) {

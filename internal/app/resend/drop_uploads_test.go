@@ -1,9 +1,12 @@
 package resend
 
 import (
+	"cmp"
 	"slices"
 	"testing"
 	"time"
+
+	"orthanc-oauth/internal/app/resend/upload"
 )
 
 func TestDrop_CountsAStudyThatIsBeingUploaded(t *testing.T) {
@@ -85,6 +88,53 @@ func TestDrop_IsNotUndoneByAnEarlierJobOfAUserThatFails(t *testing.T) {
 			m.wait(2 * time.Second)
 			m.wantBacklog(want)
 		})
+	}
+}
+
+func TestDrop_IsNotUndoneByAQueuedJobOfAUserThatFails(t *testing.T) {
+	for name, c := range map[string]struct {
+		isHeld      bool   // The archive has refused the listed image, which is "a.1".
+		isAfterDrop bool   // The job is submitted after the drop.
+		server      string // The default is the server of the drop.
+		images      []string
+		want        []string
+	}{
+		"the listed image":             {images: []string{"a.1"}, want: []string{"cancelled a.1"}},
+		"another image of the study":   {images: []string{"a.2"}, want: []string{"cancelled a.2"}},
+		"the study and another one":    {images: []string{"a.1", "b.1"}, want: []string{"cancelled a.1", "waiting b.1"}},
+		"another server":               {server: "other", images: []string{"a.1"}, want: []string{"waiting a.1"}},
+		"a job after the drop":         {isAfterDrop: true, images: []string{"a.1"}, want: []string{"waiting a.1"}},
+		"a held image and another one": {isHeld: true, images: []string{"a.1", "a.2"}, want: []string{"cancelled a.1 a.2"}},
+		"no held image":                {isHeld: true, images: []string{"a.2"}, want: []string{"waiting a.2"}},
+	} {
+		// With version 1.20, Orthanc says what a job sends only once the job runs.
+		for versionName, version := range map[string]string{"newest": "", "1.20": "1.20"} {
+			t.Run(name+"/"+versionName, func(t *testing.T) {
+				withOrthanc(t, orthancOptions{dicomWeb: version, manual: true, workers: 1}, func(m *member) {
+					if c.isHeld {
+						m.respondWith(map[string]upload.Outcome{"a.1": upload.OutcomeRefused})
+						m.send("a.1")
+						m.respond(nil)
+					} else {
+						m.fail("a.1")
+					}
+					release := m.occupyWorkers(1)
+					m.send("bystander") // Without an earlier job, the drop would be forgotten at once.
+					if c.isAfterDrop {
+						m.drop("a", 1)
+					}
+					m.submit(cmp.Or(c.server, "pacs"), nil, c.images...)
+					m.wait(time.Second)
+					if !c.isAfterDrop {
+						m.drop("a", 1)
+					}
+					m.setDown(true)
+					release()
+					m.wait(5 * time.Second)
+					m.wantBacklog(append(c.want, "waiting bystander.1")...)
+				})
+			})
+		}
 	}
 }
 

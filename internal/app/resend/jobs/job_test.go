@@ -45,15 +45,6 @@ func TestJob_KeepsWhatOtherJobsHaveDeliveredWhenItIsResubmitted(t *testing.T) {
 	})
 }
 
-func TestJob_NotesADropOnlyIfAUserHasSubmittedIt(t *testing.T) {
-	drop := func(h *history) bool {
-		j := h.job()
-		j.NoteDrop("a")
-		return j.WasDropped("a")
-	}
-	checkEach(t, drop, map[string]bool{"Pending !": true, "resent": false})
-}
-
 // A second hold would withhold images that an operator has released since the first.
 func TestJob_HoldsTheRestOfItsStudyOnce(t *testing.T) {
 	var j Job
