@@ -107,7 +107,7 @@ func TestDrop_IsNotUndoneByAQueuedJobOfAUserThatFails(t *testing.T) {
 		"a held image and another one": {isHeld: true, images: []string{"a.1", "a.2"}, want: []string{"cancelled a.1 a.2"}},
 		"no held image":                {isHeld: true, images: []string{"a.2"}, want: []string{"waiting a.2"}},
 	} {
-		// With version 1.20, Orthanc says what a job sends only once the job runs.
+		// Version 1.20 of the DICOMweb plugin reports the content of a job only once the job runs.
 		for versionName, version := range map[string]string{"newest": "", "1.20": "1.20"} {
 			t.Run(name+"/"+versionName, func(t *testing.T) {
 				withOrthanc(t, orthancOptions{dicomWeb: version, manual: true, workers: 1}, func(m *member) {
@@ -119,7 +119,8 @@ func TestDrop_IsNotUndoneByAQueuedJobOfAUserThatFails(t *testing.T) {
 						m.fail("a.1")
 					}
 					release := m.occupyWorkers(1)
-					m.send("bystander") // Without an earlier job, the drop would be forgotten at once.
+					// This job makes the engine remember the drop even if the job under test is submitted later.
+					m.send("bystander")
 					if c.isAfterDrop {
 						m.drop("a", 1)
 					}
