@@ -313,6 +313,14 @@ func TestLibraryResend_NeverSendsADroppedStudyForAQueuedJobThatFails(t *testing.
 	l.awaitJobs(1, running)
 	l.send("pacs", listed.ID)
 	l.send("pacs", unlisted.ID)
+	// The plugin learns of jobs from Orthanc's events, and a drop covers only the jobs that it knows.
+	eventually(t, func() error {
+		a, err := l.call(t, http.MethodGet, adminRoot+"status", "")
+		if err != nil || !strings.Contains(a.body, "3 unfinished upload jobs") {
+			return fmt.Errorf("the status does not count three jobs: %s, %w", a.body, err)
+		}
+		return nil
+	})
 	l.mustPost(adminRoot+"unsent/drop", admin.UnsentSelection{Study: listed.ParentStudy})
 	release()
 	l.awaitSettled(3)
