@@ -6,12 +6,14 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"strings"
 
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/app/resend/orthanc"
 )
 
 // maxResourceList limits the size of a JSON list of resources to send. It allows over 300,000 ids.
@@ -108,13 +110,18 @@ func parseResourceList(list io.Reader) ([]string, *problem.Problem) {
 
 // findInstances returns the instances of all resources, without duplicates. Its errors identify a
 // resource by its position, because they are logged and a mistaken id may be a patient ID.
-func findInstances(ctx context.Context, r restAPI, ids []string) (all []storedInstance, failure *problem.Problem) {
+func findInstances(ctx context.Context, r orthanc.API, ids []string) (all []storedInstance, failure *problem.Problem) {
 	seen := map[string]bool{}
 	for i, id := range ids {
 		if ctx.Err() != nil {
 			return nil, orthancStopping()
 		}
-		found := instancesOf(r, id)
+		found, err := instancesOf(r, id)
+		if err != nil {
+			return nil, problem.CallerError(http.StatusInternalServerError, problem.CodeRequest,
+				fmt.Sprintf("Orthanc cannot look up entry %d of Resources, so nothing was sent: %v", i+1, err),
+				"check Orthanc's log and its database; then send the request again")
+		}
 		if len(found) == 0 {
 			return nil, problem.CallerError(http.StatusNotFound, problem.CodeRequest,
 				fmt.Sprintf("Orthanc cannot find entry %d of Resources, so nothing was sent", i+1), resourceListHint)
@@ -129,22 +136,29 @@ func findInstances(ctx context.Context, r restAPI, ids []string) (all []storedIn
 }
 
 // instancesOf returns the instances of a patient, study, series or instance. It tries each level in
-// turn, because an id does not show its level.
-func instancesOf(r restAPI, id string) []storedInstance {
+// turn, because an id does not show its level. Orthanc can also fail for the wrong level, so an error
+// counts only if no level has the resource.
+func instancesOf(r orthanc.API, id string) (found []storedInstance, failure error) {
 	if id == "" || strings.Trim(id, "0123456789abcdef-") != "" {
-		return nil // Anything else could lead to another route of Orthanc's.
+		return nil, nil // Anything else could lead to another route of Orthanc's.
+	}
+	get := func(uri string, result any) (exists bool) {
+		response, err := r.Do(orthanc.Request{Method: http.MethodGet, URI: uri, OfPlugin: true})
+		if err != nil && !errors.Is(err, orthanc.ErrNotFound) {
+			failure = err
+		}
+		return err == nil && json.Unmarshal(response.Body, result) == nil
 	}
 	var one storedInstance
-	if callJSON(r, http.MethodGet, "/instances/"+id, nil, &one) == nil {
-		return []storedInstance{one}
+	if get("/instances/"+id, &one) {
+		return []storedInstance{one}, nil
 	}
 	for _, level := range []string{"studies", "series", "patients"} {
-		var found []storedInstance
-		if callJSON(r, http.MethodGet, "/"+level+"/"+id+"/instances", nil, &found) == nil && len(found) > 0 {
-			return found
+		if get("/"+level+"/"+id+"/instances", &found) && len(found) > 0 {
+			return found, nil
 		}
 	}
-	return nil
+	return nil, failure
 }
 
 // stowBody is a multipart/related body made of instances that are stored in Orthanc.
