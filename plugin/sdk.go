@@ -48,7 +48,7 @@ type orthancSDK struct {
 }
 
 func newOrthancSDK(context *C.OrthancPluginContext) *orthancSDK {
-	wrapped := C.oauthWrapContext(context) // It unblocks Orthanc's signals during each call; see signals.c.
+	wrapped := C.oauthWrapContext(context) // It unblocks signals and catches exceptions; see abi.h.
 	o := &orthancSDK{context: &wrapped.context}
 	o.setsErrorContentType = o.versionAtLeast(1, 12, 2)
 	o.logsThreadNames = o.versionAtLeast(1, 12, 2)

@@ -18,6 +18,7 @@ for program in scripts/install-deps scripts/require-recent-orthanc scripts/requi
 fake bin/nm 'printf " T OrthancPlugin%s\n" Initialize Finalize GetName GetVersion'
 fake bin/go 'case "$1 $2" in
 	"env GOFLAGS") exec echo "${GOFLAGS:-$SAVED_FLAGS}" ;;
+	"env CXX") exec echo "${CXX:-true}" ;;
 	"env GOTOOLCHAIN") exec echo "${GOTOOLCHAIN:-auto}" ;;
 	"env GOVERSION") case $GOTOOLCHAIN in go*) exec echo $GOTOOLCHAIN ;; *) exec echo ${INSTALLED_GO:-go1.99.0} ;; esac ;;
 	install*) tool=${2%@*}; cp deploy/release "$GOBIN/${tool##*/}" ;;
@@ -60,6 +61,22 @@ func TestMake_ChoosesTheSettingsOfGo(t *testing.T) {
 		out = strings.ReplaceAll(out, strings.TrimSpace(ours), "OURS")
 		if err != nil || !strings.Contains(out, c.want) {
 			t.Errorf("%s: want %q; error: %v\n%s", name, c.want, err, out)
+		}
+	}
+}
+
+func TestMake_AsksForACXXCompilerOnlyForThePlugin(t *testing.T) {
+	testenv.RequireCommand(t, "make")
+	for commands, isRefused := range map[string]bool{
+		"CXX=missing make build":                               true,
+		"CXX='true -O2' make build/libOrthancDicomWebOAuth.so": false, // CXX may contain arguments.
+		"after_demo env CXX=missing make test":                 false,
+		"CXX=missing make build/orthanc-oauth":                 false,
+	} {
+		out, err := runWithStandIns(t, makeWithAFakeGo, commands)
+		hasCompiled := strings.Contains(out, " cgo=")
+		if (err != nil) != isRefused || hasCompiled == isRefused || strings.Contains(out, "install the package g++") != isRefused {
+			t.Errorf("%s: %v\n%s", commands, err, out)
 		}
 	}
 }

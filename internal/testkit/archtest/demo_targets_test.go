@@ -14,7 +14,7 @@ import (
 const makeOnAFakeMachine = `
 cp "$0/Makefile" "$0/VERSION" . && cp "$0/scripts/install-deps" "$0/scripts/require-recent-orthanc" scripts
 real make cat grep rm sed
-for program in bin/go bin/apt-get bin/sudo bin/dpkg-query bin/curl scripts/orthanc-chroot; do fake $program true; done
+for program in bin/go bin/g++ bin/apt-get bin/sudo bin/dpkg-query bin/curl scripts/orthanc-chroot; do fake $program true; done
 for program in lab demo; do fake build/orthanc-oauth-$program 'echo "RAN $*"; exit ${RESULT:-0}'; done
 fake bin/Orthanc 'echo Orthanc ${VERSION_OF_ORTHANC:-1.10.0}'
 fake bin/id 'echo 1000'

@@ -48,7 +48,7 @@ func TestOldLibc_FallsBackToTheSignedArchive(t *testing.T) {
 			checkout := t.TempDir()
 			const run = `mkdir "$1/deploy" "$1/scripts"; cp ../../../deploy/oldlibc "$1/deploy"
 				printf '#!/bin/sh\n%s\n' "$2" >"$1/scripts/debian-mirror"; chmod +x "$1/scripts/debian-mirror"
-				DEBIAN_ARCHIVE=$3 "$1/deploy/oldlibc" gcc "$(dpkg --print-architecture)" "$(gcc -dumpmachine)"`
+				DEBIAN_ARCHIVE=$3 "$1/deploy/oldlibc" g++ "$(dpkg --print-architecture)" "$(g++ -dumpmachine)"`
 			output, err := exec.CommandContext(t.Context(), "sh", "-ec", run, "sh", checkout, c.findMirror, server.URL+"/"+c.archive).CombinedOutput()
 			libraries, _ := filepath.Glob(checkout + "/.cache/libc/*/lib/*/libc-2.31.so") // The pattern is valid.
 			if (err == nil) != isAccepted || (len(libraries) == 1) != isAccepted {

@@ -62,7 +62,7 @@ func RequireProduct(t testing.TB) (binary, plugin string) {
 	if plugin = os.Getenv(pluginVar); plugin != "" {
 		return binary, plugin
 	}
-	testenv.RequireCommand(t, "gcc")
+	testenv.RequireCommand(t, "g++")
 	if _, err := os.Stat("/usr/include/orthanc/OrthancCPlugin.h"); err != nil {
 		testenv.SkipOrFail(t, "the plugin cannot be built without the package orthanc-dev: %v", err)
 	}
