@@ -199,25 +199,6 @@ func TestInit_WritesAnExpiryDateOnlyIfGiven(t *testing.T) {
 	}
 }
 
-func TestInit_WarnsAboutOlderVersionsOnlyInAFleet(t *testing.T) {
-	t.Parallel()
-	n := newInitEnv(t)
-	const date = "--client-secret-expires=2099-03-31"
-	for _, step := range []struct {
-		args  []string
-		warns bool
-	}{
-		{n.genericArgs(date), false},
-		{[]string{"--update", date}, false},
-		{n.genericArgs("--update", date, "--peers", "a,b"), true},
-		{[]string{"--update", date}, true},
-	} {
-		if got := n.runInit(initSecret, step.args...); got.code != exitOK || strings.Contains(got.out, "version 1.0.0") != step.warns {
-			t.Errorf("%v: %s%s", step.args, got.out, got.errOut)
-		}
-	}
-}
-
 func TestCommands_NeverPrintASecretGivenAsAName(t *testing.T) {
 	t.Parallel()
 	n := newInitEnv(t)

@@ -76,7 +76,7 @@ func TestInit_WrongSecretAtATerminal(t *testing.T) {
 		dialogTurn{"Press Enter", "3/4/2028\n"}, dialogTurn{"is ambiguous", "2028-04-03\n"},
 	)
 	written, files := n.readFile("oauth.json"), len(n.snapshot())
-	if err == nil || !strings.Contains(screen, "warning: version 1.0.0") || !strings.Contains(written, `"2028-04-03"`) {
+	if err == nil || !strings.Contains(written, `"2028-04-03"`) {
 		t.Fatalf("%v\n%s\n%s\n%s", err, out, screen, written)
 	}
 	retry := strings.Fields(strings.NewReplacer("'", "", `"`, "").Replace(printedCommand(t, out, "orthanc-oauth init")))

@@ -68,9 +68,6 @@ func (d *configDraft) newReport() *Report {
 		}
 	}
 	r.Warnings = append(r.Warnings, d.warnings...)
-	if d.answers["client-secret-expires"] != "" && d.hasOtherInstances() {
-		r.Warnings = append(r.Warnings, expiryWarning)
-	}
 	return r
 }
 
