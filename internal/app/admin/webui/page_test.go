@@ -54,15 +54,15 @@ func TestFiles_MatchTheEmbeddedFiles(t *testing.T) {
 	}
 }
 
-// This test parses the example in the operations guide as PermissionParser::Add of Orthanc's
+// This test parses the example in the manual as PermissionParser::Add of Orthanc's
 // authorization plugin does. That function aborts Orthanc's start if an entry has fewer than three
 // elements or an unknown method.
 func TestOperations_PermissionsLetThePageWork(t *testing.T) {
-	text, err := os.ReadFile("../../../../docs/operations/web-page.md")
+	text, err := os.ReadFile("../../../../docs/reference/commands.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	example := regexp.MustCompile("`(\"ExtraPermissions\": [^`]*)`").FindSubmatch(text)
+	example := regexp.MustCompile("(\"ExtraPermissions\": [^`]*)```").FindSubmatch(text)
 	var section struct{ ExtraPermissions [][]string }
 	if example == nil || json.Unmarshal([]byte("{"+string(example[1])+"}"), &section) != nil {
 		t.Fatalf("there is no list: %q", example)
