@@ -206,6 +206,33 @@ func TestResend_NamesWhatItDoesNotSend(t *testing.T) {
 	}
 }
 
+func TestResend_SaysThatItHasLeftADroppedStudy(t *testing.T) {
+	const dropped = "1 held study was not sent, because it was dropped earlier"
+	for want, selected := range map[string]resend.Selected{
+		dropped: {LeftHeld: 1, LeftDropped: 1},
+		"2 held studies were not sent|" + dropped: {LeftHeld: 3, LeftDropped: 1},
+	} {
+		h := newTestHandler(t, func(c *Config) {
+			c.Backlog = &fakeBacklog{act: func(resend.Selection) (resend.Selected, error) { return selected, nil }}
+		})
+		for route, body := range map[string]string{"unsent/resend": `{"state": "held"}`, "jobs/1/resend": ""} {
+			var response struct{ Data UnsentResult }
+			w := serveRequest(t, h, http.MethodPost, routePrefix+route, body, "Content-Type", "application/json")
+			must(t, json.Unmarshal(w.Body.Bytes(), &response))
+			wantEqual(t, route+": status", w.Code, http.StatusOK)
+			wantEqual(t, route+": notes", strings.Join(response.Data.Notes, "|"), want)
+			wantEqual(t, route+": left_held", response.Data.LeftHeld, selected.LeftHeld)
+		}
+	}
+}
+
+func TestAdviceFor_TellsADroppedStudyFromACancelledOne(t *testing.T) {
+	entry := resend.Entry{State: resend.StateHeld, Hold: resend.HoldCancelled}
+	wantEqual(t, "after a cancel", adviceFor(entry), adviceByHold[resend.HoldCancelled])
+	entry.WasDropped = true
+	wantEqual(t, "after a drop", adviceFor(entry), adviceOnDropped)
+}
+
 func TestResendAndDrop_NameTheQueueOfForward(t *testing.T) {
 	h := newTestHandler(t, func(c *Config) {
 		c.Backlog = &fakeBacklog{act: func(resend.Selection) (resend.Selected, error) { return resend.Selected{}, nil }}

@@ -106,7 +106,7 @@ func (d *itemDetails) record(verdict Verdict) {
 func (b *Backlog) describeGroup(g *Group, attempt *firstAttempt, cause string) {
 	switch {
 	case g.key.Hold != NotHeld:
-		g.details.Cause = cause
+		g.setCause(cause)
 	case attempt.order != nil:
 		b.describeOrderGroup(g, attempt, cause)
 	case g.hasPlace() && b.scheduleOf(g).IsDown(): // A user's attempt must not delay the study.
