@@ -1,6 +1,8 @@
 package report
 
 import (
+	"errors"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -8,6 +10,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/app/resend"
 )
 
 func statusOf(name string, situation ...admin.Notice) StatusResult {
@@ -63,6 +66,30 @@ func TestWithAddresses_GivesVerifyOneAddressAtATime(t *testing.T) {
 	} {
 		if got := strings.Join(withAddresses(command, urls), "|"); got != want {
 			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+// Instances describe their lost entries in the same words, but the older entry needs a longer period.
+func TestVerifyCommand_OfEachInstanceKeepsItsPeriod(t *testing.T) {
+	var statuses []StatusResult
+	var lists []UnsentResult
+	for i, c := range []struct{ name, period string }{{"east", "2d"}, {"north", "9d"}, {"west", "3d"}} {
+		commands := []string{"orthanc-oauth verify pacs --since " + c.period, "orthanc-oauth unsent acknowledge --all"}
+		status := statusOf(c.name, admin.Notice{Kind: admin.NoticeLost, Text: "Images are lost.", Advice: "find them", Commands: commands})
+		status.URL = "http://" + c.name
+		statuses = append(statuses, status)
+		entry := admin.UnsentStudy{State: resend.StateLost, Advice: "find them", Commands: commands, AgeSeconds: []int64{1, 8, 2}[i] * 86400}
+		lists = append(lists, UnsentResult{ResultHeader: status.ResultHeader, Studies: []unsentStudy{{UnsentStudy: entry}}})
+	}
+	var status, list strings.Builder
+	if err := errors.Join(PrintStatus(terminal.Screen{Writer: &status, Width: 200}, statuses), PrintUnsent(terminal.Screen{Writer: &list, Width: 200}, lists, false)); err != nil {
+		t.Fatal(err)
+	}
+	acknowledgesNorth := regexp.MustCompile(`acknowledge.*http://north`)
+	for _, out := range []string{status.String(), list.String()} {
+		if before := acknowledgesNorth.Split(out, 2)[0]; !strings.Contains(before, "--since 9d http://north") {
+			t.Errorf("north is acknowledged before its period is checked:\n%s", out)
 		}
 	}
 }

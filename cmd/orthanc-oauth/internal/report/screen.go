@@ -56,11 +56,12 @@ func (s *reportScreen) checkResponded(header apiclient.ResultHeader) bool {
 }
 
 // addNotice records a notice for the next call of flushNotices. The result is valid until the next call.
-func (s *reportScreen) addNotice(url, text, fix string) *notice {
-	i := slices.IndexFunc(s.pending, func(n notice) bool { return n.text == text && n.fix == fix })
+// Notices with different commands stay apart, because each instance can need another period for verify.
+func (s *reportScreen) addNotice(url, text, fix string, commands ...string) *notice {
+	i := slices.IndexFunc(s.pending, func(n notice) bool { return n.text == text && n.fix == fix && slices.Equal(n.commands, commands) })
 	if i < 0 {
 		i = len(s.pending)
-		s.pending = append(s.pending, notice{text: text, fix: fix})
+		s.pending = append(s.pending, notice{text: text, fix: fix, commands: commands})
 	}
 	s.pending[i].instances = appendIfNew(s.pending[i].instances, url)
 	return &s.pending[i]

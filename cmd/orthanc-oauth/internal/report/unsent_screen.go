@@ -84,10 +84,12 @@ func showUnsentGroup(screen *reportScreen, group []unsentRow, withDetails bool) 
 		counts = append(counts, studies+" for "+servers[len(counts)])
 	}
 	screen.AddParagraph(admin.Capitalize(string(first.State)) + ", " + admin.AbbreviateNames(counts) + first.shownCause())
-	advice := cmp.Or(distinct(group, func(r unsentRow) string { return r.Advice })...)
+	// The advice for the oldest entry comes first, because its period for verify covers the others too.
+	oldestFirst := slices.SortedStableFunc(slices.Values(group), func(a, b unsentRow) int { return cmp.Compare(b.AgeSeconds, a.AgeSeconds) })
+	advice := cmp.Or(distinct(oldestFirst, func(r unsentRow) string { return r.Advice })...)
 	if !first.isExplained && advice != "" {
 		screen.addFix(advice)
-		for _, command := range distinctCommands(group) {
+		for _, command := range distinctCommands(oldestFirst) {
 			screen.addCommandFor(command, distinct(group, func(r unsentRow) string { return r.instance }))
 		}
 	}

@@ -1,0 +1,46 @@
+package admin
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"orthanc-oauth/internal/app/resend"
+)
+
+// adviceOfStatus returns the notices of a site with their advice and commands.
+func adviceOfStatus(changes ...func(*site)) string {
+	return render(newSite(changes...).assess().Notices)
+}
+
+func withLost(lost resend.Counts) func(*site) { return func(s *site) { s.unsent.Lost = lost } }
+
+func TestAdvice_RunsVerifyForAPeriodThatCoversTheEntry(t *testing.T) {
+	const day = 24 * time.Hour
+	for age, want := range map[time.Duration]string{
+		-day:                "orthanc-oauth verify pacs", // The entry comes from a clock that is ahead.
+		59 * time.Minute:    "orthanc-oauth verify pacs",
+		time.Hour:           "orthanc-oauth verify pacs --since 2d",
+		day - time.Second:   "orthanc-oauth verify pacs --since 2d",
+		3*day + time.Minute: "orthanc-oauth verify pacs --since 5d",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			since := time.Now().Add(-age)
+			lost := withLost(resend.Counts{Studies: 1, UnknownStudies: 1, OldestAt: since})
+			entry := unsentStudyOf(resend.Entry{Server: "pacs", State: resend.StateLost, UnknownJobs: 1, Since: since})
+			for place, text := range map[string]string{
+				"a lost job":           adviceOfStatus(lost),
+				"a gap":                adviceOfStatus(lost, func(s *site) { s.unsent.GapCause = "the numbers repeat" }),
+				"unlisted studies":     adviceOfStatus(listed(10, 5), unlisted(2, 5), func(s *site) { s.unsent.Unlisted.OldestAt = since }),
+				"an entry's advice":    entry.Advice,
+				"an entry's commands":  strings.Join(entry.Commands, ", "),
+				"a hold at a failover": adviceFor(resend.Entry{Server: "pacs", State: resend.StateHeld, Hold: resend.HoldFailover, Since: since}),
+			} {
+				if !strings.Contains(text, want) || strings.Contains(text, want+" --") {
+					t.Errorf("%s after %v: want %q in %q", place, age, want, text)
+				}
+			}
+		})
+	}
+}
