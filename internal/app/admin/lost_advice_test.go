@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -42,5 +43,25 @@ func TestAdvice_RunsVerifyForAPeriodThatCoversTheEntry(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestAdvice_LeadsToTheSourceOfDeletedImages(t *testing.T) {
+	for name, c := range map[string]struct {
+		images, jobs int
+		want         []string
+	}{
+		"deleted images":    {images: 2, want: []string{"their source"}},
+		"unknown jobs":      {jobs: 1, want: []string{"orthanc-oauth verify"}},
+		"both in one entry": {images: 2, jobs: 1, want: []string{"their source", "orthanc-oauth verify"}},
+	} {
+		entry := adviceFor(resend.Entry{Server: "pacs", State: resend.StateLost, Instances: make([]string, c.images), UnknownJobs: c.jobs})
+		for _, text := range []string{"their source", "orthanc-oauth verify"} {
+			wantEqual(t, name+": the entry's advice has "+text, strings.Contains(entry, text), slices.Contains(c.want, text))
+		}
+		status := adviceOfStatus(withLost(resend.Counts{Studies: 1, UnknownStudies: 1, Instances: c.images}))
+		if isDeleted := c.images > 0; !strings.Contains(status, c.want[0]) || strings.Contains(status, "[list]") != isDeleted {
+			t.Errorf("%s: the status says %q", name, status)
+		}
 	}
 }
