@@ -65,3 +65,17 @@ func TestAdvice_LeadsToTheSourceOfDeletedImages(t *testing.T) {
 		}
 	}
 }
+
+func TestAdvice_ToSendAgainExceptsWithheldStudies(t *testing.T) {
+	for place, text := range map[string]string{
+		"status of a lost study":   adviceOfStatus(withLost(studiesSince(1, 0))),
+		"status of a lost job":     adviceOfStatus(withLost(resend.Counts{Studies: 1, UnknownStudies: 1})),
+		"entry of a lost study":    adviceFor(resend.Entry{Study: "a", State: resend.StateLost}),
+		"entry of a lost job":      adviceFor(resend.Entry{State: resend.StateLost, UnknownJobs: 1}),
+		"entry held at a failover": adviceFor(resend.Entry{State: resend.StateHeld, Hold: resend.HoldFailover}),
+	} {
+		if !strings.Contains(text, "withheld") {
+			t.Errorf("%s: %q", place, text)
+		}
+	}
+}

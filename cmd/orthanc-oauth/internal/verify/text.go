@@ -65,7 +65,7 @@ func (r *Report) WriteSummary(out io.Writer) {
 	}
 	if r.HasFindings() {
 		fmt.Fprintln(out)
-		terminal.PrintWrapped(out, "", "Nothing was sent. A study may still be queued, or not be meant for this archive.")
+		terminal.PrintWrapped(out, "", "Nothing was sent. A study may still be queued, or not be meant for this archive. Do not send a study that was dropped to withhold it.")
 		if r.Anonymized > 0 {
 			terminal.PrintWrapped(out, "", "These studies are not anonymized. If this archive gets only anonymized copies, do not send them; check with --anonymized instead.")
 		}
