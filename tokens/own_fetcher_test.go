@@ -25,8 +25,8 @@ func TestOwnFetcher_LongLifetimeIsShortened(t *testing.T) {
 
 func TestOwnFetcher_EmptySchemeSendsOnlyTheToken(t *testing.T) {
 	token := newTestProcess(t, fetcherOf(provider.Response{AccessToken: provider.NewSecret("own"), Lifetime: time.Hour})).mustToken()
-	if got := strings.TrimSpace(token.Header()); got != "own" {
-		t.Errorf("the header is %q", got)
+	if token.Header() != "own" || token.Reveal() != "own" || token.Scheme() != "" {
+		t.Errorf("the header is %q, the token %q, and the scheme %q", token.Header(), token.Reveal(), token.Scheme())
 	}
 }
 

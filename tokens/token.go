@@ -30,6 +30,15 @@ type grantedToken struct {
 	acceptance  *acceptanceState // shared by all copies of the same token
 }
 
+// authorizationHeader returns the Authorization value for a token. Without a scheme it has no space,
+// because HTTP/2 would send a leading space as part of the value.
+func authorizationHeader(scheme, token string) string {
+	if scheme == "" {
+		return token
+	}
+	return scheme + " " + token
+}
+
 // belongsTo reports whether g, which may be nil, has the same cache key as c.
 func (g *grantedToken) belongsTo(c *activeCredential) bool { return g != nil && g.cred.key == c.key }
 
@@ -79,6 +88,9 @@ func (t Token) Scheme() string {
 func (t Token) Reveal() string {
 	if t.g == nil {
 		return ""
+	}
+	if t.g.scheme == "" {
+		return *t.g.header
 	}
 	return (*t.g.header)[len(t.g.scheme)+1:]
 }
