@@ -72,7 +72,11 @@ func readClientAssertion(c *checker, e jsonObject, s *Server) {
 	}
 	s.Assertion.KeyFile = c.resolveAndTrack(e.path.child("PrivateKeyFile"), s.Assertion.KeyFile, privateFile)
 	s.Assertion.CertificateFile = c.resolveAndTrack(e.path.child("AssertionCertificateFile"), s.Assertion.CertificateFile, publicFile)
-	s.Assertion.Password = c.readSecretRef(e, "PrivateKeyPassword")
+	if s.AuthStyle == styleKey {
+		s.Assertion.Password = c.readSecretRef(e, "PrivateKeyPassword")
+	} else {
+		c.discardSecret(e, "PrivateKeyPassword", reasonNoKey)
+	}
 	if name, _ := e.takeString("AssertionFile"); name != "" {
 		s.Assertion.File = c.secretFileRef(e.path.child("AssertionFile"), name, maxSecretBytes)
 	}

@@ -12,7 +12,11 @@ import (
 // warnings and not errors, because released versions start with them. An empty value causes no warning,
 // so that a template can use "${VAR:-}".
 
+// reasonNoKey explains why a setting that belongs to a private key is ignored.
+const reasonNoKey = "the client does not log in with PrivateKeyFile; remove it"
+
 // warnIgnoredSettings warns about each setting of a server that its token requests do not use.
+// Unused secrets never reach s; see discardSecret.
 func warnIgnoredSettings(c *checker, at keyPath, s *Server) {
 	warn := func(key string, isSet bool, reason string) {
 		if isSet {
@@ -38,7 +42,6 @@ func warnIgnoredSettings(c *checker, at keyPath, s *Server) {
 		warn("Scope", s.Scope != "", notSent)
 		warn("RoleArn", account.AWS.RoleARN != "" && hasKeys,
 			"requests are signed with the keys of AccessKeyId or Profile, and no role is assumed; give the permissions to the owner of those keys, and remove RoleArn")
-		warn(secretKeyName("SecretAccessKey", s.ClientSecret), s.ClientSecret.IsSet() && account.AWS.AccessKeyID == "", "AccessKeyId is not set; remove it")
 	case ProviderGoogle:
 		hasCredentials, isUser := inspectGoogleCredentials(c, account)
 		warn("ServiceAccount", account.Email != "" && hasCredentials, "the credentials in the other settings select the account; remove it, or remove those to use an account of the machine")
@@ -51,23 +54,23 @@ func (s *Server) findIgnoredClientSettings(warn func(key string, isSet bool, rea
 	if s.AuthStyle == styleKey {
 		return
 	}
-	const noKey = "the client does not log in with PrivateKeyFile; remove it"
 	a := s.Assertion
-	warn("AssertionCertificateFile", a.CertificateFile != "", noKey)
-	warn(secretKeyName("PrivateKeyPassword", a.Password), a.Password.IsSet(), noKey)
+	warn("AssertionCertificateFile", a.CertificateFile != "", reasonNoKey)
 	if s.AuthStyle != styleSecret {
-		warn("KeyId", a.KeyID != "", noKey)
-		warn("Algorithm", a.Algorithm != "", noKey)
-		warn("AssertionAudience", a.Audience != "", noKey)
+		warn("KeyId", a.KeyID != "", reasonNoKey)
+		warn("Algorithm", a.Algorithm != "", reasonNoKey)
+		warn("AssertionAudience", a.Audience != "", reasonNoKey)
 	}
 }
 
-// secretKeyName returns the setting that holds a secret: key itself, or its variant for a file.
-func secretKeyName(key string, ref SecretRef) string {
-	if ref.Path() != "" {
-		return key + "File"
+// discardSecret replaces readSecretRef for a secret that the server does not use. It removes key and its
+// variant for a file, and warns about them without reading the file.
+func (c *checker) discardSecret(e jsonObject, key, reason string) {
+	for _, name := range []string{key, key + "File"} {
+		if value, _ := e.takeString(name); value != "" {
+			c.warn(e.path.child(name), "is ignored, because %s", reason)
+		}
 	}
-	return key
 }
 
 // inspectGoogleCredentials reports whether an account has credentials, which an empty file has not, and

@@ -1,6 +1,8 @@
 package config
 
 import (
+	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -98,6 +100,44 @@ func TestManagedIdentity_AdviceKeepsTheRecipientAndTheIdentity(t *testing.T) {
 	} {
 		if _, err := Parse([]byte(withAccount(keys)), Options{}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %s", keys, err, want)
+		}
+	}
+}
+
+// An ignored secret must not reach the Server, where it would decide who shares tokens, and its file
+// must be neither read nor watched.
+func TestIgnoredSettings_SecretIsNotUsed(t *testing.T) {
+	const aws = `, "ProviderType": "aws"`
+	webIdentity := `, "RoleArn": "arn:aws:iam::123456789012:role/orthanc", "WebIdentityTokenFile": "` + writeFile(t, "token", "a.b.c") + `"`
+	for name, c := range map[string]struct {
+		configure     func(string) string
+		settings, key string
+	}{
+		"an instance profile": {withAccount, aws + `, "UseInstanceProfile": true`, "SecretAccessKey"},
+		"a profile":           {withAccount, aws + `, "Profile": "p"`, "SecretAccessKey"},
+		"a web identity":      {withAccount, aws + webIdentity, "SecretAccessKey"},
+		"a client secret":     {withSecretlessClient, `, "ClientSecret": "a-secret-of-more-than-32-characters"`, "PrivateKeyPassword"},
+	} {
+		for variant, v := range map[string]struct{ suffix, value string }{
+			"inline":          {"", "canary"},
+			"empty":           {"", ""},
+			"a file":          {"File", writeFile(t, "secret", "canary")},
+			"a missing file":  {"File", filepath.Join(t.TempDir(), "missing.key")},
+			"a pasted secret": {"File", "canary"},
+		} {
+			t.Run(name+"/"+variant, func(t *testing.T) {
+				text := c.configure(fmt.Sprintf("%s, %q: %q", c.settings, c.key+v.suffix, v.value))
+				cfg := mustParse(t, text, Options{})
+				if s := cfg.Servers[0]; s.Assertion.Password.IsSet() || s.ClientSecret.IsSet() == s.IsAccount() {
+					t.Errorf("the client secret is %q, and the password is %q", s.ClientSecret, s.Assertion.Password)
+				}
+				if warned := slices.Contains(ignoredKeys(t, text, Options{}), c.key+v.suffix); warned != (v.value != "") {
+					t.Errorf("the warnings are %q", warningsOf(cfg))
+				}
+				if shown := fmt.Sprint(cfg.printable); strings.Contains(shown, "canary") {
+					t.Errorf("the effective configuration shows the secret: %s", shown)
+				}
+			})
 		}
 	}
 }

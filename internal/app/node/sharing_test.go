@@ -16,6 +16,7 @@ import (
 	"strings"
 	"testing"
 
+	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/testkit/awstest"
 	"orthanc-oauth/internal/testkit/cloudtest"
 	"orthanc-oauth/internal/testkit/redistest"
@@ -279,5 +280,37 @@ func TestDoctor_NotesATokenThatTheBackendCannotShare(t *testing.T) {
 	server.mu.Unlock()
 	if findings := n.checkUnsharedServers(t.Context()); len(findings) != 1 || findings[0].Observed != "pacs: not shared: set EncryptionKey" {
 		t.Errorf("got %+v", findings)
+	}
+}
+
+// Without AccessKeyId, a secret access key says nothing about the identity of a machine.
+func TestSharingPolicy_IgnoresASecretAccessKeyWithoutItsID(t *testing.T) {
+	const (
+		secret = "a-leftover-secret-access-key"
+		role   = `"UseInstanceProfile": true, "RoleArn": "arn:aws:iam::123456789012:role/orthanc"`
+		key    = `"EncryptionKey": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=", `
+	)
+	for name, c := range map[string]struct {
+		section, server      string
+		isShared, usesSecret bool
+	}{
+		"the machine's role":              {section: key, server: `"UseInstanceProfile": true`},
+		"a profile":                       {section: key, server: `"Profile": "pacs"`},
+		"a named role":                    {server: role},
+		"a named role with EncryptionKey": {section: key, server: role, isShared: true},
+		"an access key":                   {server: `"AccessKeyId": "AKIAX"`, isShared: true, usesSecret: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			conf, err := config.Parse(fmt.Appendf(nil, `{"DicomWeb": {"OAuth": {"CacheBackend": "redis", %s"Servers": {"a":
+				{"Url": "https://a.example/", "ProviderType": "aws", "SecretAccessKey": %q, %s}}}}}`, c.section, secret, c.server), config.Options{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			clients := newOAuthClients(conf)
+			policy, err := clients.sharingPolicyFor(conf.Servers[0])
+			if usesSecret := policy.secret.Reveal() == secret; err != nil || policy.shared != c.isShared || usesSecret != c.usesSecret {
+				t.Errorf("%s; the secret access key protects the sessions: %v; error: %v", policy.description, usesSecret, err)
+			}
+		})
 	}
 }
