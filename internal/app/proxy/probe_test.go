@@ -97,6 +97,49 @@ func TestProbe_QuotesALongPageAsOneShortLineWithoutTheToken(t *testing.T) {
 	}
 }
 
+func TestProbe_QuotesThePlainTextOfARejectionOnlyToTheCaller(t *testing.T) {
+	for name, c := range map[string]struct {
+		status    int
+		challenge string
+	}{
+		"403 with invalid_token":  {403, envoyChallenge},
+		"401 with invalid_token":  {401, envoyChallenge},
+		"400 with invalid_token":  {400, envoyChallenge},
+		"403 without a challenge": {403, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newFixture(t, func(w http.ResponseWriter, req *http.Request) {
+				respondWithError(c.status, c.challenge, "text/plain", envoyReason+"\x1b\nfor 1.2.3.4.5 with "+req.Header.Get("Authorization"))(w, req)
+			})
+			for _, got := range []ProbeResult{r.proxy.ProbeQuietly(t.Context(), "pacs"), r.proxy.Probe(t.Context(), "pacs")} {
+				if !strings.HasSuffix(got.Message, " for (UID) with Bearer [redacted]") || !strings.Contains(got.Message, envoyReason) || strings.Contains(got.Message, "\x1b") {
+					t.Errorf("the message is %q", got.Message)
+				}
+				status, err := json.Marshal(r.proxy.Record("pacs").Archive)
+				must(t, err)
+				if public := r.log.String() + string(status) + got.Failure.Error() + got.Failure.AdviceLine(); strings.Contains(public, envoyReason) {
+					t.Errorf("others are told: %s", public)
+				}
+			}
+		})
+	}
+}
+
+func TestProbe_PlainTextReplacesNoBetterExplanation(t *testing.T) {
+	for want, answer := range map[string]http.HandlerFunc{
+		"invalid_token: wrong issuer": respondWithError(403, envoyChallenge+`, error_description="wrong issuer"`, "text/plain", "Access denied"),
+		`scope="dicom.read"`:          respondWithError(403, `Bearer error="insufficient_scope", scope="dicom.read"`, "text/plain", "Access denied"),
+		"the token is not sent there": func(w http.ResponseWriter, req *http.Request) {
+			w.Header().Set("Location", "https://login.example/")
+			respondWithError(302, "", "text/plain", "Redirecting to https://login.example/?state=canary")(w, req)
+		},
+	} {
+		if got := newFixture(t, answer).proxy.Probe(t.Context(), "pacs").Message; !strings.HasSuffix(got, want) {
+			t.Errorf("the message is %q, want the ending %q", got, want)
+		}
+	}
+}
+
 func TestProbe_TimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		env := fixtureEnv{host: memnet.New(1).Host("10.0.0.1")}
