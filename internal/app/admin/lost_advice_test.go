@@ -66,6 +66,18 @@ func TestAdvice_LeadsToTheSourceOfDeletedImages(t *testing.T) {
 	}
 }
 
+// The entry of an unknown job does not change when Orthanc recycles that job's images later.
+func TestAdvice_DoesNotRelyOnVerifyAloneForAnUnknownJob(t *testing.T) {
+	for place, text := range map[string]string{
+		"status": adviceOfStatus(withLost(resend.Counts{Studies: 1, UnknownStudies: 1})),
+		"entry":  adviceFor(resend.Entry{State: resend.StateLost, UnknownJobs: 1}),
+	} {
+		if !strings.Contains(text, "your RIS") {
+			t.Errorf("%s: %q", place, text)
+		}
+	}
+}
+
 func TestAdvice_ToSendAgainExceptsWithheldStudies(t *testing.T) {
 	for place, text := range map[string]string{
 		"status of a lost study":   adviceOfStatus(withLost(studiesSince(1, 0))),
