@@ -148,14 +148,24 @@ func measureSlowLinkCost(t *testing.T, seed uint64) float64 {
 
 // measureLostUploads returns how many non-replayable uploads ten nodes lose if the provider revokes
 // their token and takes 5 s to grant another. Half of all requests, to two servers, are such
-// uploads.
+// uploads. A rejection holds back only the uploads to the same server, so a node may lose one upload
+// for each server. How many lose fewer depends on the random order of gossip, which no seed repeats.
 func measureLostUploads(t *testing.T, seed uint64) float64 {
 	o := seededFleet(seed, 10).modified(func(o *fleetOptions) { o.latency, o.uploadShare = 5*time.Second, 0.5 })
-	return float64(simulate(t, o, func(w *simWorld) {
+	w := simulate(t, o, func(w *simWorld) {
 		time.Sleep(20 * time.Second)
 		w.instantFault("void", true, func() { w.revokeKey(0) })
 		time.Sleep(20 * time.Second)
-	}).countLostUploads())
+	})
+	hasLost := map[string]bool{}
+	for _, upload := range w.records[0].buildTrail(0).Lost() {
+		route := fmt.Sprintf("from node %v to server %s", upload.Node, upload.Server)
+		if hasLost[route] {
+			t.Errorf("seed %d: a second upload %s was lost", seed, route)
+		}
+		hasLost[route] = true
+	}
+	return float64(w.countLostUploads())
 }
 
 // measureRenewalLosses returns a measurement of how many non-replayable uploads three nodes lose in
@@ -178,7 +188,7 @@ func measureRenewalLosses(lag time.Duration, single bool) func(t *testing.T, see
 var figureRows = []measuredFigure{
 	{name: "50 nodes x 20 callers, cold: acquisitions", atMost: 3, typical: 1, runs: 12, run: measureColdStart},
 	{name: "50 nodes refused at once: acquisitions", atMost: 1, runs: 12, run: measureMassRejection},
-	{name: "10 nodes, the provider takes 5 s to replace a revoked token: uploads lost", atMost: maxLostUploads, typical: 7, runs: 20, run: measureLostUploads},
+	{name: "10 nodes, the provider takes 5 s to replace a revoked token: uploads lost", atMost: serversPerKey * maxLostUploads, typical: 7, runs: 20, run: measureLostUploads},
 	{name: "3 nodes, archives 5 s behind the provider: uploads lost in 4 min", atMost: 40, runs: 8, run: measureRenewalLosses(5*time.Second, false)},
 	{name: "3 nodes, one live token per client: uploads lost in 4 min", atMost: 20, runs: 8, run: measureRenewalLosses(0, true)},
 	{name: "leader killed, copy alive: wait of the next get", atMost: 100, unit: "ms", runs: 100, run: measureWaitAfterKill},
