@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"runtime"
 	"strconv"
 	"sync"
@@ -123,6 +124,11 @@ func holdForks() (release func()) {
 	// On macOS, package net takes the same lock, and taking it twice can deadlock.
 	if runtime.GOOS != "linux" {
 		return func() {}
+	}
+	// Before its first use of a process, Go forks once without the lock, to find out whether the kernel
+	// has pidfds. Looking up any process makes it do that now.
+	if self, err := os.FindProcess(os.Getpid()); err == nil {
+		_ = self.Release()
 	}
 	syscall.ForkLock.RLock()
 	return syscall.ForkLock.RUnlock

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"orthanc-oauth/internal/testkit/testenv"
 )
@@ -107,6 +108,50 @@ func TestTake_PortIsFreeWhileProcessesStart(t *testing.T) {
 		})
 	}
 	for range 500 {
+		port, err := Take()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := tryPort(port); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// Go forks without its lock once in each process, so only a new process can show that fault. Without
+// the precaution in holdForks, about one process in five fails.
+func TestTake_PortIsFreeWhileTheFirstProcessStarts(t *testing.T) {
+	testenv.SkipOnWindows(t, "a child process inherits no sockets")
+	testenv.RequireCommand(t, "true")
+	const firstStartEnv = "ORTHANC_OAUTH_TEST_FIRST_START"
+	if os.Getenv(firstStartEnv) != "" {
+		takePortsDuringOneStart(t)
+		return
+	}
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for range 40 {
+		cmd := exec.CommandContext(t.Context(), self, "-test.run=^"+t.Name()+"$")
+		cmd.Env = append(os.Environ(), firstStartEnv+"=1", "GORACE=atexit_sleep_ms=0")
+		if output, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, output)
+		}
+	}
+}
+
+// takePortsDuringOneStart takes ports and opens them until a child process has started and ended.
+func takePortsDuringOneStart(t *testing.T) {
+	t.Helper()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	time.AfterFunc(time.Millisecond, func() {
+		defer stop()
+		_ = exec.CommandContext(ctx, "true").Run()
+	})
+	// The limit keeps a slow start from using up the ports of other tests.
+	for taken := 0; ctx.Err() == nil && taken < 5*blockSize; taken++ {
 		port, err := Take()
 		if err != nil {
 			t.Fatal(err)
