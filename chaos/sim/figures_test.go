@@ -149,7 +149,7 @@ func measureSlowLinkCost(t *testing.T, seed uint64) float64 {
 // measureLostUploads returns how many non-replayable uploads ten nodes lose if the provider revokes
 // their token and takes 5 s to grant another. Half of all requests, to two servers, are such
 // uploads. A rejection holds back only the uploads to the same server, so a node may lose one upload
-// for each server. How many lose fewer depends on the random order of gossip, which no seed repeats.
+// for each server. The total varies between runs of one seed, because the order of gossip is random.
 func measureLostUploads(t *testing.T, seed uint64) float64 {
 	o := seededFleet(seed, 10).modified(func(o *fleetOptions) { o.latency, o.uploadShare = 5*time.Second, 0.5 })
 	w := simulate(t, o, func(w *simWorld) {

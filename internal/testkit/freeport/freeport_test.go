@@ -118,8 +118,8 @@ func TestTake_PortIsFreeWhileProcessesStart(t *testing.T) {
 	}
 }
 
-// Go forks without its lock once in each process, so only a new process can show that fault. Without
-// the precaution in holdForks, about one process in five fails.
+// Go forks once in each process without taking syscall.ForkLock, so only a new process can show that
+// this child keeps a port open. Without the precaution in holdForks, about one process in five fails.
 func TestTake_PortIsFreeWhileTheFirstProcessStarts(t *testing.T) {
 	testenv.SkipOnWindows(t, "a child process inherits no sockets")
 	testenv.RequireCommand(t, "true")
