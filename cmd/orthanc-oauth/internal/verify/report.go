@@ -57,6 +57,10 @@ type Report struct {
 	Studies []StudyResult `json:"studies"`
 	// Error says why the comparison did not start or did not finish.
 	Error string `json:"error,omitempty"`
+
+	// older counts the studies that were left out only because they last changed before Since. Sending
+	// a study does not change it, so an upload of any of them can have failed during the period.
+	older int
 }
 
 // HasFindings reports whether the archive lacks any image.

@@ -42,10 +42,11 @@ func (r *Report) WriteIDs(out io.Writer) error {
 	return nil
 }
 
-// WriteSummary writes what was compared, the counts, and what to do. It writes nothing if the
-// comparison did not start.
+// WriteSummary writes what was compared, the counts, and what to do. If the comparison did not
+// start, it writes only the count of older studies, which explains why a label has selected none.
 func (r *Report) WriteSummary(out io.Writer) {
 	if r.Error != "" && r.Selected == 0 {
+		r.writeOlder(out)
 		return
 	}
 	result := fmt.Sprintf("%d listed by the archive, %d missing, %d incomplete, %d unchecked", r.Listed, r.Missing, r.Incomplete, r.Unchecked)
@@ -53,6 +54,7 @@ func (r *Report) WriteSummary(out io.Writer) {
 	terminal.PrintWrapped(out, "Selected: ", r.describeSelection())
 	terminal.PrintWrapped(out, "Result:   ", result)
 	terminal.PrintWrapped(out, "Skipped:  ", r.describeSkipped())
+	r.writeOlder(out)
 	for _, cause := range r.distinctErrors() {
 		terminal.PrintWrapped(out, "Problem:  ", cause)
 	}
@@ -71,6 +73,16 @@ func (r *Report) WriteSummary(out io.Writer) {
 		}
 		terminal.PrintWrapped(out, "", "To send the studies that you choose, see: orthanc-oauth verify --help")
 	}
+}
+
+// writeOlder writes how many studies the period has left out, if any. Without this line, a clean
+// result would hide the failed uploads of older studies.
+func (r *Report) writeOlder(out io.Writer) {
+	if r.older == 0 {
+		return
+	}
+	terminal.PrintWrapped(out, "Older:    ", countStudies(r.older)+" not checked. If a user or a script has tried to send older studies, "+
+		"check with --all, but do not send those that were never meant for this archive.")
 }
 
 func (r *Report) describeSelection() string {

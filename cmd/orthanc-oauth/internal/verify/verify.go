@@ -146,7 +146,8 @@ func (c *comparison) findArchive(ctx context.Context) error {
 	return nil
 }
 
-// selectStudies returns the studies that match the period and the label, newest first.
+// selectStudies returns the studies that match the period and the label, newest first. It counts
+// those that match only the label in the report.
 func (c *comparison) selectStudies(ctx context.Context) ([]study, error) {
 	now, err := c.orthanc.now(ctx)
 	if err != nil {
@@ -155,16 +156,23 @@ func (c *comparison) selectStudies(ctx context.Context) ([]study, error) {
 	c.report.Since = c.cfg.Since.resolve(now)
 	since := c.report.Since.Format(orthancTimeLayout)
 	var selected []study
+	older := 0
 	err = c.orthanc.eachStudy(ctx, func(s study) {
 		isRecent := s.LastUpdate >= since || s.LastUpdate == ""
 		hasLabel := c.cfg.Label == "" || slices.Contains(s.Labels, c.cfg.Label)
 		if isRecent && hasLabel {
 			s.Labels = nil
 			selected = append(selected, s)
+		} else if hasLabel {
+			older++
 		}
 	}, func(done, total int) { c.cfg.Progress("Reading studies", done, total) })
+	if err != nil {
+		return nil, err
+	}
+	c.report.older = older
 	slices.SortFunc(selected, func(a, b study) int { return cmp.Compare(b.LastUpdate, a.LastUpdate) })
-	return selected, err
+	return selected, nil
 }
 
 func (c *comparison) checkStudies(ctx context.Context, studies []study) error {

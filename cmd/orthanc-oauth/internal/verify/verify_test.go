@@ -277,6 +277,27 @@ func TestRun_HandlesStudiesThatChangeDuringTheCheck(t *testing.T) {
 	}
 }
 
+func TestRun_ReportsNoPartialCountOfOlderStudies(t *testing.T) {
+	t.Parallel()
+	l := startLab(t, "", map[string]*scriptedArchive{"empty": {}}, map[string]any{})
+	l.store(proctest.SyntheticStudy(1, 1)[0], proctest.SyntheticStudy(2, 1)[0])
+	cfg := l.config("empty")
+	cfg.Since = Since{at: time.Now().Add(time.Hour)}
+	// The first page has one study, and the request for the second page fails.
+	cfg.Client = clientFunc(func(ctx context.Context, method, url string, body any) (*http.Response, error) {
+		if strings.Contains(url, "since=1") {
+			return nil, io.ErrUnexpectedEOF
+		}
+		return readOnly(ctx, method, strings.Replace(url, fmt.Sprint("limit=", studyPageSize), "limit=1", 1), body)
+	})
+	report := Run(t.Context(), cfg)
+	var summary strings.Builder
+	report.WriteSummary(&summary)
+	if !strings.Contains(report.Error, "cannot list Orthanc's studies") || summary.Len() > 0 {
+		t.Errorf("the error is %q, and the summary is:\n%s", report.Error, &summary)
+	}
+}
+
 func TestRun_DoesNotQueryWithAnUnusableUID(t *testing.T) {
 	t.Parallel()
 	archive := &scriptedArchive{}
