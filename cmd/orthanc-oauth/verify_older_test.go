@@ -54,7 +54,7 @@ func TestVerify_CountsTheStudiesBeforeThePeriod(t *testing.T) {
 		t.Fatal("the upload to a wrong URL has succeeded")
 	}
 	l.must(l.orthanc.Post(t.Context(), "/dicom-web/servers/archive/stow", upload, nil))
-	l.expect("archive "+since, exitOK, "Selected: 0 studies", line, "check with --all", "do not send those that were never meant for this archive")
+	l.expect("archive "+since, exitOK, "Selected: 0 studies", line, "with --all and without --since", "do not send studies that were never meant for this archive")
 
 	recent := l.store(l.orthanc, proctest.SyntheticStudy(3, 1))
 	l.must(l.orthanc.AwaitStable(t.Context(), recent))

@@ -82,7 +82,7 @@ func (r *Report) writeOlder(out io.Writer) {
 		return
 	}
 	terminal.PrintWrapped(out, "Older:    ", countStudies(r.older)+" not checked. If a user or a script has tried to send older studies, "+
-		"check with --all, but do not send those that were never meant for this archive.")
+		"repeat this command with --all and without --since, but do not send studies that were never meant for this archive.")
 }
 
 func (r *Report) describeSelection() string {
