@@ -5,6 +5,8 @@ package main
 import (
 	"fmt"
 	"maps"
+	"net/http"
+	"strings"
 	"testing"
 )
 
@@ -42,4 +44,25 @@ func TestLibraryFailures_NameTheStudyAndAreResolvedByItsResend(t *testing.T) {
 	l.awaitResolved(map[string]bool{a: false, b: false})
 	l.resend(adminRoot+"jobs/"+job+"/resend", "pacs:a")
 	l.awaitResolved(map[string]bool{a: true, b: false})
+}
+
+func TestLibraryFailures_LeadToVerifyOnlyWithoutAList(t *testing.T) {
+	t.Parallel()
+	l := startResendLab(t, libraryPath(t), 0, nil)
+	hasList := l.dicomWebMinorVersion(t) >= reportsRunningJobs
+	l.send("pacs", l.study("a"))
+	l.awaitJobs(1, failure)
+	if hasList {
+		l.awaitUnsent(1)
+	}
+	for _, route := range []string{"status?quiet", "failures", "servers", "unsent", "doctor"} {
+		eventually(t, func() error {
+			body := l.mustCall(t, http.MethodGet, adminRoot+route, "")
+			advises := strings.Contains(body, "orthanc-oauth verify pacs --since 7d to find the missing studies")
+			if advises == hasList || strings.Contains(body, "again from Orthanc") || strings.Contains(body, "find the failed jobs") {
+				return fmt.Errorf("%s says: %s", route, body)
+			}
+			return nil
+		})
+	}
 }

@@ -22,7 +22,7 @@ const statusClientGone = 499
 func ClientGone(cause error) *Problem {
 	return &Problem{
 		Code: CodeConnection, Side: SideCaller, Message: "the client disconnected", Cause: "the client closed the connection before the transfer was complete",
-		Hints: []string{phrase.NoActionNeeded + " if a user cancelled the transfer or Orthanc was stopping; otherwise see the client's log, and if that shows a timeout, check why the archive is slow"},
+		Hints: []string{phrase.NoActionNeeded + " if a user cancelled the transfer; otherwise the client has stopped or timed out, and if its log shows a timeout, check why the archive is slow"},
 		Err:   cause, Status: statusClientGone, Result: ResultClientGone,
 	}
 }

@@ -2,6 +2,7 @@ package resend
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 )
@@ -19,6 +20,9 @@ func TestCapabilities_FollowTheVersionOfTheDICOMwebPlugin(t *testing.T) {
 			summary, old := m.engine.Summary(), version == "1.7"
 			if isLimited != old || m.lastPolicy().WillBeResent == old || (summary.Total.Untracked == 1) != old || (summary.Unsent == 0) != old {
 				m.Errorf("%s: %v, %+v, %+v", version, err, m.lastPolicy(), summary)
+			}
+			if advises := strings.Contains(fmt.Sprint(limits), "verify SERVER --since 7d"); advises != old { // It has several servers.
+				m.Errorf("%s: %+v", version, limits)
 			}
 			if failures := m.reportedFailures(); len(failures) != 1 || len(failures[0].Requests) != 1 {
 				m.Errorf("%s: %+v", version, failures)

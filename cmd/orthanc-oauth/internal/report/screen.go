@@ -78,9 +78,9 @@ func (s *reportScreen) flushNotices() {
 			n.text = addAddresses(n.text, nil, n.instances)
 			n.fix = addAddresses(n.fix, nil, n.instances)
 		}
-		s.AddParagraph(n.text)
+		s.AddParagraph(AddOrthancAddress(n.text, n.instances...))
 		s.AddDetail(n.instancesLabel(), s.instanceCell(strings.Join(n.instances, ", ")))
-		s.addFix(n.fix)
+		s.addFix(AddOrthancAddress(n.fix, n.instances...))
 		for _, command := range n.commands {
 			s.addCommandFor(command, n.instances)
 		}

@@ -77,7 +77,7 @@ func PrintServers(w io.Writer, instances []ServersResult) error {
 				problem = new(admin.ServerProblem)
 			}
 			t.AddRow(i.URL, s.Name, s.URL, transferState(s), formatLocalTime(s.LastSuccess), problem.Cause)
-			todo.Add(problem.Cause, problem.Advice)
+			todo.Add(problem.Cause, AddOrthancAddress(problem.Advice, i.URL))
 		}
 	}
 	return t.Print(todo)

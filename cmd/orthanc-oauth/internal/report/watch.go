@@ -131,7 +131,7 @@ func groupProblems(instances []StatusResult) (all []admin.NameGroup) {
 			text = strings.Join(i.Status.Reasons, "; ")
 		case len(i.Status.Situation) > 0:
 			for _, n := range i.Status.Situation {
-				all = admin.AddToGroup(all, i.URL, n.String())
+				all = admin.AddToGroup(all, i.URL, AddOrthancAddress(n.String(), i.URL))
 			}
 		case i.Status.Sending != nil && !slices.Contains([]admin.SendingState{admin.SendingOK, admin.SendingUnknown}, i.Status.Sending.State):
 			text = JoinNonEmpty(" Fix: ", i.Status.Sending.Text, i.Status.Sending.Advice)

@@ -19,6 +19,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/configfile"
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/audit"
+	"orthanc-oauth/internal/app/catchup"
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/node"
 	"orthanc-oauth/internal/app/proxy"
@@ -216,7 +217,7 @@ func (s *sidecar) drain() {
 	s.sockets[0].Close()
 	if !s.servers[0].Drain(ctx) {
 		s.log.Warn("cancelling running transfers to stop", "error", context.Cause(ctx),
-			"hint", "send those studies again; to let long transfers finish, raise StopTimeoutSeconds")
+			"hint", "to let long transfers finish, raise StopTimeoutSeconds; after the next start, "+catchup.Advice{IsForSidecar: true}.String())
 	}
 }
 

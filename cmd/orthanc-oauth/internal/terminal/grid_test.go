@@ -45,11 +45,12 @@ func TestGrid_FitsAndKeepsEveryWord(t *testing.T) {
 func TestWrapWords_BreaksProseButNotCommands(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
-		"then run orthanc-oauth unsent --server pacs to see why": "then run|orthanc-oauth unsent --server pacs|to see why",
-		"run openssl s_client -connect pacs:443; then retry":     "run|openssl s_client -connect pacs:443;|then retry",
-		"see https://archive.example.com/dicom-web/":             "see|https://archive.example.com/dicom-web/",
-		`{"error":"the_archive_is_down"}`:                        `{"error":"the_archiv|e_is_down"}`,
-		"検査を保存できませんでした":                                          "検査を保存できません|でした",
+		"then run orthanc-oauth unsent --server pacs to see why":   "then run|orthanc-oauth unsent --server pacs|to see why",
+		"run orthanc-oauth verify pacs --since 7d http://a to see": "run|orthanc-oauth verify pacs --since 7d http://a|to see",
+		"run openssl s_client -connect pacs:443; then retry":       "run|openssl s_client -connect pacs:443;|then retry",
+		"see https://archive.example.com/dicom-web/":               "see|https://archive.example.com/dicom-web/",
+		`{"error":"the_archive_is_down"}`:                          `{"error":"the_archiv|e_is_down"}`,
+		"検査を保存できませんでした":                                            "検査を保存できません|でした",
 	} {
 		if got := strings.Join(wrapWords(text, 20), "|"); got != want {
 			t.Errorf("got %s, want %s", got, want)
