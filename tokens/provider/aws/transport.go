@@ -32,9 +32,9 @@ type TransportConfig struct {
 // header. A request without a session is sent unchanged.
 //
 // A body of known length is streamed without being hashed, because TLS protects it. AWS does not
-// document whether HealthImaging accepts such unsigned payloads, so uploads are buffered on disk
-// until one has succeeded. If the service requires a hash, that upload is sent again with one, and
-// all later uploads are buffered too.
+// document whether HealthImaging accepts such unsigned payloads, or how it would reject one. So until
+// an upload has succeeded, uploads are buffered on disk, and one that gets a 400 or 403 is sent again
+// with its hash. If that succeeds, all later uploads are buffered and hashed too.
 type Transport struct {
 	cfg         TransportConfig
 	spool       uploadSpool
@@ -103,7 +103,7 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		defer spooled.release()
 		return closeBody()
 	}}
-	if invalidSessionPattern.MatchString(awsErrorType(resp)) { // a 401 makes the caller replace the session
+	if isSessionError(resp) { // a 401 makes the caller replace the session
 		resp.StatusCode, resp.Status = http.StatusUnauthorized, "401 Unauthorized"
 	}
 	return resp, nil
@@ -136,10 +136,11 @@ func hasBody(req *http.Request) bool { return req.Body != nil && req.Body != htt
 // maxAttempts allows one retry for a wrong clock and one for a rejected unsigned payload.
 const maxAttempts = 3
 
-// signAndSend signs and sends a request. After a signature error it retries if that can help: with
-// the service's time, or with the hash of the body.
+// signAndSend signs and sends a request. It retries a rejected request if that can help: with the
+// service's time, or with the hash of the body. It returns the response to the last attempt.
 func (t *Transport) signAndSend(req *http.Request, s awsSession, spooled *spooledUpload) (*http.Response, error) {
 	hashed := t.payloadMode.Load() == unsignedRejected
+	isRepeatable := spooled != nil || !hasBody(req) || req.GetBody != nil
 	for try := 1; ; try++ {
 		out, err := t.prepareAttempt(req, spooled, hashed, try > 1)
 		if err != nil {
@@ -154,14 +155,30 @@ func (t *Transport) signAndSend(req *http.Request, s awsSession, spooled *spoole
 		if spooled != nil && resp.StatusCode < 300 && (isUnsigned || hashed) {
 			t.recordPayloadMode(isUnsigned)
 		}
-		clockAdjusted, repeatable := t.adjustClock(resp), spooled != nil || !hasBody(req) || req.GetBody != nil
-		hashMayHelp := isUnsigned && spooled != nil
-		if try == maxAttempts || !repeatable || !clockAdjusted && !hashMayHelp || !strings.Contains(awsErrorType(resp), "Signature") {
+		clockAdjusted := t.adjustClock(resp)
+		switch {
+		case try == maxAttempts || !isRepeatable:
+			return resp, nil
+		case clockAdjusted && isSignatureError(resp):
+			// The wrong time explains the error, so the next attempt changes only the time.
+		case isUnsigned && spooled != nil && t.mayRequireHash(resp):
+			hashed = true
+		default:
 			return resp, nil
 		}
-		hashed = hashed || !clockAdjusted
 		resp.Body.Close()
 	}
+}
+
+// mayRequireHash reports whether the service may have rejected an unsigned payload because it has no
+// hash. Once the service has accepted such a payload, only a signature error can mean that, and an
+// invalid file is not sent twice.
+func (t *Transport) mayRequireHash(resp *http.Response) bool {
+	if t.payloadMode.Load() == unsignedAccepted {
+		return isSignatureError(resp)
+	}
+	// The mode is unsignedRejected here if another upload has needed its hash while this one was in flight.
+	return isRejection(resp) && !isSessionError(resp)
 }
 
 // prepareAttempt returns a copy of req that is ready to be signed. If the copy has a body, its
@@ -226,13 +243,26 @@ func (t *Transport) adjustClock(resp *http.Response) (clockAdjusted bool) {
 	return true
 }
 
+// isRejection reports whether resp has a status with which AWS rejects a signature or a session.
+func isRejection(resp *http.Response) bool {
+	return resp.StatusCode == http.StatusBadRequest || resp.StatusCode == http.StatusForbidden
+}
+
+func isSignatureError(resp *http.Response) bool {
+	return strings.Contains(awsErrorType(resp), "Signature")
+}
+
+func isSessionError(resp *http.Response) bool {
+	return invalidSessionPattern.MatchString(awsErrorType(resp))
+}
+
 // maxErrorBody is how much of an error response is read to find its type.
 const maxErrorBody = 16 << 10
 
 // awsErrorType returns AWS's name for the error in a 400 or 403 response, and "" for any other
 // response. The body remains readable.
 func awsErrorType(resp *http.Response) string {
-	if resp.StatusCode != http.StatusBadRequest && resp.StatusCode != http.StatusForbidden {
+	if !isRejection(resp) {
 		return ""
 	}
 	name := resp.Header.Get("X-Amzn-Errortype")

@@ -2,12 +2,14 @@ package aws_test
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -138,6 +140,216 @@ func TestTransport_SignsTheHashIfTheServiceRequiresIt(t *testing.T) {
 	}
 	if status, body := fixture.sendRequest("POST", "/studies", unknownLengthBody(900<<10)); status != 200 {
 		t.Errorf("the spool space was not released: %d %s", status, body)
+	}
+}
+
+// scriptedResponse is a response of a scriptedService. AWS documents no response to an unsigned
+// payload, so the tests assume several.
+type scriptedResponse struct {
+	status    int
+	errorType string
+	ahead     time.Duration // how far the service's clock is ahead
+	meanwhile func()        // runs while the request is in flight
+}
+
+var (
+	stored       = scriptedResponse{status: 200}
+	invalid      = scriptedResponse{status: 400, errorType: "ValidationException"}
+	denied       = scriptedResponse{status: 403, errorType: "AccessDeniedException"}
+	badSignature = scriptedResponse{status: 403, errorType: "InvalidSignatureException"}
+)
+
+func (r scriptedResponse) withClockAhead(ahead time.Duration) scriptedResponse {
+	r.ahead = ahead
+	return r
+}
+
+// scriptedService is the base of a Transport. It returns the responses of a script in turn.
+type scriptedService struct {
+	t         *testing.T
+	transport *aws.Transport
+	session   string
+	script    []scriptedResponse
+	payloads  []string // how the body of each request was signed: "unsigned", "hash" or "none"
+}
+
+const scriptedUpload = "DICM"
+
+func newScriptedService(t *testing.T, script ...scriptedResponse) *scriptedService {
+	t.Helper()
+	session, err := newSigningFixture(t, nil).source.Token(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &scriptedService{t: t, session: session.Header(), script: script}
+	s.transport, err = aws.NewTransport(aws.TransportConfig{Region: "eu-west-1", Base: s, SpoolDir: t.TempDir()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func (s *scriptedService) RoundTrip(req *http.Request) (*http.Response, error) {
+	payload := "hash"
+	switch req.Header.Get("X-Amz-Content-Sha256") {
+	case "":
+		payload = "none"
+	case "UNSIGNED-PAYLOAD":
+		payload = "unsigned"
+	}
+	s.payloads = append(s.payloads, payload)
+	if len(s.payloads) > len(s.script) {
+		s.t.Fatalf("too many requests: %v", s.payloads)
+	}
+	if payload != "none" {
+		if body, err := io.ReadAll(req.Body); string(body) != scriptedUpload {
+			s.t.Errorf("request %d has the body %q: %v", len(s.payloads), body, err)
+		}
+	}
+	next := s.script[len(s.payloads)-1]
+	if next.meanwhile != nil {
+		next.meanwhile()
+	}
+	return &http.Response{
+		StatusCode: next.status,
+		Header:     http.Header{"Date": {time.Now().Add(next.ahead).UTC().Format(http.TimeFormat)}},
+		Body:       io.NopCloser(strings.NewReader(`{"__type": "` + next.errorType + `"}`)),
+	}, nil
+}
+
+// send returns the status and the body of the response. Only a POST has a body. Its length is
+// unknown, as with Orthanc, so it is always buffered and could always be repeated.
+func (s *scriptedService) send(method string) (int, string) {
+	s.t.Helper()
+	var body io.Reader
+	if method == http.MethodPost {
+		body = io.MultiReader(strings.NewReader(scriptedUpload))
+	}
+	req, err := http.NewRequestWithContext(s.t.Context(), method, "https://archive.invalid"+datastore+"/studies", body)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	req.Header.Set("Authorization", s.session)
+	resp, err := s.transport.RoundTrip(req)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	text, _ := io.ReadAll(resp.Body)
+	return resp.StatusCode, string(text)
+}
+
+// expect checks how the requests were signed, and what the Transport has concluded.
+func (s *scriptedService) expect(payloads, mode string) {
+	s.t.Helper()
+	if !slices.Equal(s.payloads, strings.Fields(payloads)) {
+		s.t.Errorf("the service got %v, want [%s]", s.payloads, payloads)
+	}
+	if got := s.transport.Payload(); got != mode {
+		s.t.Errorf("the mode is %q, want %q", got, mode)
+	}
+}
+
+func TestTransport_RepeatsAnUploadOnlyIfThatMayHelp(t *testing.T) {
+	const (
+		untested = "unsigned (assumed)"
+		tooFar   = 10 * time.Minute // A signature is valid for five minutes.
+	)
+	type script = []scriptedResponse
+	for name, c := range map[string]struct {
+		methods        string // the caller's requests; one POST if empty
+		script         script
+		payloads, mode string
+		status         int // what the caller gets last, if not the status that ends the script
+	}{
+		"first upload, 400":                   {script: script{invalid, stored}, payloads: "unsigned hash", mode: "hash"},
+		"first upload, 403":                   {script: script{denied, stored}, payloads: "unsigned hash", mode: "hash"},
+		"first upload, 400 without a type":    {script: script{{status: 400}, stored}, payloads: "unsigned hash", mode: "hash"},
+		"first upload, refused with its hash": {script: script{invalid, denied}, payloads: "unsigned hash", mode: untested},
+		"first upload, 404":                   {script: script{{status: 404}}, payloads: "unsigned", mode: untested},
+		"first upload, 409":                   {script: script{{status: 409}}, payloads: "unsigned", mode: untested},
+		"first upload, 429":                   {script: script{{status: 429}}, payloads: "unsigned", mode: untested},
+		"first upload, 500":                   {script: script{{status: 500}}, payloads: "unsigned", mode: untested},
+		"first upload, 503":                   {script: script{{status: 503}}, payloads: "unsigned", mode: untested},
+		"first upload, expired session": {
+			script: script{{status: 403, errorType: "ExpiredTokenException"}}, payloads: "unsigned", mode: untested, status: 401,
+		},
+		"first upload, unknown session": {
+			script: script{{status: 400, errorType: "UnrecognizedClientException"}}, payloads: "unsigned", mode: untested, status: 401,
+		},
+		"first upload, the session expires before the retry": {
+			script: script{invalid, {status: 403, errorType: "ExpiredTokenException"}}, payloads: "unsigned hash", mode: untested, status: 401,
+		},
+		"a failed upload settles nothing": {
+			methods: "POST POST", script: script{invalid, invalid, invalid, stored}, payloads: "unsigned hash unsigned hash", mode: "hash",
+		},
+		"a successful query settles nothing": {
+			methods: "GET POST", script: script{stored, invalid, stored}, payloads: "none unsigned hash", mode: "hash",
+		},
+		"a refused query": {methods: "GET GET", script: script{invalid, denied}, payloads: "none none", mode: untested},
+		"refusals after an unsigned upload": {
+			methods: "POST POST POST", script: script{stored, invalid, denied}, payloads: "unsigned unsigned unsigned", mode: "unsigned",
+		},
+		"refusals after a hashed upload": {
+			methods: "POST POST POST", script: script{invalid, stored, invalid, denied}, payloads: "unsigned hash hash hash", mode: "hash",
+		},
+		"a signature error after an unsigned upload": {
+			methods: "POST POST", script: script{stored, badSignature, stored}, payloads: "unsigned unsigned hash", mode: "hash",
+		},
+		"a wrong clock needs no hash": {
+			script:   script{badSignature.withClockAhead(tooFar), stored.withClockAhead(tooFar)},
+			payloads: "unsigned unsigned", mode: "unsigned",
+		},
+		"a wrong clock, and then a 400": {
+			script:   script{badSignature.withClockAhead(tooFar), invalid.withClockAhead(tooFar), stored.withClockAhead(tooFar)},
+			payloads: "unsigned unsigned hash", mode: "hash",
+		},
+		"a 400 that also reveals a wrong clock": {
+			script:   script{invalid.withClockAhead(tooFar), stored.withClockAhead(tooFar)},
+			payloads: "unsigned hash", mode: "hash",
+		},
+		"a 400 that reveals a wrong clock after an upload": {
+			methods: "POST POST", script: script{stored, invalid.withClockAhead(tooFar)}, payloads: "unsigned unsigned", mode: "unsigned",
+		},
+		"a clock that keeps jumping": {
+			script:   script{invalid, badSignature.withClockAhead(tooFar), badSignature.withClockAhead(-tooFar)},
+			payloads: "unsigned hash hash", mode: untested,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			service := newScriptedService(t, c.script...)
+			var status int
+			var body string
+			for method := range strings.FieldsSeq(cmp.Or(c.methods, "POST")) {
+				status, body = service.send(method)
+			}
+			service.expect(c.payloads, c.mode)
+			last := c.script[len(c.script)-1]
+			if want := cmp.Or(c.status, last.status); status != want || !strings.Contains(body, last.errorType) {
+				t.Errorf("the caller got %d %s, want %d %s", status, body, want, last.errorType)
+			}
+		})
+	}
+}
+
+// The first upload is refused only after a second one has succeeded.
+func TestTransport_FirstUploadsThatOverlap(t *testing.T) {
+	for mode, c := range map[string]struct {
+		laterResponses []scriptedResponse
+		payloads       string
+		status         int
+	}{
+		"hash":     {[]scriptedResponse{invalid, stored, stored}, "unsigned unsigned hash hash", 200},
+		"unsigned": {[]scriptedResponse{stored}, "unsigned unsigned", 400},
+	} {
+		t.Run("the second succeeds as "+mode, func(t *testing.T) {
+			service := newScriptedService(t, append([]scriptedResponse{invalid}, c.laterResponses...)...)
+			service.script[0].meanwhile = func() { service.send(http.MethodPost) }
+			if status, body := service.send(http.MethodPost); status != c.status {
+				t.Errorf("the first upload got %d %s, want %d", status, body, c.status)
+			}
+			service.expect(c.payloads, mode)
+		})
 	}
 }
 
