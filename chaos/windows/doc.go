@@ -25,4 +25,5 @@
 //   - The certificate store, Unix sockets, symbolic links, the event log, the firewall, domain policies
 //     and virus scanners.
 //   - PowerShell, and the Windows commands that hints recommend. Only their quoting is tested.
+//     The suite forward runs the manual's loop for missing studies, but in PowerShell 7 on Linux.
 package windows
