@@ -130,6 +130,11 @@ func testSavedFiles(t *testing.T, sh shell) {
 		"UTF-16 BE":              {"ONE\nMARKS\nTWO", "\n", unicode.UTF16(unicode.BigEndian, unicode.UseBOM), marks},
 		"Windows-1252":           {"ONE\nMARKS\nTWO\nMARKS", "\n", charmap.Windows1252, []string{"× ID", "ID †", "ID ×"}},
 	}
+	if sh.command[0] != "pwsh" { // Only tools for Linux, such as sed, append text after the CR of a line.
+		appended := files["CRLF"]
+		appended.marks = []string{"ID\r # do not send", "ID\r?"}
+		files["a mark after the CR"] = appended
+	}
 	m := newMigration(t, sh)
 	m.Config.Settings["JobsHistorySize"] = 100
 	m.Start()
