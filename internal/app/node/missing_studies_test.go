@@ -5,11 +5,12 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/iotest"
 )
 
-const sidecarAdvice = "then run orthanc-oauth verify pacs --since 7d on Orthanc's machine to find the missing studies"
+const sidecarAdvice = "run orthanc-oauth verify pacs --since 7d on Orthanc's machine to find the missing studies"
 
 // askAdmin returns the response of an admin route.
 func askAdmin(t *testing.T, n *Node, method, route string) string {
@@ -41,6 +42,25 @@ func TestSidecar_AdvisesOnMissingStudiesOnlyAfterFailedUploads(t *testing.T) {
 					}
 				}
 			})
+		}
+	}
+}
+
+// A test that passes clears the status, so it is the last to tell a reader who has already fixed the cause.
+func TestSidecar_AdvisesOnMissingStudiesInATestUntilAnUploadSucceeds(t *testing.T) {
+	t.Parallel()
+	var isUp atomic.Bool
+	n := failureCase{archive: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !isUp.Load() {
+			panic(http.ErrAbortHandler)
+		}
+		respondWith(http.StatusNoContent, "").ServeHTTP(w, r)
+	})}.startNode(t)
+	for _, wantAdvice := range []bool{true, false} {
+		n.Data().ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/pacs/studies", strings.NewReader("a study")))
+		isUp.Store(true)
+		if body := askAdmin(t, n, http.MethodPost, "servers/pacs/test"); !strings.Contains(body, `"status":"success"`) || strings.Contains(body, sidecarAdvice) != wantAdvice {
+			t.Errorf("want a success whose advice is %t: %s", wantAdvice, body)
 		}
 	}
 }
