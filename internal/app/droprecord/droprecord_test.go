@@ -1,0 +1,124 @@
+package droprecord
+
+import (
+	"errors"
+	"net/http"
+	"strconv"
+	"testing"
+
+	"orthanc-oauth/internal/app/resend/orthanc"
+)
+
+const (
+	first  = "11111111-aaaaaaaa-00000000-00000000-00000000"
+	second = "22222222-bbbbbbbb-00000000-00000000-00000000"
+)
+
+// fakeStudy stores one record with revisions, as Orthanc does, and lets a test act around a write.
+type fakeStudy struct {
+	text                    string
+	revision, writes        int
+	beforeWrite, afterWrite func()
+	readError, writeError   error
+}
+
+func (s *fakeStudy) store(text string) {
+	s.text = text
+	s.revision++
+}
+
+func (s *fakeStudy) Do(request orthanc.Request) (orthanc.Response, error) {
+	if request.Method == http.MethodGet {
+		if s.revision == 0 && s.readError == nil {
+			return orthanc.Response{}, orthanc.ErrNotFound
+		}
+		return orthanc.Response{ETag: strconv.Itoa(s.revision), Body: []byte(s.text)}, s.readError
+	}
+	s.writes++
+	if s.beforeWrite != nil {
+		s.beforeWrite()
+	}
+	if s.writeError != nil {
+		return orthanc.Response{}, s.writeError
+	}
+	if s.revision > 0 && request.IfMatch != "" && request.IfMatch != strconv.Itoa(s.revision) {
+		return orthanc.Response{}, orthanc.ErrConflict
+	}
+	s.store(string(request.Body))
+	if s.afterWrite != nil {
+		s.afterWrite()
+	}
+	return orthanc.Response{}, nil
+}
+
+func mustAdd(t *testing.T, api API, server string, imageIDs ...string) {
+	t.Helper()
+	if err := Add(api, "study", server, imageIDs); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestParse_ExcusesOnlyTheListedImagesOfAServer(t *testing.T) {
+	record := Parse(`{"archive": ["33333333-cccccccc", "11111111-aaaaaaaa"], "offsite": ["22222222-bbbbbbbb"]}`)
+	if !record.Has("archive", first) || !record.Has("offsite", second) {
+		t.Error("a listed image is not dropped")
+	}
+	if record.Has("archive", second) || record.Has("other", first) || record.Has("archive", "") {
+		t.Error("an image is dropped without an entry for its server")
+	}
+	for _, text := range []string{"", "null", "[]", `{"archive": ["11111111-aaaaaaaa"`, `{"archive": ["11111111-aaaaaaaa", 1]}`} {
+		if Parse(text).Has("archive", first) {
+			t.Errorf("%q excuses an image", text)
+		}
+	}
+}
+
+func TestAdd_WritesTheStoredFormatAndOnlyWhatIsNew(t *testing.T) {
+	study := &fakeStudy{}
+	mustAdd(t, study, "archive")
+	mustAdd(t, study, "archive", second, second)
+	mustAdd(t, study, "offsite", second)
+	mustAdd(t, study, "archive", first, second)
+	mustAdd(t, study, "archive", first)
+	const want = `{"archive":["11111111-aaaaaaaa","22222222-bbbbbbbb"],"offsite":["22222222-bbbbbbbb"]}`
+	if study.text != want || study.writes != 3 {
+		t.Errorf("after %d writes, the record is %s", study.writes, study.text)
+	}
+}
+
+func TestAdd_KeepsTheEntriesOfAConcurrentWriter(t *testing.T) {
+	for _, moment := range []string{"before the write", "in an overlapping transaction"} {
+		study := &fakeStudy{}
+		otherWriter := func() {
+			if study.writes == 1 {
+				study.store(`{"offsite": ["22222222-bbbbbbbb"]}`)
+			}
+		}
+		if moment == "before the write" {
+			study.beforeWrite = otherWriter
+		} else {
+			study.afterWrite = otherWriter
+		}
+		mustAdd(t, study, "archive", first)
+		if record := Parse(study.text); !record.Has("archive", first) || !record.Has("offsite", second) {
+			t.Errorf("%s: the record is %s", moment, study.text)
+		}
+	}
+}
+
+func TestAdd_FailsUnlessTheImagesAreRecordedOrTheStudyIsGone(t *testing.T) {
+	errDatabase := errors.New("the database is down")
+	for name, c := range map[string]struct {
+		study fakeStudy
+		want  error
+	}{
+		"a deleted study":   {fakeStudy{writeError: orthanc.ErrNotFound}, nil},
+		"a failed read":     {fakeStudy{readError: errDatabase}, errDatabase},
+		"a failed write":    {fakeStudy{writeError: errDatabase}, errDatabase},
+		"endless conflicts": {fakeStudy{writeError: orthanc.ErrConflict}, orthanc.ErrConflict},
+	} {
+		if err := Add(&c.study, "study", "archive", []string{first}); !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, want %v", name, err, c.want)
+		}
+	}
+}
