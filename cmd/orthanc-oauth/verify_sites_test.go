@@ -21,7 +21,10 @@ func TestVerify_ChecksAnonymizedCopiesOnRequest(t *testing.T) {
 	l.must(l.orthanc.Post(t.Context(), "/dicom-web/servers/archive/stow", map[string]any{"Resources": copies[:1]}, nil))
 	l.must(l.orthanc.AwaitStable(t.Context(), copies[1]))
 
-	l.expect("archive", exitFailed, "do not send them; check with --anonymized")
+	if got := l.expect("archive --ids", exitInconclusive, "add --anonymized;", "add --anonymized=false"); got.out != "" {
+		t.Errorf("identified originals are offered: %s", got.out)
+	}
+	l.expect("archive --anonymized=false", exitFailed, "2 missing")
 	got := l.expect("archive --anonymized --ids", exitFailed, "1 listed by the archive, 1 missing", "2 not anonymized")
 	if strings.TrimSpace(got.out) != copies[1] {
 		t.Errorf("the IDs are %q", got.out)

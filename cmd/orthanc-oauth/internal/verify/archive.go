@@ -58,21 +58,26 @@ type archive struct {
 
 	bySeries      atomic.Bool // The archive does not list the images of a whole study.
 	withoutOffset atomic.Bool // The archive rejects every page but the first.
+	hasAnyStudy   atomic.Bool // The archive has listed one of the studies that findStudy was asked for.
 	controlSearch sync.Once
 }
 
-// findMissing returns those images of a study that the archive does not list.
-func (a *archive) findMissing(ctx context.Context, studyUID string, images []image) ([]image, error) {
-	if !queryableUID.MatchString(studyUID) {
-		return nil, errUnusableUID
-	}
-	isPresent, count, err := a.findStudy(ctx, studyUID)
+// findMissing returns those images of a study that the archive does not list, and the IDs of the
+// patients under which it lists the study.
+func (a *archive) findMissing(ctx context.Context, studyUID string, images []image) (missing []image, patients []string, err error) {
+	patients, count, err := a.findStudy(ctx, studyUID)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	if !isPresent {
-		return images, nil
+	if len(patients) == 0 {
+		return images, nil, nil
 	}
+	missing, err = a.findMissingImages(ctx, studyUID, images, count)
+	return missing, patients, err
+}
+
+// findMissingImages is like findMissing, for a study of which the archive counts count images.
+func (a *archive) findMissingImages(ctx context.Context, studyUID string, images []image, count int) ([]image, error) {
 	listed, bySeries, err := a.listStudy(ctx, studyUID, images, count)
 	if err != nil {
 		return nil, err
@@ -100,9 +105,12 @@ func (a *archive) findMissing(ctx context.Context, studyUID string, images []ima
 	return missing, nil
 }
 
-// findStudy returns whether the archive lists a study, and its number of images or unknownCount.
-// An archive can have one study under several patients.
-func (a *archive) findStudy(ctx context.Context, uid string) (isPresent bool, count int, err error) {
+// findStudy returns the patient ID of each entry that the archive has for a study, and its number of
+// images or unknownCount. An archive can have one study under several patients.
+func (a *archive) findStudy(ctx context.Context, uid string) (patients []string, count int, err error) {
+	if !queryableUID.MatchString(uid) {
+		return nil, 0, errUnusableUID
+	}
 	q := studyQuery(uid)
 	matches, err := a.queries.send(ctx, q)
 	if mayMeanNoMatch(err) {
@@ -110,19 +118,23 @@ func (a *archive) findStudy(ctx context.Context, uid string) (isPresent bool, co
 		err = a.queries.confirmNoMatch(ctx, q.form, err)
 	}
 	if err != nil {
-		return false, 0, err
+		return nil, 0, err
 	}
 	if slices.ContainsFunc(matches, func(m match) bool { return m.StudyUID.text() != uid }) {
-		return false, 0, errIgnoredFilter
+		return nil, 0, errIgnoredFilter
+	}
+	for _, m := range matches {
+		patients = append(patients, m.PatientID.text())
+		a.hasAnyStudy.Store(true)
 	}
 	for _, m := range matches {
 		number, err := strconv.Atoi(m.ImageCount.text())
 		if err != nil {
-			return true, unknownCount, nil
+			return patients, unknownCount, nil
 		}
 		count += number
 	}
-	return len(matches) > 0, count, nil
+	return patients, count, nil
 }
 
 // findControlStudy looks for any study that the archive has, so that its query can serve as a

@@ -28,7 +28,7 @@ func (b *circuitBreaker) record(state State, err error) error {
 		return errStoppedByRateLimit
 	case errors.Is(err, errDenied):
 		return errStoppedByDenial
-	case state == listed, state == Missing, state == Incomplete, errors.Is(err, errOtherUIDs):
+	case state == listed, state == Missing, state == Incomplete, state == Dropped, errors.Is(err, errOtherUIDs), errors.Is(err, errFormerPatient):
 		b.failuresInARow = 0
 	case err != nil && !errors.Is(err, errUnusableUID):
 		b.failuresInARow++

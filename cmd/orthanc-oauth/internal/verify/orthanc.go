@@ -25,6 +25,21 @@ type study struct {
 	MainDicomTags struct{ StudyInstanceUID string }
 }
 
+// metadata has the metadata of a study, by name or by number.
+type metadata map[string]string
+
+// isAnonymizedCopy reports whether Orthanc has created the study by anonymizing another one.
+func (m metadata) isAnonymizedCopy() bool {
+	_, isCopy := m["AnonymizedFrom"]
+	return isCopy
+}
+
+// server is a DICOMweb server of Orthanc.
+type server struct {
+	url        string // It has no credentials.
+	hasForward bool
+}
+
 // image identifies a DICOM instance in Orthanc and in the archive.
 type image struct {
 	id        string // This is Orthanc's ID.
@@ -74,25 +89,30 @@ func (o orthanc) dicomWebRoot(ctx context.Context) (string, error) {
 	return "/" + root, nil
 }
 
-// serverURLs returns the Url of each DICOMweb server, without credentials.
-func (o orthanc) serverURLs(ctx context.Context, dicomWebRoot string) (map[string]string, error) {
-	var servers map[string]struct{ URL string }
-	if err := o.rest.get(ctx, dicomWebRoot+"servers?expand", &servers); err != nil {
+// servers returns Orthanc's DICOMweb servers by name.
+func (o orthanc) servers(ctx context.Context, dicomWebRoot string) (map[string]server, error) {
+	var registered map[string]struct{ URL string }
+	if err := o.rest.get(ctx, dicomWebRoot+"servers?expand", &registered); err != nil {
 		return nil, err
 	}
-	urls := map[string]string{}
-	for name, server := range servers {
-		urls[name] = withoutCredentials(server.URL)
+	servers := map[string]server{}
+	for name, s := range registered {
+		servers[name] = server{url: withoutCredentials(s.URL)}
 	}
 	// For the plugin's servers, the DICOMweb plugin knows only the address of the plugin's proxy.
 	var plugin struct {
-		Data struct{ Servers []struct{ Name, URL string } }
+		Data struct {
+			Servers []struct {
+				Name, URL string
+				Forward   any
+			}
+		}
 	}
 	_ = o.rest.get(ctx, "/dicomweb-oauth/servers", &plugin) // The route is missing with a sidecar.
-	for _, server := range plugin.Data.Servers {
-		urls[server.Name] = withoutCredentials(server.URL)
+	for _, s := range plugin.Data.Servers {
+		servers[s.Name] = server{url: withoutCredentials(s.URL), hasForward: s.Forward != nil}
 	}
-	return urls, nil
+	return servers, nil
 }
 
 func withoutCredentials(address string) string {
@@ -148,10 +168,9 @@ func (o orthanc) study(ctx context.Context, id string) (s study, err error) {
 	return s, err
 }
 
-// isAnonymizedCopy reports whether Orthanc has created a study by anonymizing another one.
-func (o orthanc) isAnonymizedCopy(ctx context.Context, id string) (isCopy bool, err error) {
-	err = getEach(ctx, o.rest, studyPath(id)+"/metadata", func(name string) { isCopy = isCopy || name == "AnonymizedFrom" })
-	return isCopy, err
+func (o orthanc) metadata(ctx context.Context, id string) (m metadata, err error) {
+	err = o.rest.get(ctx, studyPath(id)+"/metadata?expand", &m)
+	return m, err
 }
 
 // images returns all images of a study. LimitFindInstances does not apply to these routes.

@@ -12,8 +12,11 @@ import (
 	"strings"
 )
 
-// maxQueryBytes bounds the response of an archive that ignores the limit or the filter.
-const maxQueryBytes = 64 << 20
+// These limits bound the memory for the response of an archive that ignores the limit or the filter.
+const (
+	maxQueryBytes   = 64 << 20
+	maxQueryMatches = 100_000
+)
 
 // Orthanc passes on an archive's 400 and 404, reports its 429 as 400, and its other errors as 500.
 var (
@@ -21,6 +24,7 @@ var (
 	errNull     = errors.New("the archive answered \"null\", and no similar query succeeded, so this may not mean \"no match\"; check the server's Url")
 	errRejected = errors.New("the query failed with HTTP 400: the archive rejects it, or its rate limit is exceeded; " + seeFailures)
 	errXML      = errors.New("the archive answers in XML, although JSON was requested; enable application/dicom+json for queries in the archive or its gateway")
+	errTooLong  = fmt.Errorf("the response to a query exceeds the limit of %d results or %d MiB; check whether the archive ignores the query's filter and limit", maxQueryMatches, maxQueryBytes>>20)
 )
 
 const seeFailures = "for the archive's response, run orthanc-oauth failures, with --sidecar if you use one"
@@ -29,14 +33,11 @@ const seeFailures = "for the archive's response, run orthanc-oauth failures, wit
 // wrong Url or an unsupported route causes the same responses.
 func mayMeanNoMatch(err error) bool { return errors.Is(err, errNotFound) || errors.Is(err, errNull) }
 
-// attribute is an attribute in DICOM's JSON format.
-type attribute struct{ Value []any }
+// attribute is an attribute in DICOM's JSON format. The decoder discards all values but the first.
+type attribute struct{ Value [1]any }
 
 // text returns the first value without padding. Archives send a count as a number or as a string.
 func (a attribute) text() string {
-	if len(a.Value) == 0 {
-		return ""
-	}
 	switch value := a.Value[0].(type) {
 	case string:
 		return strings.Trim(value, " \x00")
@@ -51,6 +52,7 @@ type match struct {
 	StudyUID   attribute `json:"0020000D"`
 	SeriesUID  attribute `json:"0020000E"`
 	ImageUID   attribute `json:"00080018"`
+	PatientID  attribute `json:"00100020"`
 	ImageCount attribute `json:"00201208"`
 }
 
@@ -91,7 +93,11 @@ func (q query) send(ctx context.Context, rest restAPI, route string) ([]match, e
 	}
 	var matches []match
 	err := rest.call(ctx, http.MethodPost, route, request, func(body io.Reader) (err error) {
-		matches, err = decodeMatches(io.LimitReader(body, maxQueryBytes))
+		limited := &io.LimitedReader{R: body, N: maxQueryBytes}
+		matches, err = decodeMatches(limited)
+		if limited.N == 0 {
+			return errTooLong
+		}
 		return err
 	})
 	if err != nil {
@@ -116,14 +122,22 @@ func decodeMatches(body io.Reader) (matches []match, err error) {
 	case !bytes.HasPrefix(start, []byte("[")) && (bytes.Contains(start, []byte("dicom+xml")) || bytes.Contains(start, []byte("NativeDicomModel"))):
 		return nil, errXML
 	}
-	err = decodeEach(buffered, func(m match) { matches = append(matches, m) })
+	count := 0
+	err = decodeEach(buffered, func(m match) {
+		if count++; count <= maxQueryMatches {
+			matches = append(matches, m)
+		}
+	})
+	if count > maxQueryMatches {
+		return nil, errTooLong
+	}
 	return matches, err
 }
 
 // explainQueryError says what the failure of a query means.
 func explainQueryError(err error) error {
 	switch status, isStatus := errors.AsType[statusError](err); {
-	case errors.Is(err, errNull), errors.Is(err, errXML), errors.Is(err, errDenied):
+	case errors.Is(err, errNull), errors.Is(err, errXML), errors.Is(err, errTooLong), errors.Is(err, errDenied):
 		return err
 	case errors.Is(err, errTimeout):
 		return fmt.Errorf("the query failed: %w; the archive is slow or unreachable, or its rate limit is exceeded; try again later, with --timeout 90s to wait for a quota per minute", err)

@@ -1,6 +1,9 @@
 package verify
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // State is the result for one study.
 type State string
@@ -10,6 +13,7 @@ const (
 	Missing    State = "missing"    // The archive lists none of the study's images.
 	Incomplete State = "incomplete" // The archive lists only some of them.
 	Unchecked  State = "unchecked"  // The responses prove neither that the images are there nor that they are missing.
+	Dropped    State = "dropped"    // The archive lacks only images that an operator has dropped. See Config.NamesDropped.
 )
 
 // Studies in these states are only counted.
@@ -30,10 +34,14 @@ type StudyResult struct {
 	MissingImages int       `json:"missing_images,omitempty"`
 	// MissingImageIDs is set only for an incomplete study.
 	MissingImageIDs []string `json:"missing_image_ids,omitempty"`
+	// DroppedImages counts the images that the archive lacks, and that were dropped. They are not part of MissingImages.
+	DroppedImages int `json:"dropped_images,omitempty"`
+	// DroppedImageIDs is set only with Config.NamesDropped.
+	DroppedImageIDs []string `json:"dropped_image_ids,omitempty"`
 	Error           string   `json:"error,omitempty"`
 }
 
-// Report is the result of a comparison. The counts after Selected add up to Selected.
+// Report is the result of a comparison. The counts of studies after Selected add up to Selected.
 type Report struct {
 	Server     string    `json:"server"`
 	ArchiveURL string    `json:"archive_url,omitempty"`
@@ -52,8 +60,11 @@ type Report struct {
 	Anonymized    int `json:"skipped_anonymized"`
 	Deleted       int `json:"skipped_deleted"`
 	NotAnonymized int `json:"skipped_not_anonymized,omitempty"`
+	Dropped       int `json:"skipped_dropped,omitempty"`
+	// DroppedImages counts the dropped images that the archive lacks, in all studies.
+	DroppedImages int `json:"dropped_images,omitempty"`
 
-	// Studies has the missing, incomplete and failed studies, newest first.
+	// Studies has the studies that need attention, newest first.
 	Studies []StudyResult `json:"studies"`
 	// Error says why the comparison did not start or did not finish.
 	Error string `json:"error,omitempty"`
@@ -72,6 +83,7 @@ func (r *Report) IsConclusive() bool { return r.Unchecked == 0 && r.Error == "" 
 // add records the result of a study, which has counted as unchecked until now.
 func (r *Report) add(result StudyResult) {
 	r.Unchecked--
+	r.DroppedImages += result.DroppedImages
 	switch result.State {
 	case listed:
 		r.Listed++
@@ -83,6 +95,11 @@ func (r *Report) add(result StudyResult) {
 		r.NotAnonymized++
 	case deleted:
 		r.Deleted++
+	case Dropped:
+		r.Dropped++
+		if result.DroppedImageIDs != nil {
+			r.Studies = append(r.Studies, result)
+		}
 	case Missing:
 		r.Missing++
 		r.Studies = append(r.Studies, result)
@@ -93,4 +110,12 @@ func (r *Report) add(result StudyResult) {
 		r.Unchecked++
 		r.Studies = append(r.Studies, result)
 	}
+}
+
+// withdrawFindings counts the missing and incomplete studies as unchecked, and no longer names them.
+func (r *Report) withdrawFindings() {
+	r.Unchecked += r.Missing + r.Incomplete
+	r.Missing = 0
+	r.Incomplete = 0
+	r.Studies = slices.DeleteFunc(r.Studies, func(s StudyResult) bool { return s.MissingImages > 0 })
 }

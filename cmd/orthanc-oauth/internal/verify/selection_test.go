@@ -23,6 +23,7 @@ type fakeOrthanc struct {
 	studies []fakeStudy
 	// failingPath begins the paths that get a 500, if it is set.
 	failingPath string
+	hasForward  bool
 }
 
 // fakeStudy is a stable study with one image.
@@ -30,6 +31,7 @@ type fakeStudy struct {
 	id         string
 	lastUpdate string
 	labels     []string
+	isCopy     bool
 }
 
 const (
@@ -66,7 +68,6 @@ func (o fakeOrthanc) routes() http.Handler {
 		"GET /plugins/dicom-web":              `{"RootUri": "../dicom-web/app/client/index.html"}`,
 		"GET /dicom-web/servers":              `{"archive": {"Url": "https://archive.invalid/"}}`,
 		"POST /dicom-web/servers/archive/get": `[]`,
-		"GET /studies/{id}/metadata":          `["LastUpdate"]`,
 		"GET /studies/{id}/series":            `[{"ID": "series", "MainDicomTags": {"SeriesInstanceUID": "1.2.3"}}]`,
 		"GET /studies/{id}/instances":         `[{"ID": "image", "ParentSeries": "series", "MainDicomTags": {"SOPInstanceUID": "1.2.3.4"}}]`,
 	} {
@@ -77,6 +78,18 @@ func (o fakeOrthanc) routes() http.Handler {
 		i := slices.IndexFunc(o.studies, func(s fakeStudy) bool { return s.id == r.PathValue("id") })
 		json.NewEncoder(w).Encode(o.studies[i].describe())
 	})
+	mux.HandleFunc("GET /studies/{id}/metadata", func(w http.ResponseWriter, r *http.Request) {
+		meta := metadata{"LastUpdate": fakeNow}
+		if slices.ContainsFunc(o.studies, func(s fakeStudy) bool { return s.id == r.PathValue("id") && s.isCopy }) {
+			meta["AnonymizedFrom"] = "original"
+		}
+		json.NewEncoder(w).Encode(meta)
+	})
+	if o.hasForward {
+		mux.HandleFunc("GET /dicomweb-oauth/servers", func(w http.ResponseWriter, _ *http.Request) {
+			fmt.Fprint(w, `{"data": {"servers": [{"name": "archive", "url": "https://archive.invalid/", "forward": {}}]}}`)
+		})
+	}
 	return mux
 }
 

@@ -18,6 +18,9 @@ func (r *Report) WriteText(out io.Writer) error {
 			if s.State == Unchecked {
 				missing = "unknown"
 			}
+			if s.DroppedImages > 0 {
+				missing += fmt.Sprintf(", and %d dropped", s.DroppedImages)
+			}
 			table.AddRow(s.ID, string(s.State), missing)
 		}
 		if err := table.Print(nil); err != nil {
@@ -29,10 +32,11 @@ func (r *Report) WriteText(out io.Writer) error {
 	return nil
 }
 
-// WriteIDs writes the IDs of the missing and incomplete studies, one on each line.
+// WriteIDs writes the IDs of the missing and incomplete studies, one on each line. It leaves out a
+// study that lacks a dropped image, because whoever sends that study sends the dropped image too.
 func (r *Report) WriteIDs(out io.Writer) error {
 	for _, s := range r.Studies {
-		if s.State == Unchecked {
+		if s.State == Unchecked || s.DroppedImages > 0 {
 			continue
 		}
 		if _, err := fmt.Fprintln(out, sanitize.Line(s.ID)); err != nil {
@@ -54,11 +58,14 @@ func (r *Report) WriteSummary(out io.Writer) {
 	terminal.PrintWrapped(out, "Selected: ", r.describeSelection())
 	terminal.PrintWrapped(out, "Result:   ", result)
 	terminal.PrintWrapped(out, "Skipped:  ", r.describeSkipped())
+	if r.DroppedImages > 0 {
+		terminal.PrintWrapped(out, "Dropped:  ", terminal.Pluralize(r.DroppedImages, "image")+", not counted as missing. Add --dropped to see their studies, which --ids leaves out.")
+	}
 	r.writeOlder(out)
 	for _, cause := range r.distinctErrors() {
 		terminal.PrintWrapped(out, "Problem:  ", cause)
 	}
-	if r.IsConclusive() && r.Listed == 0 && !r.HasFindings() {
+	if r.IsConclusive() && r.Listed+r.Dropped == 0 && !r.HasFindings() {
 		fmt.Fprintln(out)
 		terminal.PrintWrapped(out, "", "No study was compared, so the archive was not queried.")
 		if r.Anonymized > 0 {
@@ -67,10 +74,7 @@ func (r *Report) WriteSummary(out io.Writer) {
 	}
 	if r.HasFindings() {
 		fmt.Fprintln(out)
-		terminal.PrintWrapped(out, "", "Nothing was sent. A study may still be queued, or not be meant for this archive. Do not send a study that was dropped to withhold it.")
-		if r.Anonymized > 0 {
-			terminal.PrintWrapped(out, "", "These studies are not anonymized. If this archive gets only anonymized copies, do not send them; check with --anonymized instead.")
-		}
+		terminal.PrintWrapped(out, "", "Nothing was sent. A study may still be queued, or not be meant for this archive.")
 		terminal.PrintWrapped(out, "", "To send the studies that you choose, see: orthanc-oauth verify --help")
 	}
 }
@@ -100,6 +104,9 @@ func (r *Report) describeSkipped() string {
 	text := fmt.Sprintf("%d not yet stable, %d anonymized", r.Unstable, r.Anonymized)
 	if r.OnlyAnonymized {
 		text = fmt.Sprintf("%d not yet stable, %d not anonymized", r.Unstable, r.NotAnonymized)
+	}
+	if r.Dropped > 0 {
+		text += fmt.Sprintf(", %d dropped", r.Dropped)
 	}
 	if r.Deleted > 0 {
 		text += fmt.Sprintf(", %d deleted during the check", r.Deleted)

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"orthanc-oauth/internal/app/droprecord"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
@@ -29,6 +30,10 @@ type Config struct {
 	Label      string // If it is set, only studies with this label are checked.
 	BySeries   bool   // It skips the attempt to list the images of a whole study.
 	Anonymized bool   // It selects the anonymized copies instead of the other studies.
+	// IsKindChosen says that the operator has set Anonymized, to either value.
+	IsKindChosen bool
+	// NamesDropped adds the dropped studies and images to the report, which otherwise only counts them.
+	NamesDropped bool
 	// Progress, if it is set, is called as the work advances. Calls never overlap.
 	Progress func(activity string, done, total int)
 }
@@ -57,6 +62,10 @@ type comparison struct {
 	cfg     Config
 	orthanc orthanc
 	archive *archive
+	server  server
+	// notCompared has the studies that are older than the period or still arriving. They can show
+	// which kind of study the archive gets.
+	notCompared []studyRef
 
 	mu      sync.Mutex // It guards the fields below while studies are checked.
 	report  *Report
@@ -80,7 +89,8 @@ func (c *comparison) run(ctx context.Context) error {
 		return fmt.Errorf("the label %q selects no study; check its spelling, and --since", c.cfg.Label)
 	}
 	c.archive.sampleUIDs = func(ctx context.Context) []string { return c.sampleUIDs(ctx, studies) }
-	if err := c.checkStudies(ctx, studies); err != nil {
+	err = c.checkStudies(ctx, studies)
+	if err := cmp.Or(err, c.rejectUnknownKind(ctx)); err != nil {
 		return err
 	}
 	return c.rejectSelectionOfSkippedStudies()
@@ -92,7 +102,7 @@ func (c *comparison) run(ctx context.Context) error {
 func (c *comparison) rejectSelectionOfSkippedStudies() error {
 	r := c.report
 	switch {
-	case r.Listed+r.Missing+r.Incomplete+r.Unchecked > 0:
+	case r.Listed+r.Missing+r.Incomplete+r.Unchecked+r.Dropped > 0:
 		return nil
 	case r.Anonymized > 0 && c.cfg.Label != "":
 		return fmt.Errorf("the label %q selects only anonymized copies, which were skipped; to check them, add --anonymized", c.cfg.Label)
@@ -107,7 +117,7 @@ func (c *comparison) rejectSelectionOfSkippedStudies() error {
 // skipped, because an archive for anonymized copies must not learn the UID of an original.
 func (c *comparison) sampleUIDs(ctx context.Context, studies []study) (uids []string) {
 	for _, s := range []study{studies[0], studies[len(studies)-1]} {
-		if isCopy, err := c.orthanc.isAnonymizedCopy(ctx, s.ID); err == nil && isCopy == c.cfg.Anonymized {
+		if m, err := c.orthanc.metadata(ctx, s.ID); err == nil && m.isAnonymizedCopy() == c.cfg.Anonymized {
 			uids = append(uids, s.MainDicomTags.StudyInstanceUID)
 		}
 	}
@@ -131,16 +141,17 @@ func (c *comparison) findArchive(ctx context.Context) error {
 	if err != nil {
 		return errors.New("this Orthanc has not loaded the DICOMweb plugin, so it cannot query an archive")
 	}
-	urls, err := c.orthanc.serverURLs(ctx, root)
+	servers, err := c.orthanc.servers(ctx, root)
 	if err != nil {
 		return fmt.Errorf("cannot list Orthanc's DICOMweb servers: %w", err)
 	}
-	archiveURL, isKnown := urls[c.cfg.Server]
+	server, isKnown := servers[c.cfg.Server]
 	if !isKnown {
-		names := cmp.Or(strings.Join(slices.Sorted(maps.Keys(urls)), ", "), "none")
+		names := cmp.Or(strings.Join(slices.Sorted(maps.Keys(servers)), ", "), "none")
 		return fmt.Errorf("this Orthanc has no DICOMweb server %q; its servers are: %s", c.cfg.Server, names)
 	}
-	c.report.ArchiveURL = archiveURL
+	c.server = server
+	c.report.ArchiveURL = server.url
 	c.archive = &archive{queries: newQuerier(c.orthanc.rest, root+"servers/"+url.PathEscape(c.cfg.Server)+"/get")}
 	c.archive.bySeries.Store(c.cfg.BySeries)
 	return nil
@@ -165,6 +176,9 @@ func (c *comparison) selectStudies(ctx context.Context) ([]study, error) {
 			selected = append(selected, s)
 		} else if hasLabel {
 			older++
+		}
+		if !isRecent || !s.IsStable {
+			c.notCompared = append(c.notCompared, studyRef{s.ID, s.MainDicomTags.StudyInstanceUID, s.LastUpdate})
 		}
 	}, func(done, total int) { c.cfg.Progress("Reading studies", done, total) })
 	if err != nil {
@@ -215,11 +229,11 @@ func (c *comparison) checkStudy(ctx context.Context, s study) (StudyResult, erro
 	if !s.IsStable {
 		return StudyResult{State: unstable}, nil
 	}
-	isCopy, err := c.orthanc.isAnonymizedCopy(ctx, s.ID)
+	meta, err := c.orthanc.metadata(ctx, s.ID)
 	if err != nil {
 		return c.explainReadError(ctx, s, err)
 	}
-	switch {
+	switch isCopy := meta.isAnonymizedCopy(); {
 	case isCopy && !c.cfg.Anonymized:
 		return StudyResult{State: anonymized}, nil
 	case !isCopy && c.cfg.Anonymized:
@@ -232,8 +246,11 @@ func (c *comparison) checkStudy(ctx context.Context, s study) (StudyResult, erro
 	if err != nil {
 		return c.explainReadError(ctx, s, err)
 	}
-	missing, err := c.archive.findMissing(ctx, s.MainDicomTags.StudyInstanceUID, images)
-	if err != nil || len(missing) == 0 {
+	absent, patients, err := c.archive.findMissing(ctx, s.MainDicomTags.StudyInstanceUID, images)
+	if err == nil {
+		err = c.rejectFormerPatient(ctx, s, meta, patients)
+	}
+	if err != nil || len(absent) == 0 {
 		return StudyResult{State: listed}, err
 	}
 	// An image that has arrived since the study was selected has had no time to be forwarded.
@@ -244,7 +261,7 @@ func (c *comparison) checkStudy(ctx context.Context, s study) (StudyResult, erro
 	if !current.IsStable || current.LastUpdate != s.LastUpdate {
 		return StudyResult{State: unstable}, nil
 	}
-	return newFinding(images, missing), nil
+	return c.newFinding(images, absent, droprecord.Parse(meta[droprecord.Metadata])), nil
 }
 
 // explainReadError tells a study that was deleted meanwhile from a failure of Orthanc.
@@ -257,13 +274,26 @@ func (c *comparison) explainReadError(ctx context.Context, s study, err error) (
 	return StudyResult{}, fmt.Errorf("cannot read the study from Orthanc: %w", err)
 }
 
-func newFinding(images, missing []image) StudyResult {
-	result := StudyResult{State: Missing, Images: len(images), MissingImages: len(missing)}
-	if len(missing) < len(images) {
-		result.State = Incomplete
-		for _, i := range missing {
-			result.MissingImageIDs = append(result.MissingImageIDs, i.id)
+// newFinding describes a study of which the archive lacks the absent images.
+func (c *comparison) newFinding(images, absent []image, drops droprecord.Record) StudyResult {
+	var missing, dropped []string
+	for _, i := range absent {
+		if drops.Has(c.cfg.Server, i.id) {
+			dropped = append(dropped, i.id)
+		} else {
+			missing = append(missing, i.id)
 		}
+	}
+	result := StudyResult{State: Missing, Images: len(images), MissingImages: len(missing), DroppedImages: len(dropped)}
+	if c.cfg.NamesDropped {
+		result.DroppedImageIDs = dropped
+	}
+	switch {
+	case len(missing) == 0:
+		result.State = Dropped
+	case len(missing) < len(images):
+		result.State = Incomplete
+		result.MissingImageIDs = missing
 	}
 	return result
 }

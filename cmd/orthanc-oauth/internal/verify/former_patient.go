@@ -1,0 +1,38 @@
+package verify
+
+import (
+	"context"
+	"crypto/sha1" //nolint:gosec // Orthanc derives its IDs with SHA-1.
+	"errors"
+	"fmt"
+	"slices"
+)
+
+var errFormerPatient = errors.New("the archive lists the study only under the patient ID that it had before it was corrected in Orthanc; " +
+	"have the archive's operator correct or delete it there")
+
+// rejectFormerPatient fails if the archive has a study only under the patient that Orthanc's /modify has
+// replaced. Any other patient ID raises no alarm, because an archive may rewrite or merge them. Neither
+// does a source that still exists, because that may be the version which is meant for this archive.
+func (c *comparison) rejectFormerPatient(ctx context.Context, s study, meta metadata, patients []string) error {
+	isListedAs := func(id string) bool {
+		return slices.ContainsFunc(patients, func(patient string) bool {
+			return patient != "" && orthancStudyID(patient, s.MainDicomTags.StudyInstanceUID) == id
+		})
+	}
+	source := meta["ModifiedFrom"]
+	if !isListedAs(source) || isListedAs(s.ID) {
+		return nil
+	}
+	_, err := c.orthanc.study(ctx, source)
+	if isNotFound(err) {
+		return errFormerPatient
+	}
+	return err
+}
+
+// orthancStudyID returns the ID that Orthanc gives a study. It identifies the patient of a deleted study.
+func orthancStudyID(patientID, studyUID string) string {
+	sum := sha1.Sum([]byte(patientID + "|" + studyUID)) //nolint:gosec // See the import.
+	return fmt.Sprintf("%x-%x-%x-%x-%x", sum[:4], sum[4:8], sum[8:12], sum[12:16], sum[16:])
+}
