@@ -131,7 +131,6 @@ func (c *endpointConnector) connect(ctx context.Context) (*http.ClientConn, *Err
 	limited, attempt := netutil.WithProxyAttempt(limited)
 	conn, err := c.transport.NewClientConn(limited, c.endpoint.Scheme, dialAddress(c.endpoint))
 	if err == nil {
-		attempt.Reached()
 		return conn, nil
 	}
 	if handshaking.Load() && !netutil.IsTLS(err) {

@@ -6,8 +6,8 @@ import (
 	"orthanc-oauth/internal/netx/netutil"
 )
 
-// warnProxyVariables warns once about each host for which the proxy environment variables now
-// select a different proxy, or none, compared with version 1.0.0.
+// warnProxyVariables warns once about each host for which the proxy environment variables are
+// ambiguous.
 func warnProxyVariables(c *checker, cfg *Config) {
 	getenv := func(name string) string {
 		value, _ := c.opts.Getenv(name)

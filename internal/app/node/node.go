@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,7 +21,6 @@ import (
 	"orthanc-oauth/internal/app/forward"
 	"orthanc-oauth/internal/app/proxy"
 	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/netx/netutil"
 	"orthanc-oauth/internal/util/gctune"
 	"orthanc-oauth/internal/util/safefile"
 	"orthanc-oauth/internal/util/taskgroup"
@@ -49,10 +47,6 @@ type Config struct {
 
 	// WaitLimits bounds the transfers that wait for a busy archive or for a token.
 	WaitLimits proxy.WaitLimits
-
-	// ProxyHistory, if not nil, is shared with earlier nodes of this process. A proxy that has worked
-	// for one of them is then never bypassed.
-	ProxyHistory *netutil.ProxyHistory
 
 	// Standalone keeps the node from joining its fleet. It is set for temporary nodes; see
 	// WithStandalone.
@@ -137,7 +131,6 @@ func New(cfg Config) (*Node, error) {
 	n.watcher = secretWatcher{log: cfg.Log, files: n.files, onChange: n.doctor.ForgetReport, polls: taskgroup.New(cfg.Log), changeLock: make(chan struct{}, 1)}
 	n.clients = newOAuthClients(conf)
 	n.clients.log = cfg.Log
-	n.clients.proxyHistory = cmp.Or(cfg.ProxyHistory, n.clients.proxyHistory)
 	n.watcher.systemRoots.reloadIfChanged()
 	n.Watch("CA certificates of the system", n.rebuildTransports, systemRootsPath)
 	n.closers = append(n.closers, auditLog.Close, withShortTimeout(n.watcher.polls.Close), n.tasks.Close) // the log closes last, because the others write to it

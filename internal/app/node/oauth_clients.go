@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/netx/netutil"
 	"orthanc-oauth/internal/util/safefile"
 	"orthanc-oauth/tokens"
 	"orthanc-oauth/tokens/provider"
@@ -27,8 +26,6 @@ type oauthClients struct {
 	metrics       *provider.Metrics
 	log           *slog.Logger
 
-	proxyHistory *netutil.ProxyHistory // shared by the transports to all providers and archives
-
 	deriveRoot func(secret []byte, tokenEndpoint, clientID string) []byte // tokens.Root, except in tests
 	roots      map[rootID]func() []byte
 	throttles  map[clientRegistration]*provider.Quiet // backoff after a 429 from the provider
@@ -42,7 +39,7 @@ type clientRegistration [2]string
 
 func newOAuthClients(conf *config.Config) oauthClients {
 	return oauthClients{
-		files: conf.Files, processSecret: config.NewSecret(rand.Text() + rand.Text()), fleetSecret: selectFleetSecret(conf), proxyHistory: new(netutil.ProxyHistory),
+		files: conf.Files, processSecret: config.NewSecret(rand.Text() + rand.Text()), fleetSecret: selectFleetSecret(conf),
 		deriveRoot: tokens.Root, roots: map[rootID]func() []byte{}, throttles: map[clientRegistration]*provider.Quiet{},
 	}
 }

@@ -278,7 +278,7 @@ func (s *serverState) newArchiveTransport() (http.RoundTripper, error) {
 	}
 	base := http.RoundTripper(transport)
 	if netutil.HasProxyVariable() {
-		base = netutil.FallbackTransport{Transport: transport}
+		base = netutil.ExplainingTransport{Transport: transport}
 	}
 	if s.conf.Provider != config.ProviderAWS {
 		return base, nil
@@ -309,9 +309,6 @@ func (s *serverState) transportConfig(verify config.VerifySSL) (proxy.TransportC
 		Files:       s.node.files,
 		Legacy:      conf.LegacyTLS,
 		Proxy:       s.orthancSettings().HTTPProxy.Reveal(),
-
-		ProxyHistory: s.node.clients.proxyHistory,
-		Log:          s.node.cfg.Log,
 	}
 	if s.usesOrthancCA(verify) {
 		tc.Unverifiable = s.orthancCAError()

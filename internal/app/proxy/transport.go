@@ -1,24 +1,20 @@
 package proxy
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"log/slog"
 	"net"
 	"net/http"
 	"net/url"
+	"os"
 	"time"
-
-	"golang.org/x/net/idna"
 
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/netx/dnscache"
 	"orthanc-oauth/internal/netx/netutil"
 	"orthanc-oauth/internal/netx/tcpwatch"
 	"orthanc-oauth/internal/util/safefile"
-	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // TransportConfig says how to reach one DICOMweb server. Zero durations mean the
@@ -35,9 +31,6 @@ type TransportConfig struct {
 	KeyPassword string // decrypts KeyFile, if it is encrypted
 	Proxy       string // Orthanc's HttpProxy, as libcurl reads it; empty: http_proxy, https_proxy and no_proxy of the environment
 
-	ProxyHistory *netutil.ProxyHistory // which routes have worked; nil: the transport has its own
-	Log          *slog.Logger          // gets the warning about a fallback; nil: none
-
 	SystemCAs *x509.CertPool // used if CAFile is empty; nil means the pool of crypto/x509
 
 	// Unverifiable, if not nil, says why no CA is available. Every certificate is then rejected
@@ -52,7 +45,7 @@ type TransportConfig struct {
 
 // NewTransport returns a transport for one DICOMweb server. It uses HTTP/1.1, because one study for
 // each connection is faster than HTTP/2's flow control and needs less memory. Wrap it in a
-// netutil.FallbackTransport to allow for ambiguous proxy variables.
+// netutil.ExplainingTransport, so that its errors name an ambiguous proxy variable.
 func NewTransport(cfg TransportConfig) (*http.Transport, error) {
 	t, err := NewPlainTransport(cfg)
 	if err != nil {
@@ -81,23 +74,15 @@ func NewPlainTransport(cfg TransportConfig) (*http.Transport, error) {
 	if dialTCP == nil {
 		dialTCP = tcpwatch.Dialer(connectTimeout)
 	}
-	log := cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
-	selector := &netutil.ProxySelector{
-		Configured: cfg.Proxy, History: cmp.Or(cfg.ProxyHistory, new(netutil.ProxyHistory)), Log: log,
-		Go: taskgroup.New(log).Go, // Probes end by themselves within seconds, so nothing closes this group.
-		Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
-			return dialTCP(ctx, network, asciiAddress(addr))
-		},
-	}
 	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
-		conn, err := selector.DialContext(ctx, network, addr)
+		conn, err := dialTCP(ctx, network, addr)
 		if err != nil {
 			return nil, err
 		}
 		return newLingeringConn(conn), nil
 	}
 	return &http.Transport{
-		Proxy:                  proxyFunc(selector),
+		Proxy:                  proxyFunc(cfg.Proxy),
 		DialContext:            dial,
 		OnProxyConnectResponse: checkConnectResponse,
 		TLSClientConfig:        tlsConfig,
@@ -114,19 +99,6 @@ func NewPlainTransport(cfg TransportConfig) (*http.Transport, error) {
 	}, nil
 }
 
-// asciiAddress encodes an international host name for DNS. net/http does so for its own
-// connections, but not for the probes of a netutil.ProxySelector.
-func asciiAddress(addr string) string {
-	host, port, err := net.SplitHostPort(addr)
-	if err != nil {
-		return addr
-	}
-	if encoded, err := idna.Punycode.ToASCII(host); err == nil {
-		return net.JoinHostPort(encoded, port)
-	}
-	return addr
-}
-
 func orDefault[T int64 | time.Duration](n, fallback T) T {
 	if n > 0 {
 		return n
@@ -136,11 +108,16 @@ func orDefault[T int64 | time.Duration](n, fallback T) T {
 
 // proxyFunc returns the function that selects the HTTP proxy for a request. As with libcurl, an
 // invalid proxy setting fails each request instead of the start-up.
-func proxyFunc(selector *netutil.ProxySelector) func(*http.Request) (*url.URL, error) {
+func proxyFunc(configured string) func(*http.Request) (*url.URL, error) {
+	selectProxy := netutil.ProxyFunc(configured)
 	return func(req *http.Request) (*url.URL, error) {
-		proxy, err := selector.Proxy(req)
+		proxy, err := selectProxy(req)
 		if err != nil {
-			return nil, &problem.Problem{Code: problem.CodeConnection, Message: "the HTTP proxy cannot be used, because its configured address is not valid", Hints: []string{err.Error()}, Err: err, Side: problem.SideArchive, Result: problem.ResultUnreachable}
+			hints := []string{err.Error()}
+			if ambiguity := netutil.FindProxyAmbiguity(req.URL, configured, os.Getenv); ambiguity != nil {
+				hints = append(hints, ambiguity.String()) // The address may be valid for the program that ALL_PROXY is meant for.
+			}
+			return nil, &problem.Problem{Code: problem.CodeConnection, Message: "the HTTP proxy cannot be used, because its configured address is not valid", Hints: hints, Err: err, Side: problem.SideArchive, Result: problem.ResultUnreachable}
 		}
 		return proxy, nil
 	}

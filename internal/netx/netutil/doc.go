@@ -7,8 +7,8 @@
 //     failures, some of them unexported.
 //   - Socket errors: recognizing a refused or reset connection and a port that cannot be bound,
 //     for which Windows has other error numbers (errno.go).
-//   - HTTP proxies: finding a URL's proxy the way libcurl does (proxy.go), and falling back to
-//     another route if the proxy variables are ambiguous (proxy_ambiguity.go, proxy_selector.go).
+//   - HTTP proxies: finding a URL's proxy the way libcurl does (proxy.go), and naming an
+//     ambiguous proxy variable in warnings and errors (proxy_ambiguity.go, proxy_attempt.go).
 //   - The User-Agent of outgoing requests (user_agent.go).
 //
 // It imports only the standard library, golang.org/x/sys and package oscmd, so that every package may use it.

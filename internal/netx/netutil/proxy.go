@@ -25,7 +25,7 @@ var proxyVariables = map[string][]string{
 }
 
 // HasProxyVariable reports whether the environment names a proxy, by the rules of ProxyFor or by
-// the older ones. If it does not, no route is ambiguous, and only Orthanc's HttpProxy can apply.
+// those of Go. If it does not, no route is ambiguous, and only Orthanc's HttpProxy can apply.
 func HasProxyVariable() bool {
 	_, value := firstSetVariable(os.Getenv, "http_proxy", "HTTP_PROXY", "https_proxy", "HTTPS_PROXY", "all_proxy", "ALL_PROXY")
 	return value != ""
@@ -35,12 +35,12 @@ func HasProxyVariable() bool {
 // Orthanc's HttpProxy, or the environment if configured is empty. No proxy is used if no_proxy
 // exempts the host. Loopback addresses are always exempt.
 func ProxyFor(u *url.URL, configured string) (*url.URL, error) {
-	r := currentRoute(u, configured, os.Getenv)
+	r := curlRoute(u, configured, os.Getenv)
 	return r.proxy, r.err
 }
 
-// currentRoute applies the rules of ProxyFor.
-func currentRoute(u *url.URL, configured string, getenv func(string) string) proxyRoute {
+// curlRoute applies the rules of ProxyFor.
+func curlRoute(u *url.URL, configured string, getenv func(string) string) proxyRoute {
 	name, text := "HttpProxy", configured
 	if text == "" {
 		name, text = firstSetVariable(getenv, proxyVariables[u.Scheme]...)

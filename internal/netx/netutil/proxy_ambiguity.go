@@ -10,12 +10,12 @@ import (
 )
 
 // ProxyAmbiguity describes a host for which the proxy environment variables can be read in two
-// ways. The current route follows libcurl's rules, as ProxyFor does. The older route follows Go's
-// rules, as the first release did.
+// ways. Requests follow libcurl's rules, as ProxyFor does. The route by Go's rules is never used; it
+// shows what the administrator may have meant.
 type ProxyAmbiguity struct {
-	current proxyRoute
-	older   proxyRoute
-	target  *url.URL
+	byCurl proxyRoute
+	byGo   proxyRoute
+	target *url.URL
 }
 
 // proxyRoute is the route to one URL according to one of the two rules.
@@ -33,41 +33,40 @@ func FindProxyAmbiguity(target *url.URL, configured string, getenv func(string) 
 	if configured != "" || IsLoopback(target.Hostname()) {
 		return nil
 	}
-	current := currentRoute(target, "", getenv)
-	if current.err != nil && !strings.EqualFold(current.variable, "all_proxy") {
-		// The proxy variable is invalid. Falling back would let a typo send images past the proxy,
-		// so this stays an error. ALL_PROXY is exempt, because it may have a scheme that only other
-		// programs know.
+	byCurl := curlRoute(target, "", getenv)
+	if byCurl.err != nil && !strings.EqualFold(byCurl.variable, "all_proxy") {
+		// The proxy variable is invalid, which its own error says. ALL_PROXY is exempt, because it
+		// may have a scheme that only other programs know.
 		return nil
 	}
-	older := olderRoute(target, getenv)
-	if older.err != nil || current.err == nil && current.firstHop(target) == older.firstHop(target) {
+	byGo := goRoute(target, getenv)
+	if byGo.err != nil || byCurl.err == nil && byCurl.firstHop(target) == byGo.firstHop(target) {
 		return nil
 	}
-	return &ProxyAmbiguity{current: current, older: older, target: target}
+	return &ProxyAmbiguity{byCurl: byCurl, byGo: byGo, target: target}
 }
 
 // String names the variable, both routes, and the setting that ends the ambiguity. It shows
 // no credentials.
 func (a *ProxyAmbiguity) String() string {
 	variable, fix := a.variableAndFix()
-	return fmt.Sprintf("%s is ambiguous for %s: it can mean %s, which is tried first, or %s; %s",
-		variable, a.target.Hostname(), a.current, a.older, fix)
+	return fmt.Sprintf("%s is ambiguous for %s: requests use %s, but some programs would use %s; %s",
+		variable, a.target.Hostname(), a.byCurl, a.byGo, fix)
 }
 
 func (a *ProxyAmbiguity) variableAndFix() (variable, fix string) {
 	const orSetting = ", or set Orthanc's HttpProxy"
-	current, older, host := a.current, a.older, a.target.Hostname()
+	byCurl, byGo, host := a.byCurl, a.byGo, a.target.Hostname()
 	switch {
-	case current.variable != older.variable:
-		return cmp.Or(current.variable, older.variable), fmt.Sprintf(
+	case byCurl.variable != byGo.variable:
+		return cmp.Or(byCurl.variable, byGo.variable), fmt.Sprintf(
 			"to connect directly, add %s to no_proxy; to use a proxy, set %s_proxy in lower case"+orSetting, host, a.target.Scheme)
-	case current.exempt != older.exempt:
+	case byCurl.exempt != byGo.exempt:
 		return "no_proxy", "to connect directly, list exactly " + host + " in no_proxy, separated by commas; to use the proxy, remove the entry that matches this host"
-	case older.proxy == nil:
-		return current.variable, "percent-encode the user and the password in " + current.variable + orSetting
+	case byGo.proxy == nil:
+		return byCurl.variable, "percent-encode the user and the password in " + byCurl.variable + orSetting
 	}
-	return current.variable, "add the proxy's port to " + current.variable + orSetting
+	return byCurl.variable, "add the proxy's port to " + byCurl.variable + orSetting
 }
 
 // String describes the route without its credentials.
@@ -89,13 +88,13 @@ func (r proxyRoute) firstHop(target *url.URL) string {
 	return strings.ToLower(net.JoinHostPort(target.Hostname(), portOrDefault(target)))
 }
 
-// olderProxyPorts are the default ports of proxies in net/http.
-var olderProxyPorts = map[string]string{"http": "80", "https": "443", "socks5": "1080", "socks5h": "1080"}
+// goProxyPorts are the default ports of proxies in net/http.
+var goProxyPorts = map[string]string{"http": "80", "https": "443", "socks5": "1080", "socks5h": "1080"}
 
-// olderRoute applies the rules of golang.org/x/net/http/httpproxy, which this package may not
-// import. If the first release could not have connected with these variables, the route has an
+// goRoute applies the rules of golang.org/x/net/http/httpproxy, which this package may not
+// import. If a Go program could not connect with these variables, the route has an
 // error.
-func olderRoute(target *url.URL, getenv func(string) string) proxyRoute {
+func goRoute(target *url.URL, getenv func(string) string) proxyRoute {
 	variable, text := firstSetVariable(getenv, target.Scheme+"_proxy", strings.ToUpper(target.Scheme)+"_PROXY")
 	if text == "" {
 		return proxyRoute{}
@@ -103,7 +102,7 @@ func olderRoute(target *url.URL, getenv func(string) string) proxyRoute {
 	if target.Scheme == "http" && getenv("REQUEST_METHOD") != "" {
 		return proxyRoute{err: ErrProxy} // Under CGI, a caller can set HTTP_PROXY.
 	}
-	if _, list := firstSetVariable(getenv, "no_proxy", "NO_PROXY"); olderNoProxyExempts(list, target) {
+	if _, list := firstSetVariable(getenv, "no_proxy", "NO_PROXY"); goNoProxyExempts(list, target) {
 		return proxyRoute{variable: variable, exempt: true}
 	}
 	proxy, err := url.Parse(text)
@@ -113,18 +112,18 @@ func olderRoute(target *url.URL, getenv func(string) string) proxyRoute {
 		}
 	}
 	// If the password contains "#" or "/", Go mistakes a part of the credentials for the host. Such
-	// a route never worked.
+	// a route cannot work.
 	if intended, err := ParseProxy(text); err != nil || intended.Hostname() != proxy.Hostname() {
 		return proxyRoute{err: ErrProxy}
 	}
-	proxy.Host = net.JoinHostPort(proxy.Hostname(), cmp.Or(proxy.Port(), olderProxyPorts[proxy.Scheme]))
+	proxy.Host = net.JoinHostPort(proxy.Hostname(), cmp.Or(proxy.Port(), goProxyPorts[proxy.Scheme]))
 	return proxyRoute{proxy: proxy, variable: variable}
 }
 
-// olderNoProxyExempts reports whether a no_proxy list matches a URL's host by Go's rules. Unlike in
+// goNoProxyExempts reports whether a no_proxy list matches a URL's host by Go's rules. Unlike in
 // noProxyExempts, only commas separate entries, and ".example.com" does not match example.com
 // itself.
-func olderNoProxyExempts(list string, target *url.URL) bool {
+func goNoProxyExempts(list string, target *url.URL) bool {
 	host := strings.ToLower(target.Hostname())
 	addr, notIP := netip.ParseAddr(host)
 	addr = addr.Unmap().WithZone("")

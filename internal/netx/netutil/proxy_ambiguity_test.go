@@ -61,8 +61,8 @@ func TestFindProxyAmbiguity_NamesTheVariableAndTheFix(t *testing.T) {
 	}
 }
 
-// Version 1.0.0 used package httpproxy, so that package is the reference.
-func TestOlderRoute_MatchesPackageHTTPProxy(t *testing.T) {
+// Package httpproxy has the rules that net/http uses.
+func TestGoRoute_MatchesPackageHTTPProxy(t *testing.T) {
 	proxies := []string{"proxy", "proxy:3128", "http://svc:pw@proxy/", "https://proxy", "socks5://proxy", "[fd00::9]", "[svc]:pw@proxy:1"}
 	lists := []string{
 		"", "*", "x,*", "lan", ".lan", "*.lan", "a.lan", ".a.lan", "A.LAN", "x a.lan", " x , a.lan ", "a.lan.", "a.lan:443", "a.lan:8443", "a.lan:", ":443", ",",
@@ -73,7 +73,7 @@ func TestOlderRoute_MatchesPackageHTTPProxy(t *testing.T) {
 		for _, proxy := range proxies {
 			for _, list := range lists {
 				want, _ := (&httpproxy.Config{HTTPSProxy: proxy, NoProxy: list}).ProxyFunc()(target)
-				got := olderRoute(target, fakeEnv("HTTPS_PROXY="+proxy+"\nNO_PROXY="+list))
+				got := goRoute(target, fakeEnv("HTTPS_PROXY="+proxy+"\nNO_PROXY="+list))
 				if got.err != nil || (got.proxy == nil) != (want == nil) || want != nil && (got.proxy.Hostname() != want.Hostname() || got.proxy.Scheme != want.Scheme) {
 					t.Errorf("%s with proxy %q and no_proxy %q: got %v, want %v", text, proxy, list, got, want)
 				}

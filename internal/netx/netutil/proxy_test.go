@@ -99,7 +99,7 @@ func TestProxyFor_AsLibcurl(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		route := currentRoute(u, configured, func(name string) string { return env[name] })
+		route := curlRoute(u, configured, func(name string) string { return env[name] })
 		proxy, err := route.proxy, route.err
 		if err != nil || (proxy == nil) != c.direct || proxy != nil && proxy.Host != here {
 			t.Errorf("%s with %q: %v, %v; direct is %v", c.url, c.env, proxy, err, c.direct)
@@ -135,7 +135,7 @@ func FuzzParseProxy(f *testing.F) {
 }
 
 // A transport skips the choice of a route if HasProxyVariable is false. It must therefore know every
-// variable that the current or the older rules read.
+// variable that the rules of curl or of Go read.
 func TestHasProxyVariable_KnowsEveryVariableThatSelectsAProxy(t *testing.T) {
 	read := map[string]bool{}
 	record := func(name string) string {
@@ -144,8 +144,8 @@ func TestHasProxyVariable_KnowsEveryVariableThatSelectsAProxy(t *testing.T) {
 	}
 	for _, scheme := range []string{"http", "https"} {
 		target := &url.URL{Scheme: scheme, Host: "pacs.invalid"}
-		currentRoute(target, "", record)
-		olderRoute(target, record)
+		curlRoute(target, "", record)
+		goRoute(target, record)
 	}
 	for name := range read {
 		t.Setenv(name, "")

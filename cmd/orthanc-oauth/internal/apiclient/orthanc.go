@@ -10,8 +10,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-
-	"orthanc-oauth/internal/netx/netutil"
 )
 
 // maxOrthancIdleTime is shorter than the second after which Orthanc closes an idle connection. A
@@ -42,8 +40,8 @@ func (o Options) NewOrthancClient() (*Client, error) {
 	if o.user == "" && o.TokenFile == "" {
 		c.authFailureText = "a login is required; add --user and --password-file, and give Orthanc's address even if it uses a sidecar; " + tokenAdvice
 	}
-	if transport, ok := c.HTTP.Transport.(netutil.FallbackTransport); ok {
-		reuseConnections(transport.Transport)
+	if transport, ok := c.HTTP.Transport.(*http.Transport); ok {
+		reuseConnections(transport)
 	}
 	return c, nil
 }
