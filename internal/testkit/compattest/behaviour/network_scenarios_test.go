@@ -11,6 +11,8 @@ import (
 const (
 	remoteServer = `"Url": "http://{remote}/dicom-web/"`
 	viaProxy     = "step 1: proxy received GET"
+
+	noSecondRoute = "The fallback to a second route sent tokens and images around a proxy that was down."
 )
 
 // proxyScenarios are about the variables and the setting that choose an HTTP proxy.
@@ -30,6 +32,7 @@ var proxyScenarios = []scenario{
 		setUp:  archiveBehindProxy("3128"),
 		steps:  []step{query, upload(512)},
 		want:   []string{succeeds, viaProxy, "step 2: status 200"},
+		except: &exception{release: "1b3411c9", reason: noSecondRoute, now: []string{"step 1: status 502", "set http_proxy"}},
 	},
 	{
 		name:   "HTTP_PROXY in capitals is meant for other programs",
@@ -46,6 +49,7 @@ var proxyScenarios = []scenario{
 		setUp:  archiveBehindProxy("80"),
 		steps:  []step{upload(512), query},
 		want:   []string{succeeds, "step 2: status 200"},
+		except: &exception{release: "1b3411c9", reason: noSecondRoute, now: []string{"step 1: status 502", "add the proxy's port to http_proxy"}},
 	},
 	{
 		name:   "a proxy variable without a port means port 1080",
@@ -62,6 +66,7 @@ var proxyScenarios = []scenario{
 		setUp:  archiveIsRemote,
 		steps:  []step{query},
 		want:   []string{succeeds},
+		except: &exception{release: "1b3411c9", reason: noSecondRoute, now: []string{"step 1: status 502", "archive requests: 0.", "to no_proxy"}},
 	},
 	{
 		name:   "ALL_PROXY is the only route to the archive",
@@ -146,16 +151,12 @@ var cloudScenarios = []scenario{
 		want:   []string{succeeds, "step 2: status 200", "archive header Authorization: AWS4-HMAC-SHA256"},
 	},
 	{
-		name:   "AWS: RoleArn names another account",
+		name:   "AWS: nothing is sent if RoleArn names another account",
 		server: awsServer + `, "RoleArn": "arn:aws:iam::999999999999:role/orthanc"`,
 		env:    []string{"AWS_EC2_METADATA_SERVICE_ENDPOINT=http://{provider}"},
 		setUp:  providerIsAWS,
 		steps:  []step{query},
-		want:   []string{succeeds},
-		except: &exception{
-			release: "1078049", now: []string{"archive requests: 0.", "RoleArn"},
-			reason: "The session of one account was used, and shared, under the name of another account's role.",
-		},
+		want:   []string{"archive requests: 0.", "RoleArn"},
 	},
 	{
 		name:    "AWS: sessions of EKS Pod Identity are not shared",

@@ -65,14 +65,11 @@ var pluginScenarios = []scenario{
 		want:  []string{succeeds, "answer header Warning: 299"},
 	},
 	{
-		name:  "the address of the Python plugin asks the archive for a compressed answer",
+		name:  "the address of the Python plugin asks for no compression, which Orthanc would apply again",
 		host:  plugin,
 		steps: []step{request("GET /oauth-dicom-web/servers/pacs/studies", "", "Accept-Encoding: gzip")},
-		want:  []string{succeeds, "archive header Accept-Encoding: gzip"},
-		except: &exception{
-			release: "db827ff", now: []string{succeeds},
-			reason: "Orthanc compresses answers itself, so a compressed answer reached the caller compressed twice.",
-		},
+		want:  []string{succeeds},
+		never: []string{"archive header Accept-Encoding: gzip"},
 	},
 	{
 		name:   "a small Timeout ends the plugin's transfer",

@@ -14,9 +14,8 @@ const (
 	longSilence = 4 * time.Second
 )
 
-// upgradeScenarios cover the set-ups on which the released builds differ from each other, and the
-// points that the changelog asks operators to check. The scenario tables for proxies, clouds and
-// the plugin contain further cases of this kind.
+// upgradeScenarios cover the points that the changelog asks operators to check. The scenario tables
+// for proxies, clouds and the plugin contain further cases of this kind.
 var upgradeScenarios = []scenario{
 	{
 		name:   "SMART: a strict server gets RS384 and the key's thumbprint",
@@ -69,33 +68,11 @@ var upgradeScenarios = []scenario{
 		never: []string{"of-a-user"},
 	},
 	{
-		name:  "an archive relies on the caller's X-Remote-User",
-		setUp: archiveRequiresHeader("X-Remote-User"),
-		steps: []step{request("GET /pacs/studies", "", "X-Remote-User: alice")},
-		want:  []string{succeeds},
-		except: &exception{
-			release: "1078049", now: []string{"step 1: status 502"},
-			reason: "The archive learned who the caller was and could act as that user. HttpHeaders can still set the header.",
-		},
-	},
-	{
 		name:   "a small Timeout does not end a sidecar's transfer",
 		server: `"Timeout": 1`,
 		setUp:  archiveRespondsAfter(longSilence),
 		steps:  []step{upload(512)},
 		want:   []string{succeeds},
-	},
-	{
-		name:   "a small Timeout ends a sidecar's silent transfer",
-		server: `"Timeout": 1`,
-		setUp:  archiveRespondsAfter(longSilence),
-		steps:  []step{upload(512)},
-		want:   []string{"step 1: status 504"},
-		timed:  true,
-		except: &exception{
-			release: "db827ff", now: []string{succeeds},
-			reason: "1078049 documented that a sidecar ignores Timeout, so files contain small values. Timeout can only lengthen the limit on silence.",
-		},
 	},
 	{
 		name:    "Proxy.TimeoutSeconds ends a sidecar's silent transfer",
@@ -127,30 +104,10 @@ var upgradeScenarios = []scenario{
 		want:    []string{"step 3: status 502"},
 	},
 	{
-		name:    "ReplayBytes 0 means the default",
-		section: `"Proxy": {"ReplayBytes": 0}`,
-		steps:   []step{query, revokeGrantedTokens, upload(512)},
-		want:    []string{"step 3: status 200"},
-		except: &exception{
-			release: "1078049", now: []string{"step 3: status 502"},
-			reason: "The setting was ignored. The two released builds conflict here, and the newer one decides.",
-		},
-	},
-	{
 		name:  "doctor, test and status report failing uploads although queries work",
 		setUp: archiveRefusesUploads(http.StatusInsufficientStorage),
 		steps: []step{upload(512), query, adminCall("GET status", "status", "sending.state"), instanceCommand("test pacs"), instanceCommand("doctor"), instanceCommand("servers --fail")},
 		want:  []string{`sending.state = "no"`, "step 4: exit code 1", "step 5: exit code 1", "step 6: exit code 1"},
-	},
-	{
-		name:  "test succeeds although uploads fail",
-		setUp: archiveRefusesUploads(http.StatusInsufficientStorage),
-		steps: []step{upload(512), instanceCommand("test pacs")},
-		want:  []string{"step 2: exit code 0"},
-		except: &exception{
-			release: "1078049", now: []string{"step 2: exit code 1"},
-			reason: "The command reported success while no image could be sent.",
-		},
 	},
 	{
 		name:  "uploads that are rejected for their content change the status only after three in a row",
@@ -167,14 +124,10 @@ var upgradeScenarios = []scenario{
 		timed: true,
 	},
 	{
-		name:  "a POST that is no upload is repeated for a busy archive",
+		name:  "a POST that is no upload is not repeated for a busy archive",
 		setUp: archiveRespondsFirst(http.StatusServiceUnavailable, "Retry-After: 1"),
 		steps: []step{request("POST /pacs/studies/1.2/export", "{}", "Content-Type: application/json")},
-		want:  []string{"archive requests: 2."},
-		except: &exception{
-			release: "db827ff", now: []string{"step 1: status 503", "archive requests: 1."},
-			reason: "The archive may have acted on the first request, so an export could run twice.",
-		},
+		want:  []string{"step 1: status 503", "archive requests: 1."},
 	},
 	{
 		name:   "a sidecar and check --sidecar accept a quote in a variable",
@@ -184,16 +137,12 @@ var upgradeScenarios = []scenario{
 		want:   []string{succeeds, `provider form site=St. "Mary"`, "step 2: exit code 0"},
 	},
 	{
-		name:   "check without --sidecar accepts a quote in a variable",
+		name:   "check without --sidecar rejects a quote in a variable, as Orthanc does",
 		host:   commandsOnly,
 		server: `"EndpointParams": {"site": "${SITE}"}`,
 		env:    []string{`SITE=St. "Mary"`},
 		steps:  []step{runCommand("check config.json")},
-		want:   []string{"step 1: exit code 0"},
-		except: &exception{
-			release: "1078049", now: []string{"step 1: exit code 1", "SITE", "--sidecar"},
-			reason: "check approved a file with which Orthanc does not start.",
-		},
+		want:   []string{"step 1: exit code 1", "SITE", "--sidecar"},
 	},
 }
 
