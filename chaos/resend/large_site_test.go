@@ -15,13 +15,9 @@ import (
 
 	"orthanc-oauth/chaos/stow"
 	"orthanc-oauth/chaos/testsite"
-	"orthanc-oauth/internal/testkit/testenv"
 )
 
-var (
-	imagesFlag = flag.Int("resend.images", 1_000_000, "old images in a large database; forwarding is measured with three times as many")
-	beforeFlag = flag.String("resend.before", "", "the folder of the released builds")
-)
+var imagesFlag = flag.Int("resend.images", 1_000_000, "old images in a large database; forwarding is measured with three times as many")
 
 // stableAge is the time after which a new study is due.
 const stableAge = time.Second
@@ -64,10 +60,15 @@ func newEmptySite(t *testing.T) *largeSite {
 func newPostgresSite(t *testing.T, images int) *largeSite {
 	t.Helper()
 	s := newEmptySite(t)
+	s.fillPostgres(images)
+	return s
+}
+
+func (s *largeSite) fillPostgres(images int) {
+	s.T.Helper()
 	s.StartDatabase()
 	s.startMember("first", 0).Terminate() // Orthanc creates the tables.
 	s.query(fmt.Sprintf(postgresFiller, images/instancesPerStudy))
-	return s
 }
 
 func newSQLiteSite(t *testing.T, images int) *largeSite {
@@ -85,15 +86,6 @@ func (s *largeSite) fillSQLite(images int) {
 	if output, err := fill.CombinedOutput(); err != nil {
 		s.T.Fatalf("%v: %s", err, output)
 	}
-}
-
-func pluginOfVersion(t *testing.T, version string) string {
-	t.Helper()
-	if *beforeFlag == "" {
-		testenv.SkipOrFail(t, "-resend.before names no folder")
-	}
-	commits := map[string]string{"1.2.0": "cd6c087d", "1.4.0": "c5a77acf"}
-	return filepath.Join(*beforeFlag, commits[version], "libOrthancDicomWebOAuth.so")
 }
 
 func (s *largeSite) query(statement string) float64 {

@@ -14,6 +14,7 @@ import (
 
 	"orthanc-oauth/chaos/stow"
 	"orthanc-oauth/chaos/testsite"
+	"orthanc-oauth/internal/testkit/compattest"
 )
 
 var stopsFlag = flag.Int("resend.stops", 25, "stops with each kind of large database; every fifth is a reset")
@@ -172,12 +173,12 @@ func TestSmall_AStopDoesNotWait(t *testing.T) {
 			}
 			var released, current []time.Duration
 			for range 5 { // The builds take turns, so that other load on the machine hits both alike.
-				released = append(released, s.timeSmallStop(pluginOfVersion(t, "1.4.0"), isBusy))
+				released = append(released, s.timeSmallStop(compattest.Previous(t).Plugin, isBusy))
 				current = append(current, s.timeSmallStop(os.Getenv(pluginVar), isBusy))
 			}
 			slices.Sort(released)
 			slices.Sort(current)
-			t.Logf("median stop: %.2f s, and %.2f s with 1.4.0", current[2].Seconds(), released[2].Seconds())
+			t.Logf("median stop: %.2f s, and %.2f s with the previous release", current[2].Seconds(), released[2].Seconds())
 		})
 	}
 }

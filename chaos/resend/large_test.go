@@ -13,6 +13,7 @@ import (
 
 	"orthanc-oauth/chaos/stow"
 	"orthanc-oauth/chaos/testsite"
+	"orthanc-oauth/internal/testkit/compattest"
 )
 
 var watchFlag = flag.Duration("resend.watch", 10*time.Minute, "how long each build forwards from a large database")
@@ -37,10 +38,10 @@ func TestLarge_OneHeldImageCostsLittle(t *testing.T) {
 	s.timeSharedChanges(m)
 	m.timeStop()
 
-	s.Plugin = pluginOfVersion(t, "1.4.0")
+	s.Plugin = compattest.Previous(t).Plugin
 	m = s.startMember(m.Identifier, m.Config.Port)
 	s.awaitFirstSearch(m)
-	s.watchForwarding(m, "1.4.0")
+	s.watchForwarding(m, "the previous release")
 }
 
 // watchForwarding stores a study every few seconds, and returns how often all images were read meanwhile.
@@ -130,25 +131,27 @@ func TestLarge_AFailoverLosesNothingAndSendsNothingDropped(t *testing.T) {
 	s.wantResent(first, []*study{kept, forgotten}, []*study{dropped})
 }
 
-// Each older version drops a study of this build, lists one of its own, and never returns.
-func TestLarge_OlderVersionsShareTheList(t *testing.T) {
-	s := newPostgresSite(t, *imagesFlag)
-	s.Servers[mainServer].Forward = false
-	current := s.startMember("first", 0)
-	wanted := []*study{s.failStudy(current, s.storeStudy(current, 1), stow.Down)}
-	var dropped []*study
-	for _, version := range []string{"1.4.0", "1.2.0"} { // In this order, the last study gets no label.
-		mistake := s.failStudy(current, s.storeStudy(current, 1), stow.Down)
-		s.Plugin = pluginOfVersion(t, version)
-		older := s.startMember(version, 0)
-		older.awaitListed(mistake, "1 waiting")
-		older.drop(mistake)
-		dropped = append(dropped, mistake)
-		wanted = append(wanted, s.failStudy(older, s.storeStudy(older, 1), stow.Down))
-		older.Kill()
+// Each old version lists a study, drops another, and is killed. This build then starts on that database.
+func TestLarge_TheListsOfOldVersionsAreRead(t *testing.T) {
+	// Version 1.2.0 labels only images, so its studies are found by another search.
+	for version, commit := range map[string]string{"1.2.0": "cd6c087d", "1.4.0": "c5a77acf"} {
+		t.Run(version, func(t *testing.T) {
+			s := newEmptySite(t)
+			s.Servers[mainServer].Forward = false
+			current := s.Plugin
+			s.Plugin = compattest.ReleasesSince(t, commit)[0].Plugin
+			s.fillPostgres(*imagesFlag)
+			old := s.startMember("old", 0)
+			dropped := s.failStudy(old, s.storeStudy(old, 1), stow.Down)
+			old.drop(dropped)
+			wanted := s.failStudy(old, s.storeStudy(old, 1), stow.Down)
+			old.Kill()
+
+			s.Plugin = current
+			s.Archive(otherServer).SetMode(t, stow.Healthy)
+			s.wantResent(s.startMember("first", 0), []*study{wanted}, []*study{dropped})
+		})
 	}
-	s.Archive(otherServer).SetMode(t, stow.Healthy)
-	s.wantResent(current, wanted, dropped)
 }
 
 // wantResent repeats a plain resend until the wanted studies have arrived.

@@ -16,17 +16,16 @@ import (
 
 	"orthanc-oauth/chaos/stow"
 	"orthanc-oauth/chaos/testsite"
-	"orthanc-oauth/internal/testkit/testenv"
+	"orthanc-oauth/internal/testkit/compattest"
 )
 
 // The tests in this file fail because of a count, never because of a time. They print the times.
 // They still need an idle machine, because periodic writes count as the jobs' cost, and a slow run has more of them.
 
 var (
-	jobsFlag     = flag.Int("resend.jobs", 20_000, "jobs during the outage; a tenth of them is the baseline")
-	sendsFlag    = flag.Int("resend.sends", 2000, "successful sends with each build")
-	workersFlag  = flag.Int("resend.workers", 50, "Orthanc's ConcurrentJobs in the load tests")
-	releasedFlag = flag.String("resend.released", "", "the plugin of the released build to compare with")
+	jobsFlag    = flag.Int("resend.jobs", 20_000, "jobs during the outage; a tenth of them is the baseline")
+	sendsFlag   = flag.Int("resend.sends", 2000, "successful sends with each build")
+	workersFlag = flag.Int("resend.workers", 50, "Orthanc's ConcurrentJobs in the load tests")
 )
 
 const (
@@ -165,7 +164,7 @@ func (b *loadedBuild) send(t *testing.T, from, to int) {
 }
 
 func compareSuccessfulSends(t *testing.T, members int) {
-	builds := []*loadedBuild{startLoadedBuild(t, releasedPlugin(t), members), startLoadedBuild(t, os.Getenv(pluginVar), members)}
+	builds := []*loadedBuild{startLoadedBuild(t, compattest.Previous(t).Plugin, members), startLoadedBuild(t, os.Getenv(pluginVar), members)}
 	const turns = 10 // The builds take turns, so that other load on the machine hits both alike.
 	for turn := range turns {
 		for _, b := range []*loadedBuild{builds[turn%2], builds[1-turn%2]} {
@@ -184,14 +183,6 @@ func compareSuccessfulSends(t *testing.T, members int) {
 	if received := builds[1].archive.CountReceived(); received != *sendsFlag {
 		t.Errorf("the archive has received %d instances, want each of the %d once", received, *sendsFlag)
 	}
-}
-
-func releasedPlugin(t *testing.T) string {
-	t.Helper()
-	if *releasedFlag == "" {
-		testenv.SkipOrFail(t, "-resend.released names no plugin")
-	}
-	return *releasedFlag
 }
 
 // startLoadMember starts an Orthanc with many job workers, because a STOW job occupies its worker

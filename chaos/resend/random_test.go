@@ -49,7 +49,7 @@ type run struct {
 func TestRandom_EveryInstanceArrivesOrIsListed(t *testing.T) {
 	seed := cmp.Or(*seedFlag, 1+rand.Uint64N(1_000_000))
 	t.Logf("seed %d", seed)
-	r := newRun(t, seed, os.Getenv(pluginVar))
+	r := newRun(t, seed, os.Getenv(pluginVar), true)
 	for number, e := range r.drawEvents(*eventsFlag) {
 		t.Logf("%s event %d: %s", time.Now().Format("15:04:05.000"), number+1, e.name)
 		e.apply(r, r.storeStudy(), r.storeStudy())
@@ -78,12 +78,12 @@ func (r *run) judgeTheEnd() {
 }
 
 // newRun starts three Orthancs. With an even seed, they have the same DatabaseServerIdentifier.
-func newRun(t *testing.T, seed uint64, plugin string) *run {
+func newRun(t *testing.T, seed uint64, plugin string, hidesLabels bool) *run {
 	t.Helper()
 	r := &run{site: newSite(t), random: rand.New(rand.NewPCG(seed, 0)), judge: &judge{}, sharedIdentifier: seed%2 == 0}
 	r.StartDatabase()
 	r.Plugin = plugin
-	if plugin == os.Getenv(pluginVar) { // Version 1.1.0 cannot see hidden labels.
+	if hidesLabels {
 		r.addPythonScript(labelHider)
 	}
 	r.Settings["MaximumStorageCacheSize"] = 0 // Otherwise Orthanc would not miss a file.

@@ -6,7 +6,7 @@
 // studies, and on SQLite so does dcmsend. Both repeat what they report as failed.
 //
 //	make chaos SUITE=week
-//	make chaos SUITE=week SEED=7 CANDIDATE=e65677ff REFERENCE=d58f6ca0
+//	make chaos SUITE=week SEED=7 CANDIDATE=1b3411c9 REFERENCE=d6e9c61e
 //
 // The suite judges counts, not seconds (judge.go), so it also works on a busy machine. An event waits for
 // what it needs, and ends when the archives have what Orthanc has stored and the list is empty, or at a

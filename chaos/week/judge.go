@@ -46,8 +46,7 @@ func rules(reference Counts) []rule {
 		{"images uploaded again", func(c Counts) int { return c.Repeated }, 150, 60},
 		// The reference has saved up to one job with each image that it has lost.
 		{"jobs", func(c Counts) int { return c.Jobs }, 120, 10 + reference.Missing},
-		// Version 1.5.0 shrinks jobs less, which costs more bytes on a slow line.
-		{"jobs after slow 504s", func(c Counts) int { return c.JobsAfterSlowFailures }, 300, 0},
+		{"jobs after slow 504s", func(c Counts) int { return c.JobsAfterSlowFailures }, 120, 10},
 		{"token requests", func(c Counts) int { return c.TokenRequests }, 150, 10},
 	}
 }

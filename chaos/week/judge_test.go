@@ -22,9 +22,9 @@ func TestJudge(t *testing.T) {
 		"one more listed image":             {Counts{Listed: 3}, Counts{Listed: 2}, []string{"images still listed"}},
 		"as many listed and blocked images": {Counts{Listed: 2, Blocked: 9}, Counts{Listed: 2, Blocked: 9}, nil},
 		"one blocked image":                 {Counts{Blocked: 1}, usual, []string{"images blocked by the other archive"}},
-		"all margins are used up":           {Counts{Repeated: 75, Jobs: 130, JobsAfterSlowFailures: 102, TokenRequests: 40}, usual, nil},
+		"all margins are used up":           {Counts{Repeated: 75, Jobs: 130, JobsAfterSlowFailures: 50, TokenRequests: 40}, usual, nil},
 		"all margins are exceeded by one": {
-			Counts{Repeated: 76, Jobs: 131, JobsAfterSlowFailures: 103, TokenRequests: 41},
+			Counts{Repeated: 76, Jobs: 131, JobsAfterSlowFailures: 51, TokenRequests: 41},
 			usual,
 			[]string{"images uploaded again", "jobs", "jobs after slow 504s", "token requests"},
 		},
@@ -46,7 +46,7 @@ func TestJudge(t *testing.T) {
 
 func TestTable_ShowsEachCountUnderItsBuild(t *testing.T) {
 	table := Table(Result{"new", Counts{JobsAfterSlowFailures: 600}}, Result{"old", Counts{JobsAfterSlowFailures: 34}})
-	for _, want := range []string{"| old | new | limit |", "| jobs after slow 504s | 34 | 600 | 102 |"} {
+	for _, want := range []string{"| old | new | limit |", "| jobs after slow 504s | 34 | 600 | 50 |"} {
 		if !strings.Contains(strings.Join(strings.Fields(table), " "), want) {
 			t.Errorf("the table lacks %q:\n%s", want, table)
 		}
