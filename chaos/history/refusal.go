@@ -35,8 +35,7 @@ const (
 	Malformed     RefusalKind = "malformed response" // any other response without a token
 )
 
-// AnyNode stands for the sender of a refusal that may bind every node: the sender is unknown, or has a
-// version that does not tell its own refusal from one of the whole fleet.
+// AnyNode stands for the sender of a refusal that may bind every node, because the sender is unknown.
 const AnyNode = -1
 
 // Refusal is a token request that the provider has received and not granted.
