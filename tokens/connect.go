@@ -29,6 +29,8 @@ type connectAttempt struct {
 	done    chan struct{}          // closed when the attempt ends; err and endedAt are valid from then on
 	err     error
 	endedAt time.Time
+
+	ambiguity atomic.Pointer[netutil.ProxyAmbiguity] // nil unless the proxy variables are ambiguous
 }
 
 // isUsable reports whether the attempt, which may be nil, is still running or has just succeeded.
@@ -72,7 +74,7 @@ func (c *activeCredential) preconnect(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-timer.C:
-		return waitingError{*attempt.stage.Load(), slowConnectThreshold}.toRefusal(backend.Refusal{Reach: backend.Unreachable, Probe: c.awaitSlowConnection, Opening: true})
+		return attempt.waitingErrorAfter(slowConnectThreshold).toRefusal(backend.Refusal{Reach: backend.Unreachable, Probe: c.awaitSlowConnection, Opening: true})
 	}
 }
 
@@ -109,8 +111,13 @@ func (c *activeCredential) joinOrStartConnect() *connectAttempt {
 
 func (attempt *connectAttempt) setStage(stage string) { attempt.stage.Store(&stage) }
 
+func (attempt *connectAttempt) waitingErrorAfter(waited time.Duration) waitingError {
+	return waitingError{stage: *attempt.stage.Load(), waited: waited, ambiguity: attempt.ambiguity.Load()}
+}
+
 // withStageTrace returns a context whose HTTP trace keeps the attempt's stage up to date.
 func (attempt *connectAttempt) withStageTrace(ctx context.Context) context.Context {
+	ctx = netutil.WithAmbiguityTrace(ctx, attempt.ambiguity.Store)
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		ConnectStart:      func(string, string) { attempt.setStage("TCP") },
 		ConnectDone:       func(string, string, error) { attempt.setStage("the proxy") }, // overwritten if a TLS handshake follows at once
@@ -130,8 +137,9 @@ var hintsByStage = map[string]string{
 
 // waitingError tells a caller that an acquisition is slow. The acquisition itself continues.
 type waitingError struct {
-	stage  string // a key of hintsByStage
-	waited time.Duration
+	stage     string // a key of hintsByStage
+	waited    time.Duration
+	ambiguity *netutil.ProxyAmbiguity // may be nil
 }
 
 // Error implements error.
@@ -147,7 +155,11 @@ func (w waitingError) Unwrap() error { return context.DeadlineExceeded }
 // and plays no part in that decision.
 func (w waitingError) toRefusal(r backend.Refusal) *backend.Refusal {
 	r.Code = string(provider.CodeTimeout)
-	r.Err = &provider.Error{Code: provider.CodeTimeout, Reach: provider.Unreachable, Hint: hintsByStage[w.stage], Err: w}
+	hint := hintsByStage[w.stage]
+	if w.ambiguity != nil {
+		hint += "; " + w.ambiguity.String()
+	}
+	r.Err = &provider.Error{Code: provider.CodeTimeout, Reach: provider.Unreachable, Hint: hint, Err: w}
 	return &r
 }
 
@@ -155,11 +167,11 @@ func (w waitingError) toRefusal(r backend.Refusal) *backend.Refusal {
 // acquisition is waiting for: this node's connection to the provider, or the provider's response to
 // this node or another.
 func (c *activeCredential) stillWaitingError() error {
-	stage := "the identity provider's response"
+	waiting := waitingError{stage: "the identity provider's response", waited: backend.FlightBudget}
 	if attempt := c.preferConnected().connecting.Load(); attempt.isUsable() {
-		stage = *attempt.stage.Load()
+		waiting = attempt.waitingErrorAfter(backend.FlightBudget)
 	}
-	return waitingError{stage, backend.FlightBudget}.toRefusal(backend.Refusal{Reach: backend.Unanswered})
+	return waiting.toRefusal(backend.Refusal{Reach: backend.Unanswered})
 }
 
 // probeProvider checks whether the provider is reachable. It uses the key's current credential,

@@ -36,12 +36,14 @@ func tokenProblem(ctx context.Context, server string, err error) *problem.Proble
 }
 
 // sendProblem converts an error from sending a request into a problem. A cancellation of ctx takes
-// precedence.
+// precedence. A time limit can end a connection attempt, so its problem names an ambiguous proxy variable too.
 func sendProblem(ctx context.Context, err error) *problem.Problem {
-	if f := cancellationProblem(ctx); f != nil {
+	f := cancellationProblem(ctx)
+	if f == nil {
+		f = networkProblem(err)
+	} else if f.Side != problem.SideArchive {
 		return f
 	}
-	f := networkProblem(err)
 	if ambiguous, ok := errors.AsType[*netutil.AmbiguousProxyError](err); ok && !slices.Contains(f.Hints, ambiguous.Hint) {
 		explained := *f // Other requests may share f.
 		explained.Hints = append([]string{ambiguous.Hint}, f.Advice()...)

@@ -99,10 +99,14 @@ func (n *proxiedNetwork) serve(addr string, status int) *httptest.Server {
 // upload sends a body that can be read only once. Each upload has a new transport, as after
 // a reload.
 func (n *proxiedNetwork) upload(address, body string) (status int, err error) {
+	return n.uploadWithin(n.t.Context(), address, body)
+}
+
+func (n *proxiedNetwork) uploadWithin(ctx context.Context, address, body string) (status int, err error) {
 	transport, err := NewTransport(n.config)
 	must(n.t, err)
 	defer transport.CloseIdleConnections()
-	req, err := http.NewRequestWithContext(n.t.Context(), http.MethodPost, address+"/studies", io.MultiReader(strings.NewReader(body)))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, address+"/studies", io.MultiReader(strings.NewReader(body)))
 	must(n.t, err)
 	resp, err := netutil.ExplainingTransport{Transport: transport}.RoundTrip(req)
 	if err != nil {
@@ -183,6 +187,21 @@ func TestAmbiguousProxy_NoOtherRouteIsTriedAndTheErrorNamesTheFix(t *testing.T) 
 				}
 			})
 		}
+	}
+}
+
+func TestAmbiguousProxy_ATimeLimitThatEndsTheConnectionAttemptNamesTheFix(t *testing.T) {
+	for _, cause := range []error{errArchiveStalled, errServerTimeout, errProbeTimeout} {
+		withProxyVariables(t, []string{"http_proxy=" + proxyAt, "no_proxy=pacs 10.0.0.2"}, func(t *testing.T, n *proxiedNetwork) {
+			n.net.Cut("10.0.0.1", "10.0.0.2")
+			ctx, cancel := context.WithTimeoutCause(t.Context(), 10*time.Second, cause)
+			defer cancel()
+			_, err := n.uploadWithin(ctx, "http://"+archiveAt, "image")
+			if help := sendProblem(ctx, err).AdviceLine(); !strings.Contains(help, "no_proxy is ambiguous") {
+				t.Errorf("%v: %s", cause, help)
+			}
+			time.Sleep(dnscache.LookupTimeout) // The transport may still be dialing.
+		})
 	}
 }
 

@@ -3,9 +3,11 @@ package netutil
 import (
 	"context"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
 	"os"
 	"sync"
+	"sync/atomic"
 )
 
 // ProxyFunc returns the Proxy function of an http.Transport. It follows ProxyFor, and tries no other
@@ -20,6 +22,9 @@ func ProxyFunc(configured string) func(*http.Request) (*url.URL, error) {
 		attempt.once.Do(func() {
 			attempt.route = curlRoute(req.URL, configured, os.Getenv)
 			attempt.ambiguity = FindProxyAmbiguity(req.URL, configured, os.Getenv)
+			if report, ok := req.Context().Value(ambiguityTraceKey{}).(func(*ProxyAmbiguity)); ok {
+				report(attempt.ambiguity)
+			}
 		})
 		return attempt.route.proxy, attempt.route.err
 	}
@@ -33,24 +38,34 @@ type ProxyAttempt struct {
 	once      sync.Once
 	route     proxyRoute
 	ambiguity *ProxyAmbiguity
+
+	hasConnected atomic.Bool
 }
 
 // WithProxyAttempt returns the context for one request.
 func WithProxyAttempt(ctx context.Context) (context.Context, *ProxyAttempt) {
 	attempt := new(ProxyAttempt)
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GotConn: func(httptrace.GotConnInfo) { attempt.hasConnected.Store(true) },
+	})
 	return context.WithValue(ctx, attemptKey{}, attempt), attempt
 }
 
 // Explain returns the request's error, wrapped in an *AmbiguousProxyError if the proxy variables
-// are ambiguous. The error of a direct request is wrapped only if the connection failed or timed
-// out. Any other error comes from the host, so the variables are not its cause.
+// are ambiguous. If the route has led to a server, the variables are not the cause.
 func (a *ProxyAttempt) Explain(err error) error {
-	isDirect := a.route.proxy == nil && a.route.err == nil
-	hasReachedHost := isDirect && !IsDial(err) && !IsTimeout(err)
-	if a.ambiguity == nil || hasReachedHost {
+	if a.ambiguity == nil || a.hasConnected.Load() || IsTLS(err) {
 		return err
 	}
 	return &AmbiguousProxyError{Hint: a.ambiguity.String(), Err: err}
+}
+
+type ambiguityTraceKey struct{}
+
+// WithAmbiguityTrace returns a context that reports the ambiguity of a route, or nil, as soon as it is chosen.
+// It is for a caller that stops waiting before the connection fails, as behind a firewall that drops packets.
+func WithAmbiguityTrace(ctx context.Context, report func(*ProxyAmbiguity)) context.Context {
+	return context.WithValue(ctx, ambiguityTraceKey{}, report)
 }
 
 // AmbiguousProxyError is the error of a request for whose host the proxy variables are ambiguous.
