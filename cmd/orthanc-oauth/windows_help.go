@@ -92,15 +92,6 @@ The sidecar logs to standard error. To run it in the background, see "orthanc-oa
   # For a support case
   orthanc-oauth doctor --bundle orthanc-oauth.tar.gz`},
 
-	"verify": {example: `  # Check the studies of the last 24 hours
-  orthanc-oauth verify archive
-
-  # Check every night, including studies that were not stable the night before
-  orthanc-oauth verify archive --since 72h
-
-  # Send a study, once you know that it belongs in this archive
-  Invoke-RestMethod -Method Post -Body '{"Resources": ["STUDY"], "Synchronous": false}' http://127.0.0.1:8042/dicom-web/servers/archive/stow`},
-
 	"token": {example: `  orthanc-oauth token archive
   orthanc-oauth token archive --reveal C:\ProgramData\orthanc-oauth\sidecar.json`},
 

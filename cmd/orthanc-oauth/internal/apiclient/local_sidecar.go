@@ -37,8 +37,18 @@ func (o Options) ResolveInstances(urls []string) (_ Options, instances []string,
 		return o, nil, errors.New("--sidecar cannot be combined with a URL; to name the sidecar's configuration, write --sidecar=FILE")
 	case o.sidecarConfig != "" || machine.IsWindows && len(urls) == 0 && o.user == "":
 		return o.resolveLocalSidecar(cmp.Or(o.sidecarConfig, machine.DefaultSidecarConfig()))
-	case len(urls) == 0:
-		urls = []string{DefaultInstance}
+	}
+	return o.resolveAddresses(urls)
+}
+
+// resolveAddresses is like ResolveInstances, except that it never looks for a sidecar.
+func (o Options) resolveAddresses(urls []string) (_ Options, instances []string, err error) {
+	if len(urls) == 0 {
+		address, err := defaultInstance()
+		if err != nil {
+			return o, nil, err
+		}
+		urls = []string{address}
 	}
 	instances = make([]string, len(urls))
 	for i, url := range urls {
@@ -46,7 +56,8 @@ func (o Options) ResolveInstances(urls []string) (_ Options, instances []string,
 			return o, nil, err
 		}
 	}
-	return o, instances, nil
+	o, err = o.withLoginFromEnvironment(instances)
+	return o, instances, err
 }
 
 // resolveLocalSidecar returns the admin address in a sidecar's configuration, and options with its

@@ -54,7 +54,7 @@ func (o Options) setLogin(c *Client) error {
 	switch {
 	case o.TokenFile == "":
 		c.Authorize = func(r *http.Request) { r.SetBasicAuth(o.user, secret) }
-		c.authFailureText = "the instance rejected the login; check --user and the password in " + file
+		c.authFailureText = "the instance rejected the login; check " + o.loginSource("--user", userVariable) + " and the password in " + file
 	case o.tokenHeader == "":
 		c.Authorize = func(r *http.Request) { r.Header.Set("Authorization", "Bearer "+secret) }
 		c.authFailureText = "the instance rejected the token in " + file + "; for a sidecar, use the token in its AdminTokenFile and its AdminListen address; " +
@@ -74,7 +74,20 @@ func (o Options) secretFileLabel() string {
 	case o.TokenFile != "":
 		return "--token-file"
 	}
-	return "--password-file"
+	return o.loginSource("--password-file", passwordFileVariable)
+}
+
+// loginSource returns the flag or the variable, whichever has given the login.
+func (o Options) loginSource(flag, variable string) string {
+	if o.loginAddress != "" {
+		return variable
+	}
+	return flag
+}
+
+// hasLoginFor reports whether the client may send its login with a request.
+func (c *Client) hasLoginFor(req *http.Request) bool {
+	return c.loginAddress == "" || isAtAddress(req.URL.String(), c.loginAddress)
 }
 
 // transportHeaders cannot carry a token, because HTTP gives them another meaning.
@@ -102,6 +115,10 @@ func (e AuthError) Error() string { return string(e) }
 // other machines with 401 even if the credentials are correct.
 func (c *Client) newAuthError(req *http.Request, status int) error {
 	text := c.authFailureText
+	if !c.hasLoginFor(req) {
+		text = fmt.Sprintf("the instance requires a login, and the one in %s is sent only to %s; add --user and --password-file, or set %s to this address",
+			userVariable, c.loginAddress, urlVariable)
+	}
 	if status == http.StatusForbidden && !c.isForSidecar {
 		text += fmt.Sprintf("; if the login is right, allow %s %s in ExtraPermissions of Orthanc's authorization plugin, or in its Lua filter (see %s)",
 			req.Method, req.URL.EscapedPath(), LoginPage)

@@ -23,6 +23,7 @@ const DefaultTimeout = 5 * time.Second
 type Options struct {
 	user          string
 	passwordFile  string
+	loginAddress  string // the only address that gets the login, if that comes from the environment
 	TokenFile     string
 	tokenHeader   string
 	CAFile        string
@@ -35,7 +36,7 @@ type Options struct {
 
 // URLHelp explains the URL argument of commands.
 const URLHelp = "URL is the HTTP address of an Orthanc, or the AdminListen address of a sidecar.\nThe default is " + DefaultInstance +
-	". With --sidecar, and on Windows, the default is the\nsidecar on this machine, and the command reads its admin token automatically."
+	".\n" + EnvironmentHelp + " With --sidecar, and on Windows,\nthe default is the sidecar on this machine, and the command reads its admin token\nautomatically."
 
 // DefaultExitCodeHelp describes the exit code of commands that only display information.
 const DefaultExitCodeHelp = "0 if every instance responds, otherwise 1."

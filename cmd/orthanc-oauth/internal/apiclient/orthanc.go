@@ -22,12 +22,14 @@ func (o *Options) AddOrthancFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&o.CAFile, "ca-file", "", "PEM file of the CA that signed Orthanc's certificate")
 }
 
-// OrthancURL returns the address in args, which is optional, or else Orthanc's default address.
-func OrthancURL(args []string) (string, error) {
-	if len(args) == 0 {
-		return DefaultInstance, nil
+// ResolveOrthanc returns the address in args, which is optional, or else Orthanc's default address. It
+// also returns the options to call that address with.
+func (o Options) ResolveOrthanc(args []string) (_ Options, address string, err error) {
+	o, instances, err := o.resolveAddresses(args)
+	if err != nil {
+		return o, "", err
 	}
-	return parseInstanceURL(args[0])
+	return o, instances[0], nil
 }
 
 // NewOrthancClient returns a client for many requests to Orthanc's own API. It reuses connections.

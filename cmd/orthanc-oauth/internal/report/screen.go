@@ -123,7 +123,7 @@ func (n notice) instancesLabel() string {
 
 // addCommandFor adds a command that reaches the instances at urls.
 func (s *reportScreen) addCommandFor(command string, urls []string) {
-	if !s.hasSeveralInstances && urls[0] == apiclient.DefaultInstance {
+	if !s.hasSeveralInstances && apiclient.IsDefaultInstance(urls[0]) {
 		s.AddCommand(command)
 		return
 	}

@@ -6,12 +6,12 @@ import (
 )
 
 func TestProgressBar_FitsTheWidth(t *testing.T) {
-	if got, want := formatProgress("Checking", 50, 100, 32), "Checking [#####-----]  50 of 100"; got != want {
+	if got, want := formatProgress("Checking", 50, 100, "", 32), "Checking [#####-----]  50 of 100"; got != want {
 		t.Errorf("the bar is %q, want %q", got, want)
 	}
 	for width := range 100 {
 		for _, total := range []int{0, 7, 100_000} {
-			if line := formatProgress("Checking studies", total, total, width); len(line) > width {
+			if line := formatProgress("Checking studies", total, total, "0 failed", width); len(line) > width {
 				t.Errorf("%q is wider than %d", line, width)
 			}
 		}

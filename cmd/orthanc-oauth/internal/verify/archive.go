@@ -64,7 +64,7 @@ type archive struct {
 
 // findMissing returns those images of a study that the archive does not list, and the IDs of the
 // patients under which it lists the study.
-func (a *archive) findMissing(ctx context.Context, studyUID string, images []image) (missing []image, patients []string, err error) {
+func (a *archive) findMissing(ctx context.Context, studyUID string, images []Image) (missing []Image, patients []string, err error) {
 	patients, count, err := a.findStudy(ctx, studyUID)
 	if err != nil {
 		return nil, nil, err
@@ -72,12 +72,30 @@ func (a *archive) findMissing(ctx context.Context, studyUID string, images []ima
 	if len(patients) == 0 {
 		return images, nil, nil
 	}
-	missing, err = a.findMissingImages(ctx, studyUID, images, count)
+	missing, err = a.findMissingImages(ctx, studyUID, images, images, count)
 	return missing, patients, err
 }
 
-// findMissingImages is like findMissing, for a study of which the archive counts count images.
-func (a *archive) findMissingImages(ctx context.Context, studyUID string, images []image, count int) ([]image, error) {
+// findUnlisted returns those of the sent images of a study that the archive does not list. They have
+// normally arrived, so it first tries the list of images, which saves the query for the study.
+func (a *archive) findUnlisted(ctx context.Context, studyUID string, images, sent []Image) ([]Image, error) {
+	if !a.bySeries.Load() && a.queries.hasSucceeded(queryForm{kind: firstPage}) {
+		listed := newListing()
+		err := a.listImages(ctx, scope{studyUID: studyUID}, sent, listed)
+		if err != nil && !mayMeanNoMatch(err) || listed.hasAll(sent) {
+			return nil, err
+		}
+	}
+	patients, count, err := a.findStudy(ctx, studyUID)
+	if err != nil || len(patients) == 0 {
+		return sent, err
+	}
+	return a.findMissingImages(ctx, studyUID, images, sent, count)
+}
+
+// findMissingImages returns those of the wanted images that the archive does not list. The study has
+// the given images in Orthanc, and count images in the archive.
+func (a *archive) findMissingImages(ctx context.Context, studyUID string, images, wanted []Image, count int) ([]Image, error) {
 	listed, bySeries, err := a.listStudy(ctx, studyUID, images, count)
 	if err != nil {
 		return nil, err
@@ -91,8 +109,8 @@ func (a *archive) findMissingImages(ctx context.Context, studyUID string, images
 	if count == len(images) && !slices.ContainsFunc(images, listed.has) {
 		return nil, errOtherUIDs
 	}
-	var missing []image
-	for _, i := range images {
+	var missing []Image
+	for _, i := range wanted {
 		if !listed.has(i) && !isListComplete && !listed.emptySeries[i.seriesUID] {
 			if err := a.findImage(ctx, studyUID, i, bySeries, listed); err != nil {
 				return nil, err
@@ -161,7 +179,7 @@ func (a *archive) findControlStudy(ctx context.Context) {
 
 // listStudy lists the images of a study that the archive has, and reports whether it did so by
 // series. It tries the series if the archive rejects the query for the whole study, or lists nothing.
-func (a *archive) listStudy(ctx context.Context, studyUID string, images []image, count int) (listed *listing, bySeries bool, err error) {
+func (a *archive) listStudy(ctx context.Context, studyUID string, images []Image, count int) (listed *listing, bySeries bool, err error) {
 	if !a.bySeries.Load() {
 		listed = newListing()
 		err := a.listImages(ctx, scope{studyUID: studyUID}, images, listed)
@@ -201,8 +219,8 @@ func (a *archive) listsSeries(ctx context.Context, studyUID string) bool {
 	return len(images) > 0
 }
 
-func (a *archive) listEachSeries(ctx context.Context, studyUID string, images []image) (*listing, error) {
-	imagesBySeries := map[string][]image{}
+func (a *archive) listEachSeries(ctx context.Context, studyUID string, images []Image) (*listing, error) {
+	imagesBySeries := map[string][]Image{}
 	for _, i := range images {
 		if !queryableUID.MatchString(i.seriesUID) {
 			return nil, errUnusableUID
@@ -226,7 +244,7 @@ func (a *archive) listEachSeries(ctx context.Context, studyUID string, images []
 // listImages adds the images in s to listed, until it has seen all wanted images or a page has
 // nothing new. A short page is not the end, because an archive may use a smaller limit than the
 // requested one.
-func (a *archive) listImages(ctx context.Context, s scope, wanted []image, listed *listing) error {
+func (a *archive) listImages(ctx context.Context, s scope, wanted []Image, listed *listing) error {
 	for offset := 0; offset < len(wanted)+maxForeignImages; {
 		page, err := a.fetchPage(ctx, s, offset)
 		if offset > 0 && errors.Is(err, errUnsupported) {
@@ -286,7 +304,7 @@ func (a *archive) listWithoutOffset(ctx context.Context, s scope, listed *listin
 }
 
 // findImage asks for one image, and adds it to listed if the archive has it.
-func (a *archive) findImage(ctx context.Context, studyUID string, i image, bySeries bool, listed *listing) error {
+func (a *archive) findImage(ctx context.Context, studyUID string, i Image, bySeries bool, listed *listing) error {
 	if !queryableUID.MatchString(i.uid) {
 		return errUnusableUID
 	}

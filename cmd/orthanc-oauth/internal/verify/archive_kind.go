@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"math"
 	"slices"
+
+	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 )
 
 // This file keeps identified studies from being offered to an archive that gets only anonymized copies.
@@ -23,8 +25,8 @@ type studyRef struct{ id, uid, lastUpdate string }
 
 // rejectUnknownKind fails if the archive may get only anonymized copies. The missing studies then count
 // as unchecked, so that nobody sends them.
-func (c *comparison) rejectUnknownKind(ctx context.Context) error {
-	r := c.report
+func (c *Comparison) rejectUnknownKind(ctx context.Context) error {
+	r := c.Report
 	isKindKnown := c.cfg.IsKindChosen || c.cfg.Anonymized || c.cfg.Label != "" || c.server.hasForward || c.archive.hasAnyStudy.Load()
 	// Without a finding, only skipped copies could make a clean result wrong.
 	dependsOnKind := r.HasFindings() || r.Anonymized > 0 && r.Unchecked == 0
@@ -40,12 +42,12 @@ func (c *comparison) rejectUnknownKind(ctx context.Context) error {
 
 // findIdentifiedStudy succeeds if Orthanc seems to have no anonymized copy, or if the archive lists an
 // identified study of a sample.
-func (c *comparison) findIdentifiedStudy(ctx context.Context) error {
-	hasCopy := c.report.Anonymized > 0
+func (c *Comparison) findIdentifiedStudy(ctx context.Context) error {
+	hasCopy := c.Report.Anonymized > 0
 	var identified []studyRef
 	for _, s := range sampleByAge(c.notCompared) {
 		switch meta, err := c.orthanc.metadata(ctx, s.id); {
-		case isNotFound(err):
+		case orthancrest.IsNotFound(err):
 		case err != nil:
 			return fmt.Errorf("cannot read a study from Orthanc: %w", err)
 		case meta.isAnonymizedCopy():

@@ -1,6 +1,10 @@
 package verify
 
-import "errors"
+import (
+	"errors"
+
+	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+)
 
 // maxFailures is the number of failures that end a comparison.
 const maxFailures = 3
@@ -26,14 +30,14 @@ func (b *circuitBreaker) record(state State, err error) error {
 	switch {
 	case errors.Is(err, errRateLimit):
 		return errStoppedByRateLimit
-	case errors.Is(err, errDenied):
+	case errors.Is(err, orthancrest.ErrDenied):
 		return errStoppedByDenial
-	case state == listed, state == Missing, state == Incomplete, state == Dropped, errors.Is(err, errOtherUIDs), errors.Is(err, errFormerPatient):
+	case state == Listed, state == Missing, state == Incomplete, state == Dropped, errors.Is(err, errOtherUIDs), errors.Is(err, errFormerPatient):
 		b.failuresInARow = 0
 	case err != nil && !errors.Is(err, errUnusableUID):
 		b.failuresInARow++
 	}
-	if errors.Is(err, errTimeout) {
+	if errors.Is(err, orthancrest.ErrTimeout) {
 		b.timeouts++
 	}
 	switch {

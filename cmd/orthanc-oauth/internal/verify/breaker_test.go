@@ -3,6 +3,8 @@ package verify
 import (
 	"errors"
 	"testing"
+
+	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 )
 
 func TestCircuitBreaker_CountsFailuresAndTimeouts(t *testing.T) {
@@ -10,10 +12,10 @@ func TestCircuitBreaker_CountsFailuresAndTimeouts(t *testing.T) {
 		state State
 		err   error
 	}
-	success := event{state: listed}
-	skip := event{state: unstable}
-	failure := event{Unchecked, errMalformed}
-	timeout := event{Unchecked, errTimeout}
+	success := event{state: Listed}
+	skip := event{state: Unstable}
+	failure := event{Unchecked, orthancrest.ErrMalformed}
+	timeout := event{Unchecked, orthancrest.ErrTimeout}
 	for name, c := range map[string]struct {
 		events []event
 		want   error

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 )
 
 var errFormerPatient = errors.New("the archive lists the study only under the patient ID that it had before it was corrected in Orthanc; " +
@@ -14,18 +16,18 @@ var errFormerPatient = errors.New("the archive lists the study only under the pa
 // rejectFormerPatient fails if the archive has a study only under the patient that Orthanc's /modify has
 // replaced. Any other patient ID raises no alarm, because an archive may rewrite or merge them. Neither
 // does a source that still exists, because that may be the version which is meant for this archive.
-func (c *comparison) rejectFormerPatient(ctx context.Context, s study, meta metadata, patients []string) error {
+func (c *Comparison) rejectFormerPatient(ctx context.Context, f *Finding, meta metadata, patients []string) error {
 	isListedAs := func(id string) bool {
 		return slices.ContainsFunc(patients, func(patient string) bool {
-			return patient != "" && orthancStudyID(patient, s.MainDicomTags.StudyInstanceUID) == id
+			return patient != "" && orthancStudyID(patient, f.uid) == id
 		})
 	}
 	source := meta["ModifiedFrom"]
-	if !isListedAs(source) || isListedAs(s.ID) {
+	if !isListedAs(source) || isListedAs(f.ID) {
 		return nil
 	}
 	_, err := c.orthanc.study(ctx, source)
-	if isNotFound(err) {
+	if orthancrest.IsNotFound(err) {
 		return errFormerPatient
 	}
 	return err

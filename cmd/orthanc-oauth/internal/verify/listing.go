@@ -35,10 +35,10 @@ func (l *listing) add(s scope, matches []match) (hasNew bool, err error) {
 	return len(l.images) > before, nil
 }
 
-func (l *listing) has(i image) bool {
+func (l *listing) has(i Image) bool {
 	return l.images[imageKey{i.seriesUID, i.uid}] || l.images[imageKey{uid: i.uid}]
 }
 
-func (l *listing) hasAll(images []image) bool {
-	return !slices.ContainsFunc(images, func(i image) bool { return !l.has(i) })
+func (l *listing) hasAll(images []Image) bool {
+	return !slices.ContainsFunc(images, func(i Image) bool { return !l.has(i) })
 }

@@ -6,8 +6,11 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
+
+	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 )
 
 const (
@@ -16,13 +19,34 @@ const (
 	studyPageSize     = 1000
 )
 
-// study is Orthanc's description of a study, without patient data.
+// study is Orthanc's description of a study.
 type study struct {
 	ID            string
 	IsStable      bool
 	LastUpdate    string
 	Labels        []string
-	MainDicomTags struct{ StudyInstanceUID string }
+	MainDicomTags struct{ StudyInstanceUID, StudyDate, AccessionNumber, StudyDescription string }
+
+	PatientMainDicomTags struct{ PatientID string }
+
+	modalities []string // They are read only if a pattern needs them.
+}
+
+// date returns StudyDate without the separators that some devices put into it.
+func (s study) date() string {
+	return strings.Map(func(r rune) rune {
+		if strings.ContainsRune(".-/ ", r) {
+			return -1
+		}
+		return r
+	}, s.MainDicomTags.StudyDate)
+}
+
+// resource is Orthanc's description of a series or an image.
+type resource struct {
+	ID, ParentSeries string
+	FileSize         int64
+	MainDicomTags    struct{ SeriesInstanceUID, SOPInstanceUID, Modality string }
 }
 
 // metadata has the metadata of a study, by name or by number.
@@ -40,15 +64,19 @@ type server struct {
 	hasForward bool
 }
 
-// image identifies a DICOM instance in Orthanc and in the archive.
-type image struct {
-	id        string // This is Orthanc's ID.
+// Image identifies a DICOM instance in Orthanc and in the archive.
+type Image struct {
+	ID   string // This is Orthanc's ID.
+	Size int64
+	// IsSent is set by the caller for an image that was in a job. See Comparison.RecheckSent.
+	IsSent bool
+
 	uid       string
 	seriesUID string
 }
 
 // orthanc reads what an Orthanc stores.
-type orthanc struct{ rest restAPI }
+type orthanc struct{ rest orthancrest.API }
 
 // hasLabels reports whether Orthanc and its database support labels. It fails if the address is
 // not that of an Orthanc.
@@ -57,16 +85,16 @@ func (o orthanc) hasLabels(ctx context.Context) (bool, error) {
 		APIVersion int
 		HasLabels  bool
 	}
-	err := o.rest.get(ctx, "/system", &system)
+	err := o.rest.Get(ctx, "/system", &system)
 	if err == nil && system.APIVersion == 0 {
-		err = errMalformed
+		err = orthancrest.ErrMalformed
 	}
 	return system.HasLabels, err
 }
 
 // now returns the time by Orthanc's clock, which also sets LastUpdate.
 func (o orthanc) now(ctx context.Context) (now time.Time, err error) {
-	err = o.rest.call(ctx, http.MethodGet, "/tools/now", nil, func(body io.Reader) error {
+	err = o.rest.Call(ctx, http.MethodGet, "/tools/now", nil, func(body io.Reader) error {
 		text, err := io.ReadAll(io.LimitReader(body, int64(len(orthancTimeLayout))))
 		if err == nil {
 			now, err = time.Parse(orthancTimeLayout, string(text))
@@ -79,7 +107,7 @@ func (o orthanc) now(ctx context.Context) (now time.Time, err error) {
 // dicomWebRoot returns the path of the DICOMweb plugin, which its setting Root can change.
 func (o orthanc) dicomWebRoot(ctx context.Context) (string, error) {
 	var plugin struct{ RootURI string }
-	if err := o.rest.get(ctx, "/plugins/dicom-web", &plugin); isNotFound(err) {
+	if err := o.rest.Get(ctx, "/plugins/dicom-web", &plugin); orthancrest.IsNotFound(err) {
 		return "", err
 	}
 	root, isKnown := strings.CutSuffix(strings.TrimLeft(plugin.RootURI, "./"), "app/client/index.html")
@@ -92,7 +120,7 @@ func (o orthanc) dicomWebRoot(ctx context.Context) (string, error) {
 // servers returns Orthanc's DICOMweb servers by name.
 func (o orthanc) servers(ctx context.Context, dicomWebRoot string) (map[string]server, error) {
 	var registered map[string]struct{ URL string }
-	if err := o.rest.get(ctx, dicomWebRoot+"servers?expand", &registered); err != nil {
+	if err := o.rest.Get(ctx, dicomWebRoot+"servers?expand", &registered); err != nil {
 		return nil, err
 	}
 	servers := map[string]server{}
@@ -108,7 +136,7 @@ func (o orthanc) servers(ctx context.Context, dicomWebRoot string) (map[string]s
 			}
 		}
 	}
-	_ = o.rest.get(ctx, "/dicomweb-oauth/servers", &plugin) // The route is missing with a sidecar.
+	_ = o.rest.Get(ctx, "/dicomweb-oauth/servers", &plugin) // The route is missing with a sidecar.
 	for _, s := range plugin.Data.Servers {
 		servers[s.Name] = server{url: withoutCredentials(s.URL), hasForward: s.Forward != nil}
 	}
@@ -130,7 +158,7 @@ func withoutCredentials(address string) string {
 // then fetches singly those that no page has contained.
 func (o orthanc) eachStudy(ctx context.Context, visit func(study), progress func(done, total int)) error {
 	unread := map[string]struct{}{}
-	if err := getEach(ctx, o.rest, "/studies", func(id string) { unread[id] = struct{}{} }); err != nil {
+	if err := orthancrest.GetEach(ctx, o.rest, "/studies", func(id string) { unread[id] = struct{}{} }); err != nil {
 		return err
 	}
 	total := len(unread)
@@ -138,7 +166,7 @@ func (o orthanc) eachStudy(ctx context.Context, visit func(study), progress func
 		progress(total-len(unread), total)
 		unreadBefore := len(unread)
 		path := fmt.Sprintf("/studies?expand&since=%d&limit=%d", offset, studyPageSize)
-		err := getEach(ctx, o.rest, path, func(s study) {
+		err := orthancrest.GetEach(ctx, o.rest, path, func(s study) {
 			offset++
 			if _, isUnread := unread[s.ID]; isUnread {
 				delete(unread, s.ID)
@@ -156,7 +184,7 @@ func (o orthanc) eachStudy(ctx context.Context, visit func(study), progress func
 		switch s, err := o.study(ctx, id); {
 		case err == nil:
 			visit(s)
-		case !isNotFound(err):
+		case !orthancrest.IsNotFound(err):
 			return err
 		}
 	}
@@ -164,34 +192,42 @@ func (o orthanc) eachStudy(ctx context.Context, visit func(study), progress func
 }
 
 func (o orthanc) study(ctx context.Context, id string) (s study, err error) {
-	err = o.rest.get(ctx, studyPath(id), &s)
+	err = o.rest.Get(ctx, studyPath(id), &s)
 	return s, err
 }
 
 func (o orthanc) metadata(ctx context.Context, id string) (m metadata, err error) {
-	err = o.rest.get(ctx, studyPath(id)+"/metadata?expand", &m)
+	err = o.rest.Get(ctx, studyPath(id)+"/metadata?expand", &m)
 	return m, err
 }
 
-// images returns all images of a study. LimitFindInstances does not apply to these routes.
-func (o orthanc) images(ctx context.Context, id string) ([]image, error) {
-	type resource struct {
-		ID, ParentSeries string
-		MainDicomTags    struct{ SeriesInstanceUID, SOPInstanceUID string }
-	}
-	seriesUIDs := map[string]string{}
-	err := getEach(ctx, o.rest, studyPath(id)+"/series", func(r resource) { seriesUIDs[r.ID] = r.MainDicomTags.SeriesInstanceUID })
+// series returns the UID of each series of a study by its ID, and their different modalities.
+func (o orthanc) series(ctx context.Context, id string) (uids map[string]string, modalities []string, err error) {
+	uids = map[string]string{}
+	err = orthancrest.GetEach(ctx, o.rest, studyPath(id)+"/series", func(r resource) {
+		uids[r.ID] = r.MainDicomTags.SeriesInstanceUID
+		modalities = append(modalities, r.MainDicomTags.Modality)
+	})
+	slices.Sort(modalities)
+	return uids, slices.Compact(modalities), err
+}
+
+// images returns all images of a study, and their modalities. LimitFindInstances does not apply to these routes.
+func (o orthanc) images(ctx context.Context, id string) (images []Image, modalities []string, err error) {
+	seriesUIDs, modalities, err := o.series(ctx, id)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	var images []image
-	err = getEach(ctx, o.rest, studyPath(id)+"/instances", func(r resource) {
+	err = orthancrest.GetEach(ctx, o.rest, studyPath(id)+"/instances", func(r resource) {
 		// A series that has arrived between the two requests is left for the next comparison.
 		if seriesUID, isKnown := seriesUIDs[r.ParentSeries]; isKnown {
-			images = append(images, image{id: r.ID, uid: r.MainDicomTags.SOPInstanceUID, seriesUID: seriesUID})
+			images = append(images, Image{ID: r.ID, Size: r.FileSize, uid: r.MainDicomTags.SOPInstanceUID, seriesUID: seriesUID})
 		}
 	})
-	return images, err
+	if err == nil && len(images) == 0 {
+		err = orthancrest.ErrMalformed
+	}
+	return images, modalities, err
 }
 
 func studyPath(id string) string { return "/studies/" + url.PathEscape(id) }

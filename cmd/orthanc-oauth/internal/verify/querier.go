@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+
+	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 )
 
 var (
@@ -18,14 +20,14 @@ var (
 // had results, and repeats it as a control: if the control still works, a 404 or a 400 is about the
 // failed query, and not about the Url or a rate limit.
 type querier struct {
-	rest  restAPI
+	rest  orthancrest.API
 	route string
 
 	mu       sync.Mutex
 	controls map[queryForm]query
 }
 
-func newQuerier(rest restAPI, route string) *querier {
+func newQuerier(rest orthancrest.API, route string) *querier {
 	return &querier{rest: rest, route: route, controls: map[queryForm]query{}}
 }
 

@@ -10,6 +10,8 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+
+	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 )
 
 // These limits bound the memory for the response of an archive that ignores the limit or the filter.
@@ -83,7 +85,7 @@ const (
 
 // send sends a query through Orthanc's route "get" for the server. The route "qido" turns 204 into
 // 400, so it cannot tell an absent study from a failed query.
-func (q query) send(ctx context.Context, rest restAPI, route string) ([]match, error) {
+func (q query) send(ctx context.Context, rest orthancrest.API, route string) ([]match, error) {
 	request := map[string]any{
 		"Uri":         q.path,
 		"HttpHeaders": map[string]string{"Accept": "application/dicom+json"},
@@ -92,7 +94,7 @@ func (q query) send(ctx context.Context, rest restAPI, route string) ([]match, e
 		request["Arguments"] = q.arguments
 	}
 	var matches []match
-	err := rest.call(ctx, http.MethodPost, route, request, func(body io.Reader) (err error) {
+	err := rest.Call(ctx, http.MethodPost, route, request, func(body io.Reader) (err error) {
 		limited := &io.LimitedReader{R: body, N: maxQueryBytes}
 		matches, err = decodeMatches(limited)
 		if limited.N == 0 {
@@ -114,7 +116,7 @@ func decodeMatches(body io.Reader) (matches []match, err error) {
 	start = bytes.TrimSpace(start)
 	switch {
 	case err != nil && !isWholeBody:
-		return nil, errMalformed
+		return nil, orthancrest.ErrMalformed
 	case isWholeBody && len(start) == 0: // Orthanc turns 204 into an empty 200.
 		return nil, nil
 	case isWholeBody && string(start) == "null":
@@ -123,7 +125,7 @@ func decodeMatches(body io.Reader) (matches []match, err error) {
 		return nil, errXML
 	}
 	count := 0
-	err = decodeEach(buffered, func(m match) {
+	err = orthancrest.DecodeEach(buffered, func(m match) {
 		if count++; count <= maxQueryMatches {
 			matches = append(matches, m)
 		}
@@ -136,10 +138,10 @@ func decodeMatches(body io.Reader) (matches []match, err error) {
 
 // explainQueryError says what the failure of a query means.
 func explainQueryError(err error) error {
-	switch status, isStatus := errors.AsType[statusError](err); {
-	case errors.Is(err, errNull), errors.Is(err, errXML), errors.Is(err, errTooLong), errors.Is(err, errDenied):
+	switch status, isStatus := errors.AsType[orthancrest.StatusError](err); {
+	case errors.Is(err, errNull), errors.Is(err, errXML), errors.Is(err, errTooLong), errors.Is(err, orthancrest.ErrDenied):
 		return err
-	case errors.Is(err, errTimeout):
+	case errors.Is(err, orthancrest.ErrTimeout):
 		return fmt.Errorf("the query failed: %w; the archive is slow or unreachable, or its rate limit is exceeded; try again later, with --timeout 90s to wait for a quota per minute", err)
 	case !isStatus:
 		return fmt.Errorf("the query failed: %w", err)

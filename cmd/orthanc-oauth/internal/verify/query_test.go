@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 	"orthanc-oauth/internal/testkit/waitfor"
 )
 
@@ -24,7 +25,7 @@ func TestQuery_NamesTheLimitThatAResponseExceeds(t *testing.T) {
 		client := clientFunc(func(context.Context, string, string, any) (*http.Response, error) {
 			return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(c.body))}, nil
 		})
-		if _, err := studyQuery("1.2").send(t.Context(), restAPI{client: client, timeout: waitfor.HangTimeout}, "/get"); !errors.Is(err, c.want) {
+		if _, err := studyQuery("1.2").send(t.Context(), orthancrest.API{Client: client, Timeout: waitfor.HangTimeout}, "/get"); !errors.Is(err, c.want) {
 			t.Errorf("%s: the error is %v, want %v", name, err, c.want)
 		}
 	}

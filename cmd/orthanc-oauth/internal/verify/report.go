@@ -1,6 +1,7 @@
 package verify
 
 import (
+	"errors"
 	"slices"
 	"time"
 )
@@ -18,11 +19,10 @@ const (
 
 // Studies in these states are only counted.
 const (
-	listed        State = "listed"
-	unstable      State = "unstable"
-	anonymized    State = "anonymized"
-	notAnonymized State = "not anonymized"
-	deleted       State = "deleted"
+	Listed    State = "listed"
+	Unstable  State = "unstable"
+	OtherKind State = "other kind" // The study is an anonymized copy and Selection.Anonymized is off, or the reverse.
+	Deleted   State = "deleted"
 )
 
 // StudyResult describes a study that needs attention. It names resources by Orthanc's IDs only.
@@ -41,6 +41,12 @@ type StudyResult struct {
 	Error           string   `json:"error,omitempty"`
 }
 
+// Exclusion says how many studies a value of --exclude has taken out of the selection.
+type Exclusion struct {
+	Pattern string `json:"pattern"`
+	Studies int    `json:"studies"`
+}
+
 // Report is the result of a comparison. The counts of studies after Selected add up to Selected.
 type Report struct {
 	Server     string    `json:"server"`
@@ -49,6 +55,10 @@ type Report struct {
 	Label      string    `json:"label,omitempty"`
 	// OnlyAnonymized says that the anonymized copies were checked instead of the other studies.
 	OnlyAnonymized bool `json:"only_anonymized,omitempty"`
+	// Exclusions shows the effect of each pattern, so that a misspelt one does not go unnoticed.
+	Exclusions []Exclusion `json:"exclusions,omitempty"`
+	// Total counts all studies in Orthanc.
+	Total int `json:"-"`
 
 	Selected   int `json:"selected"`
 	Listed     int `json:"listed"`
@@ -80,20 +90,34 @@ func (r *Report) HasFindings() bool { return r.Missing+r.Incomplete > 0 }
 // IsConclusive reports whether everything that was asked for has been checked.
 func (r *Report) IsConclusive() bool { return r.Unchecked == 0 && r.Error == "" }
 
+// Err returns why the comparison did not start or did not finish, with the causes of the unchecked studies.
+func (r *Report) Err() error {
+	if r.Error == "" {
+		return nil
+	}
+	var errs []error
+	for _, cause := range append(r.distinctErrors(), r.Error) {
+		errs = append(errs, errors.New(cause))
+	}
+	return errors.Join(errs...)
+}
+
 // add records the result of a study, which has counted as unchecked until now.
 func (r *Report) add(result StudyResult) {
 	r.Unchecked--
 	r.DroppedImages += result.DroppedImages
 	switch result.State {
-	case listed:
+	case Listed:
 		r.Listed++
-	case unstable:
+	case Unstable:
 		r.Unstable++
-	case anonymized:
-		r.Anonymized++
-	case notAnonymized:
-		r.NotAnonymized++
-	case deleted:
+	case OtherKind:
+		if r.OnlyAnonymized {
+			r.NotAnonymized++
+		} else {
+			r.Anonymized++
+		}
+	case Deleted:
 		r.Deleted++
 	case Dropped:
 		r.Dropped++

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 	"orthanc-oauth/internal/testkit/waitfor"
 )
 
@@ -112,7 +113,8 @@ func (o fakeOrthanc) listStudies(w http.ResponseWriter, r *http.Request) {
 // verify runs a comparison with the given values of --since and --label, which may be empty.
 func (o fakeOrthanc) verify(t *testing.T, since, label string) *Report {
 	t.Helper()
-	cfg := Config{Client: o, OrthancURL: "http://orthanc.invalid", Timeout: waitfor.HangTimeout, Server: "archive", Label: label}
+	cfg := Config{Orthanc: orthancrest.API{Client: o, BaseURL: "http://orthanc.invalid", Timeout: waitfor.HangTimeout}, Server: "archive"}
+	cfg.Label = label
 	if since != "" {
 		var err error
 		cfg.Since, err = ParseSince(since, time.Now())

@@ -56,6 +56,7 @@ func (r *Report) WriteSummary(out io.Writer) {
 	result := fmt.Sprintf("%d listed by the archive, %d missing, %d incomplete, %d unchecked", r.Listed, r.Missing, r.Incomplete, r.Unchecked)
 	terminal.PrintWrapped(out, "Archive:  ", fmt.Sprintf("%s (%s)", r.Server, r.ArchiveURL))
 	terminal.PrintWrapped(out, "Selected: ", r.describeSelection())
+	WriteExclusions(out, r.Exclusions)
 	terminal.PrintWrapped(out, "Result:   ", result)
 	terminal.PrintWrapped(out, "Skipped:  ", r.describeSkipped())
 	if r.DroppedImages > 0 {
@@ -72,10 +73,16 @@ func (r *Report) WriteSummary(out io.Writer) {
 			terminal.PrintWrapped(out, "", "To check the anonymized copies, add --anonymized.")
 		}
 	}
-	if r.HasFindings() {
-		fmt.Fprintln(out)
-		terminal.PrintWrapped(out, "", "Nothing was sent. A study may still be queued, or not be meant for this archive.")
-		terminal.PrintWrapped(out, "", "To send the studies that you choose, see: orthanc-oauth verify --help")
+}
+
+// WriteExclusions writes a line for each value of --exclude.
+func WriteExclusions(out io.Writer, exclusions []Exclusion) {
+	for _, e := range exclusions {
+		text := CountStudies(e.Studies) + " with " + e.Pattern
+		if e.Studies == 0 {
+			text = "no study, because none of the selection has " + e.Pattern + "; check its spelling"
+		}
+		terminal.PrintWrapped(out, "Excluded: ", text)
 	}
 }
 
@@ -85,12 +92,12 @@ func (r *Report) writeOlder(out io.Writer) {
 	if r.older == 0 {
 		return
 	}
-	terminal.PrintWrapped(out, "Older:    ", countStudies(r.older)+" not checked. If a user or a script has tried to send older studies, "+
+	terminal.PrintWrapped(out, "Older:    ", CountStudies(r.older)+" not checked. If a user or a script has tried to send older studies, "+
 		"repeat this command with --all and without --since, but do not send studies that were never meant for this archive.")
 }
 
 func (r *Report) describeSelection() string {
-	text := countStudies(r.Selected)
+	text := CountStudies(r.Selected)
 	if r.Label != "" {
 		text += fmt.Sprintf(" with the label %q", r.Label)
 	}
@@ -123,7 +130,8 @@ func (r *Report) distinctErrors() (causes []string) {
 	return causes
 }
 
-func countStudies(n int) string {
+// CountStudies formats a number of studies.
+func CountStudies(n int) string {
 	if n == 1 {
 		return "1 study"
 	}

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 	"orthanc-oauth/internal/testkit/fleettest"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/proctest"
@@ -100,7 +101,7 @@ func (l lab) store(images ...idptest.Instance) []proctest.StoredInstance {
 }
 
 func (l lab) config(server string) Config {
-	return Config{Client: clientFunc(readOnly), OrthancURL: l.Base, Server: server, Timeout: time.Minute}
+	return Config{Orthanc: orthancrest.API{Client: clientFunc(readOnly), BaseURL: l.Base, Timeout: time.Minute}, Server: server}
 }
 
 func must(t *testing.T, err error) {
@@ -193,7 +194,7 @@ func testScriptedArchives(t *testing.T, plugin string) {
 			cfg := l.config(name)
 			cfg.BySeries = name == "only-with-series"
 			if strings.HasPrefix(name, "slow-") {
-				cfg.Client = withQueryTimeout(time.Second)
+				cfg.Orthanc.Client = withQueryTimeout(time.Second)
 			}
 			report := Run(t.Context(), cfg)
 			encoded, _ := json.Marshal(report)
@@ -221,13 +222,13 @@ func testScriptedArchives(t *testing.T, plugin string) {
 
 // withQueryTimeout returns a Client that gives up on queries early. A short Config.Timeout would
 // also apply to Orthanc's own responses, which a busy machine can delay.
-func withQueryTimeout(timeout time.Duration) Client {
+func withQueryTimeout(timeout time.Duration) orthancrest.Client {
 	return clientFunc(func(ctx context.Context, method, url string, body any) (*http.Response, error) {
 		if method == http.MethodGet {
 			return readOnly(ctx, method, url, body)
 		}
 		var content []byte
-		err := restAPI{client: clientFunc(readOnly), timeout: timeout}.call(ctx, method, url, body, func(r io.Reader) (err error) {
+		err := orthancrest.API{Client: clientFunc(readOnly), Timeout: timeout}.Call(ctx, method, url, body, func(r io.Reader) (err error) {
 			content, err = io.ReadAll(r)
 			return err
 		})
@@ -262,7 +263,7 @@ func TestRun_HandlesStudiesThatChangeDuringTheCheck(t *testing.T) {
 	must(t, l.AwaitStable(t.Context(), stored[2].ParentStudy))
 	cfg := l.config("empty")
 	// The pages skip the first study, as they do after a deletion.
-	cfg.Client = clientFunc(func(ctx context.Context, method, url string, body any) (*http.Response, error) {
+	cfg.Orthanc.Client = clientFunc(func(ctx context.Context, method, url string, body any) (*http.Response, error) {
 		return readOnly(ctx, method, strings.Replace(url, "since=0", "since=1", 1), body)
 	})
 	cfg.Progress = func(activity string, done, _ int) {
@@ -284,7 +285,7 @@ func TestRun_ReportsNoPartialCountOfOlderStudies(t *testing.T) {
 	cfg := l.config("empty")
 	cfg.Since = Since{at: time.Now().Add(time.Hour)}
 	// The first page has one study, and the request for the second page fails.
-	cfg.Client = clientFunc(func(ctx context.Context, method, url string, body any) (*http.Response, error) {
+	cfg.Orthanc.Client = clientFunc(func(ctx context.Context, method, url string, body any) (*http.Response, error) {
 		if strings.Contains(url, "since=1") {
 			return nil, io.ErrUnexpectedEOF
 		}

@@ -1,4 +1,4 @@
-package verify
+package orthancrest
 
 import (
 	"strings"
@@ -7,8 +7,10 @@ import (
 
 func TestDecodeEach_AcceptsOnlyOneCompleteArray(t *testing.T) {
 	const whole = `[{"00080018": {"Value": ["1.2"]}}, {}]`
-	decode := func(body string) error { return decodeEach(strings.NewReader(body), func(match) {}) }
-	must(t, decode(whole+"\n"))
+	decode := func(body string) error { return DecodeEach(strings.NewReader(body), func(struct{}) {}) }
+	if err := decode(whole + "\n"); err != nil {
+		t.Fatal(err)
+	}
 	rejected := []string{"null", "{}", `"text"`, "[1]", "[{}}", whole + whole}
 	for length := range len(whole) {
 		rejected = append(rejected, whole[:length])

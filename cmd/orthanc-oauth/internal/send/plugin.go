@@ -1,0 +1,89 @@
+package send
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"time"
+
+	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/util/taskgroup"
+)
+
+// This file asks the plugin in Orthanc. Its routes are missing at a site with a sidecar.
+
+// settleTime is how long the plugin may need to list the studies of a failed job.
+const settleTime = 3 * time.Second
+
+// HeldStudies returns the studies that the plugin holds for an operator's decision. It leaves out those
+// that the archive has rejected, as a plain resend does. That is the hold which a failure of this run or
+// of an earlier one causes, and the archive is free to reject them again.
+func (o Orthanc) HeldStudies(ctx context.Context) (map[string]bool, error) {
+	held := map[string]bool{}
+	_, err := o.eachUnsent(ctx, resend.StateHeld, func(s admin.UnsentStudy) {
+		if s.Hold != resend.HoldRefused {
+			held[s.Study] = true
+		}
+	})
+	if err != nil {
+		return nil, fmt.Errorf("cannot ask the plugin for the held studies: %w", err)
+	}
+	return held, nil
+}
+
+// RetriedStudies counts the failed studies that the plugin is going to resend by itself. It waits until
+// that is true of all of them, or settleTime has passed.
+func (o Orthanc) RetriedStudies(ctx context.Context, failed map[string]bool) (count int) {
+	for began := time.Now(); ; {
+		count = 0
+		backlog, err := o.eachUnsent(ctx, resend.StateWaiting, func(s admin.UnsentStudy) {
+			if failed[s.Study] && (!s.NextAttempt.IsZero() || s.Sending || s.Queued) {
+				count++
+			}
+		})
+		isFinal := err != nil || backlog == nil || count == len(failed) || time.Since(began) > settleTime
+		if isFinal || !taskgroup.Sleep(ctx, settleTime/6) {
+			return count
+		}
+	}
+}
+
+// eachUnsent visits the server's unsent studies in one state. The status is nil without the plugin.
+func (o Orthanc) eachUnsent(ctx context.Context, state resend.State, visit func(admin.UnsentStudy)) (*admin.BacklogStatus, error) {
+	for offset := 0; ; {
+		var page struct{ Data admin.UnsentList }
+		err := o.API.Get(ctx, fmt.Sprintf("/dicomweb-oauth/unsent?server=%s&state=%s&offset=%d", url.QueryEscape(o.Server), state, offset), &page)
+		if orthancrest.IsNotFound(err) && offset == 0 {
+			return nil, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		for _, s := range page.Data.Studies {
+			visit(s)
+		}
+		offset += len(page.Data.Studies)
+		if len(page.Data.Studies) == 0 || offset >= page.Data.Total {
+			return page.Data.Backlog, nil
+		}
+	}
+}
+
+// failureCause returns the plugin's record of why a job has failed. The job itself never has the archive's status.
+func (o Orthanc) failureCause(ctx context.Context, id string, job jobStatus) string {
+	var recent struct{ Data admin.Failures }
+	if err := o.API.Get(ctx, "/dicomweb-oauth/failures?server="+url.QueryEscape(o.Server), &recent); err != nil {
+		return "the upload failed; for the archive's response, run " + terminal.CommandLine("failures", "--sidecar")
+	}
+	if createdAt, err := time.Parse("20060102T150405", job.CreationTime); err == nil {
+		for _, f := range recent.Data.Failures {
+			if f.Operation == "STOW" && f.Time.After(createdAt) && (f.Job == id || f.Job == "") {
+				return f.Cause
+			}
+		}
+	}
+	return "the job failed without an error of the archive; see Orthanc's log"
+}

@@ -1,0 +1,131 @@
+package send
+
+import (
+	"cmp"
+
+	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
+)
+
+// Report is the plan of a transfer, or its result.
+type Report struct {
+	Server     string `json:"server"`
+	ArchiveURL string `json:"archive_url,omitempty"`
+	// Total counts all studies in Orthanc.
+	Total int `json:"total"`
+	// Selected leaves out the studies of the other kind, unless a file names them.
+	Selected   int                `json:"selected"`
+	Anonymized bool               `json:"anonymized"`
+	FirstDate  string             `json:"first_date,omitempty"`
+	LastDate   string             `json:"last_date,omitempty"`
+	Exclusions []verify.Exclusion `json:"exclusions,omitempty"`
+	ToSend     Amount             `json:"to_send"`
+
+	// Counts has the number of selected studies in each state.
+	Counts map[State]int `json:"counts"`
+	// WillRetry counts the failed studies that the plugin is going to resend by itself.
+	WillRetry int `json:"will_retry,omitempty"`
+	// Studies has the selected studies that the archive is not known to list, newest first.
+	Studies []StudyResult `json:"studies"`
+	// Error says why the transfer did not start or did not finish.
+	Error string `json:"error,omitempty"`
+
+	isFromFile bool
+	otherKind  int
+}
+
+// Amount is what a transfer has planned to send.
+type Amount struct {
+	Studies int   `json:"studies"`
+	Images  int   `json:"images"`
+	Bytes   int64 `json:"bytes"`
+}
+
+// StudyResult describes a study that the archive is not known to list.
+type StudyResult struct {
+	ID    string `json:"id"`
+	State State  `json:"state"`
+	Cause string `json:"cause,omitempty"`
+
+	// The other fields are set only for a dry run, because they have patient data.
+	AccessionNumber string   `json:"accession_number,omitempty"`
+	Date            string   `json:"date,omitempty"`
+	Modalities      []string `json:"modalities,omitempty"`
+	MissingImages   int      `json:"missing_images,omitempty"`
+}
+
+// NewReport returns a report with what a comparison says about the selection.
+func NewReport(compared *verify.Report, isFromFile bool) *Report {
+	return &Report{
+		Server: compared.Server, ArchiveURL: compared.ArchiveURL, Total: compared.Total, Anonymized: compared.OnlyAnonymized,
+		Exclusions: compared.Exclusions, Counts: map[State]int{}, Studies: []StudyResult{}, isFromFile: isFromFile,
+	}
+}
+
+// AddPlan adds what a transfer is going to send. It must be called before the transfer runs.
+func (r *Report) AddPlan(t *Transfer, withDetails bool) {
+	for _, s := range t.studies {
+		if !r.isSelected(s) {
+			r.otherKind++
+			continue
+		}
+		r.Selected++
+		if date := formatDate(s.Date); date != "" {
+			r.FirstDate = min(date, cmp.Or(r.FirstDate, date))
+			r.LastDate = max(date, r.LastDate)
+		}
+		if s.state == Left {
+			r.ToSend.Studies++
+			r.ToSend.Images += s.MissingImages
+			r.ToSend.Bytes += s.MissingBytes
+		}
+	}
+	r.setStudies(t, withDetails)
+}
+
+// AddResult replaces the states of the plan by those that the transfer has reached.
+func (r *Report) AddResult(t *Transfer) { r.setStudies(t, false) }
+
+// IDsIn returns the studies in a state.
+func (r *Report) IDsIn(state State) map[string]bool {
+	ids := map[string]bool{}
+	for _, s := range r.Studies {
+		if s.State == state {
+			ids[s.ID] = true
+		}
+	}
+	return ids
+}
+
+// HasMissingStudies reports whether a selected study is known not to be in the archive. A period may
+// skip a study that is still arriving, because a later run selects it again. A file names it only once.
+func (r *Report) HasMissingStudies() bool {
+	excused := r.Counts[Present] + r.Counts[Arrived] + r.Counts[Unchecked]
+	if !r.isFromFile {
+		excused += r.Counts[Arriving]
+	}
+	return excused < r.Selected
+}
+
+func (r *Report) isSelected(s *study) bool { return s.state != OtherKind || r.isFromFile }
+
+func (r *Report) setStudies(t *Transfer, withDetails bool) {
+	r.Counts = map[State]int{Present: 0, Arrived: 0, Failed: 0, Left: 0}
+	r.Studies = r.Studies[:0]
+	for _, s := range t.studies {
+		if !r.isSelected(s) {
+			continue
+		}
+		r.Counts[s.state]++
+		if s.state == Present || s.state == Arrived {
+			continue
+		}
+		result := StudyResult{ID: s.ID, State: s.state, Cause: s.cause}
+		if withDetails {
+			result.AccessionNumber = s.AccessionNumber
+			result.Date = formatDate(s.Date)
+			result.Modalities = s.Modalities
+			result.MissingImages = s.MissingImages
+		}
+		r.Studies = append(r.Studies, result)
+	}
+}

@@ -1,0 +1,175 @@
+package send
+
+import (
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/text/language"
+	"golang.org/x/text/message"
+
+	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
+	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
+)
+
+// maxNamedStudies is how many studies are named for each reason to leave them out.
+const maxNamedStudies = 5
+
+// leftOutStates are in the order in which they are shown. The list is read-only.
+var leftOutStates = []State{Held, Dropped, Arriving, OtherKind, Deleted, Unchecked}
+
+// WriteStudies writes the table of a dry run.
+func (r *Report) WriteStudies(out io.Writer) error {
+	if len(r.Studies) == 0 {
+		return nil
+	}
+	table := terminal.NewTable(out, "STUDY", "ACCESSION", "DATE", "MODALITIES", "MISSING")
+	for _, s := range r.Studies {
+		missing := terminal.Pluralize(s.MissingImages, "image")
+		if s.State != Left {
+			missing = "left out: " + strings.ReplaceAll(string(s.State), "_", " ")
+		}
+		table.AddRow(s.ID, s.AccessionNumber, s.Date, strings.Join(s.Modalities, ","), missing)
+	}
+	defer fmt.Fprintln(out)
+	return table.Print(nil)
+}
+
+// WritePlan writes what is selected, and what would be sent. The argument address is what a printed
+// command needs to reach this Orthanc.
+func (r *Report) WritePlan(out io.Writer, address string) {
+	terminal.PrintWrapped(out, "To:       ", fmt.Sprintf("%s (%s)", r.Server, r.ArchiveURL))
+	terminal.PrintWrapped(out, "Selected: ", r.describeSelection())
+	verify.WriteExclusions(out, r.Exclusions)
+	switch {
+	case r.otherKind > 0 && r.Anonymized:
+		terminal.PrintWrapped(out, "Skipped:  ", verify.CountStudies(r.otherKind)+", not anonymized")
+	case r.otherKind > 0:
+		terminal.PrintWrapped(out, "Skipped:  ", verify.CountStudies(r.otherKind)+", anonymized. To select only such copies, add --anonymized.")
+	}
+	terminal.PrintWrapped(out, "Present:  ", strconv.Itoa(r.Counts[Present]))
+	r.writeLeftOut(out, address, nil)
+	toSend := "nothing"
+	if r.ToSend.Studies > 0 {
+		toSend = fmt.Sprintf("%s, %s, %s", verify.CountStudies(r.ToSend.Studies), countImages(r.ToSend.Images), formatBytes(r.ToSend.Bytes))
+	}
+	terminal.PrintWrapped(out, "To send:  ", toSend)
+}
+
+// WriteResult writes the totals. It names the studies that were left out since the plan, whose counts are given.
+func (r *Report) WriteResult(out io.Writer, address string, planned map[State]int, isStopped bool) {
+	r.writeLeftOut(out, address, planned)
+	heading := "Done: "
+	if isStopped {
+		heading = "Stopped: "
+	}
+	text := fmt.Sprintf("%d arrived, %d failed, %d left", r.Counts[Arrived], r.Counts[Failed], r.Counts[Left])
+	if leftOut := r.Selected - r.Counts[Present] - r.Counts[Arrived] - r.Counts[Failed] - r.Counts[Left]; leftOut > 0 {
+		text += fmt.Sprintf(", %d left out", leftOut)
+	}
+	switch {
+	case r.Counts[Failed] > 0:
+		text += ". Fix the cause, and repeat this command."
+	case r.Counts[Left] > 0:
+		text += ". Repeat this command to continue."
+	default:
+		text += "."
+	}
+	terminal.PrintWrapped(out, heading, text)
+	if r.WillRetry > 0 {
+		terminal.PrintWrapped(out, "", fmt.Sprintf("The plugin will retry %d of the failed studies by itself. To follow that, run: %s",
+			r.WillRetry, terminal.CommandLine("unsent", address)))
+	}
+}
+
+// writeLeftOut explains each state whose count differs from the one that was shown before.
+func (r *Report) writeLeftOut(out io.Writer, address string, shown map[State]int) {
+	for _, state := range leftOutStates {
+		if r.Counts[state] == shown[state] {
+			continue
+		}
+		terminal.PrintWrapped(out, "Left out: ", verify.CountStudies(r.Counts[state])+", "+r.explain(state, address))
+		named := 0
+		lastCause := ""
+		for _, s := range r.Studies {
+			if s.State != state || named == maxNamedStudies {
+				continue
+			}
+			named++
+			if s.Cause != lastCause {
+				lastCause = s.Cause
+				terminal.PrintWrapped(out, "          ", s.Cause+":")
+			}
+			terminal.PrintWrapped(out, "          ", s.ID)
+		}
+		if more := r.Counts[state] - named; more > 0 {
+			terminal.PrintWrapped(out, "          ", fmt.Sprintf("and %d more, which --dry-run lists", more))
+		}
+	}
+}
+
+func (r *Report) explain(state State, address string) string {
+	const onPurpose = "To send one on purpose, use Orthanc Explorer."
+	switch state {
+	case Held:
+		return "held by the plugin. To send one on purpose, run: " +
+			terminal.CommandLine("unsent", "resend", "--server", terminal.ShellArg(r.Server, "server"), "--study", "ID", address)
+	case Dropped:
+		return "with images that were dropped for this archive. " + onPurpose
+	case Arriving:
+		return "still arriving. Repeat this command after Orthanc's StableAge."
+	case Deleted:
+		return "deleted from Orthanc in the meantime."
+	case Unchecked:
+		return "not checked. Fix the cause, and repeat this command. " + onPurpose
+	}
+	if r.Anonymized {
+		return "not anonymized. To send identified studies, leave out --anonymized."
+	}
+	return "anonymized. To send such copies, add --anonymized."
+}
+
+func (r *Report) describeSelection() string {
+	text := fmt.Sprintf("%d of %s, ", r.Selected, verify.CountStudies(r.Total))
+	if r.Anonymized {
+		text += "anonymized"
+	} else {
+		text += "identified"
+	}
+	switch {
+	case r.FirstDate != r.LastDate:
+		text += ", dated " + r.FirstDate + " to " + r.LastDate
+	case r.FirstDate != "":
+		text += ", dated " + r.FirstDate
+	}
+	return text
+}
+
+// formatDate returns "" for a value that is not a date.
+func formatDate(dicomDate string) string {
+	date, err := time.Parse("20060102", dicomDate)
+	if err != nil {
+		return ""
+	}
+	return date.Format(time.DateOnly)
+}
+
+func countImages(n int) string {
+	if n == 1 {
+		return "1 image"
+	}
+	return message.NewPrinter(language.English).Sprintf("%d images", n)
+}
+
+func formatBytes(size int64) string {
+	value := float64(size) / 1000
+	for _, unit := range []string{"kB", "MB", "GB"} {
+		if value < 1000 {
+			return fmt.Sprintf("%.1f %s", value, unit)
+		}
+		value /= 1000
+	}
+	return fmt.Sprintf("%.1f TB", value)
+}

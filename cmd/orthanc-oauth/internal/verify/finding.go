@@ -1,0 +1,159 @@
+package verify
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+	"orthanc-oauth/internal/app/droprecord"
+)
+
+// Finding is what a comparison knows about one selected study. Unlike a StudyResult, it has patient data.
+type Finding struct {
+	ID              string // This is Orthanc's ID.
+	AccessionNumber string
+	Date            string // It has the form 20270131, or is empty.
+	Modalities      []string
+
+	State State
+	Err   error // It says why the study is unchecked.
+	// Missing has the images that the archive lacks, and that were not dropped.
+	Missing []Image
+	// MissingImages and MissingBytes describe Missing at the last comparison, even after ForgetImages.
+	MissingImages int
+	MissingBytes  int64
+	// DroppedImageIDs has the images that the archive lacks, and that were dropped.
+	DroppedImageIDs []string
+	// ComparedAt is the time of the last comparison. It is zero if Missing is not known.
+	ComparedAt time.Time
+
+	uid        string
+	lastUpdate string
+	isStable   bool
+	images     []Image // These are all images of the study.
+}
+
+func newFinding(s study) *Finding {
+	return &Finding{
+		ID: s.ID, AccessionNumber: s.MainDicomTags.AccessionNumber, Date: s.date(), State: Unchecked,
+		uid: s.MainDicomTags.StudyInstanceUID, lastUpdate: s.LastUpdate, isStable: s.IsStable,
+	}
+}
+
+// LacksImages reports whether the archive lacks an image of the study that was not dropped.
+func (f *Finding) LacksImages() bool { return f.State == Missing || f.State == Incomplete }
+
+// ForgetImages frees the memory for the study's images. Recheck reads them again.
+func (f *Finding) ForgetImages() {
+	f.images = nil
+	f.Missing = nil
+	f.ComparedAt = time.Time{}
+}
+
+// setAbsent notes which images the archive lacks, and derives the state.
+func (f *Finding) setAbsent(absent []Image, isDropped func(imageID string) bool) {
+	f.Missing = nil
+	f.MissingBytes = 0
+	for _, i := range absent {
+		if isDropped(i.ID) {
+			f.DroppedImageIDs = append(f.DroppedImageIDs, i.ID)
+		} else {
+			f.Missing = append(f.Missing, i)
+			f.MissingBytes += i.Size
+		}
+	}
+	f.MissingImages = len(f.Missing)
+	switch {
+	case len(f.Missing) == len(f.images):
+		f.State = Missing
+	case len(f.Missing) > 0:
+		f.State = Incomplete
+	case len(f.DroppedImageIDs) > 0:
+		f.State = Dropped
+	default:
+		f.State = Listed
+		f.ForgetImages()
+	}
+}
+
+// result returns the finding without patient data.
+func (f *Finding) result(namesDropped bool) StudyResult {
+	result := StudyResult{ID: f.ID, State: f.State}
+	result.LastUpdate, _ = time.Parse(orthancTimeLayout, f.lastUpdate) // The zero time is not shown.
+	if f.Err != nil {
+		result.Error = f.Err.Error()
+		return result
+	}
+	result.Images = len(f.images)
+	result.MissingImages = f.MissingImages
+	result.DroppedImages = len(f.DroppedImageIDs)
+	if namesDropped {
+		result.DroppedImageIDs = f.DroppedImageIDs
+	}
+	if f.State == Incomplete {
+		for _, i := range f.Missing {
+			result.MissingImageIDs = append(result.MissingImageIDs, i.ID)
+		}
+	}
+	return result
+}
+
+// checkStudy compares one study with the archive, and updates its finding.
+func (c *Comparison) checkStudy(ctx context.Context, f *Finding) error {
+	if !f.isStable {
+		f.State = Unstable
+		return nil
+	}
+	meta, err := c.orthanc.metadata(ctx, f.ID)
+	if err != nil {
+		return c.explainReadError(ctx, f, err)
+	}
+	if meta.isAnonymizedCopy() != c.cfg.Anonymized {
+		f.State = OtherKind
+		return nil
+	}
+	if f.images, f.Modalities, err = c.orthanc.images(ctx, f.ID); err != nil {
+		return c.explainReadError(ctx, f, err)
+	}
+	absent, patients, err := c.archive.findMissing(ctx, f.uid, f.images)
+	if err == nil {
+		err = c.rejectFormerPatient(ctx, f, meta, patients)
+	}
+	if err != nil {
+		return err
+	}
+	if len(absent) > 0 {
+		// An image that has arrived since the study was selected has had no time to be forwarded.
+		current, err := c.orthanc.study(ctx, f.ID)
+		if err != nil {
+			return c.explainReadError(ctx, f, err)
+		}
+		if !current.IsStable || current.LastUpdate != f.lastUpdate {
+			f.State = Unstable
+			return nil
+		}
+	}
+	f.ComparedAt = time.Now()
+	f.DroppedImageIDs = nil
+	f.setAbsent(absent, c.droppedIn(meta))
+	return nil
+}
+
+// droppedIn returns the test for the images that a study's metadata names as dropped for the archive.
+func (c *Comparison) droppedIn(meta metadata) func(imageID string) bool {
+	record := droprecord.Parse(meta[droprecord.Metadata])
+	return func(imageID string) bool { return record.Has(c.cfg.Server, imageID) }
+}
+
+// explainReadError tells a study that was deleted meanwhile from a failure of Orthanc.
+func (c *Comparison) explainReadError(ctx context.Context, f *Finding, err error) error {
+	if !errors.Is(err, orthancrest.ErrTimeout) {
+		if _, err := c.orthanc.study(ctx, f.ID); orthancrest.IsNotFound(err) {
+			f.State = Deleted
+			return nil
+		}
+	}
+	return fmt.Errorf("cannot read the study from Orthanc: %w", err)
+}

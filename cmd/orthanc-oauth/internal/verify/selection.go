@@ -1,0 +1,122 @@
+package verify
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+)
+
+// Selection says which studies are compared. A study must meet all of its conditions.
+type Selection struct {
+	Since   Since
+	List    *StudyList // If it is set, only its studies are selected.
+	Label   string     // If it is set, only studies with this label are selected.
+	Match   []Pattern  // A study must match one pattern for each tag that has any.
+	Exclude []Pattern  // A study must match none of these.
+	// Anonymized selects the anonymized copies instead of the other studies.
+	Anonymized bool
+	// IsKindChosen says that the operator has set Anonymized, to either value.
+	IsKindChosen bool
+}
+
+// isNarrow reports whether the operator has asked for particular studies, and so expects to find some.
+func (s Selection) isNarrow() bool { return s.Label != "" || s.List != nil || len(s.Match) > 0 }
+
+// selectStudies sets c.Findings, and counts the studies that it leaves out in the report.
+func (c *Comparison) selectStudies(ctx context.Context) error {
+	for _, p := range c.cfg.Exclude {
+		c.Report.Exclusions = append(c.Report.Exclusions, Exclusion{Pattern: p.String()})
+	}
+	candidates, err := c.listCandidates(ctx)
+	if err != nil {
+		return fmt.Errorf("cannot list Orthanc's studies: %w", err)
+	}
+	if err := c.cfg.List.checkFound(); err != nil {
+		return err
+	}
+	for done, s := range candidates {
+		if s.modalities, err = c.readModalitiesIfNeeded(ctx, s, done, len(candidates)); err != nil {
+			return err
+		}
+		c.addIfSelected(s, matchesEachTag(c.cfg.Match, s))
+	}
+	slices.SortFunc(c.Findings, func(a, b *Finding) int { return cmp.Compare(b.lastUpdate, a.lastUpdate) })
+	switch {
+	case len(c.Findings) > 0 || !c.cfg.isNarrow():
+		return nil
+	case c.cfg.List == nil && len(c.cfg.Match)+len(c.cfg.Exclude) == 0:
+		return fmt.Errorf("the label %q selects no study; check its spelling, and --since", c.cfg.Label)
+	}
+	return errors.New("no study meets all conditions; check the values of --match, --exclude, --label and --since")
+}
+
+// listCandidates reads all studies, and returns those that may be selected, depending on their
+// modalities and the exclusions.
+func (c *Comparison) listCandidates(ctx context.Context) (candidates []study, err error) {
+	now, err := c.orthanc.now(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c.Report.Since = c.cfg.Since.resolve(now)
+	since := c.Report.Since.Format(orthancTimeLayout)
+	matchWithoutModalities := slices.DeleteFunc(slices.Clone(c.cfg.Match), Pattern.isForModalities)
+	older := 0
+	err = c.orthanc.eachStudy(ctx, func(s study) {
+		c.Report.Total++
+		isRecent := s.LastUpdate >= since || s.LastUpdate == ""
+		hasLabel := c.cfg.Label == "" || slices.Contains(s.Labels, c.cfg.Label)
+		isWanted := c.cfg.List.find(s) && hasLabel && matchesEachTag(matchWithoutModalities, s)
+		if isWanted && isRecent {
+			s.Labels = nil
+			candidates = append(candidates, s)
+			return
+		}
+		if isWanted && !slices.ContainsFunc(c.cfg.Exclude, func(p Pattern) bool { return p.matches(s) }) {
+			older++
+		}
+		c.addIfSelected(s, false)
+	}, func(done, total int) { c.cfg.Progress("Reading studies", done, total) })
+	if err == nil {
+		c.Report.older = older
+	}
+	return candidates, err
+}
+
+// readModalitiesIfNeeded asks for each study, because Orthanc 1.10 has no modalities in its list of studies.
+func (c *Comparison) readModalitiesIfNeeded(ctx context.Context, s study, done, total int) ([]string, error) {
+	if !slices.ContainsFunc(c.cfg.Match, Pattern.isForModalities) && !slices.ContainsFunc(c.cfg.Exclude, Pattern.isForModalities) {
+		return nil, nil
+	}
+	c.cfg.Progress("Reading modalities", done, total)
+	_, modalities, err := c.orthanc.series(ctx, s.ID)
+	if err != nil && !orthancrest.IsNotFound(err) {
+		return nil, fmt.Errorf("cannot read the modalities of a study from Orthanc: %w", err)
+	}
+	return modalities, nil
+}
+
+// addIfSelected selects a study that meets the other conditions, unless it is excluded.
+func (c *Comparison) addIfSelected(s study, meetsConditions bool) {
+	ref := studyRef{s.ID, s.MainDicomTags.StudyInstanceUID, s.LastUpdate}
+	isSelected := meetsConditions
+	for i, p := range c.cfg.Exclude {
+		if !p.matches(s) {
+			continue
+		}
+		isSelected = false
+		ref.uid = "" // The archive must not even be asked for an excluded study.
+		if meetsConditions {
+			c.Report.Exclusions[i].Studies++
+		}
+	}
+	if isSelected {
+		c.Findings = append(c.Findings, newFinding(s))
+	}
+	if !isSelected || !s.IsStable {
+		c.notCompared = append(c.notCompared, ref)
+	}
+}

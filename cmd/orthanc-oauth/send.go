@@ -1,0 +1,205 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"orthanc-oauth/cmd/orthanc-oauth/internal/send"
+	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
+	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
+)
+
+// sendTimeout is longer than the minute for which the proxy waits for a busy archive.
+const sendTimeout = 90 * time.Second
+
+var errDeclined = errors.New("nothing was sent")
+
+// sendOptions holds the command line of send.
+type sendOptions struct {
+	selectionFlags
+	yes    bool
+	dryRun bool
+	json   bool
+	wait   time.Duration
+}
+
+func newSendCommand() *cobra.Command {
+	var o sendOptions
+	cmd := &cobra.Command{
+		Use:   "send SERVER [URL]",
+		Short: "Send the studies that an archive lacks",
+		Long: `Compares the selected studies in Orthanc with the archive SERVER, shows what is
+missing, asks, and sends it. Select studies with --since, --all or --from, and
+narrow that with --match, --exclude and --label. --dry-run lists the studies.
+
+It sends one small job at a time, so new studies do not wait. A study counts as
+arrived once the archive lists it. Stop the command with Ctrl-C before you
+restart Orthanc. To continue after any stop, repeat the command.
+
+It leaves out studies that are still arriving, held or dropped, that it could
+not check, or that have other UIDs in the archive.
+
+` + selectionHelp + `
+
+Exit code: 0 if the archive lists all selected studies, 1 if studies are left or
+--dry-run found some, 2 if the command line is wrong or you declined, 3 if
+something could not be checked or nothing matched, 130 after Ctrl-C. Studies
+that are still arriving change the exit code only if --from names them.`,
+		Example: `  # Catch up after an outage
+  orthanc-oauth send archive --since 7d
+
+  # See which CT studies of 2025 are missing, without research patients
+  orthanc-oauth send archive --all --match StudyDate=20250101-20251231 --match ModalitiesInStudy=CT --exclude "PatientID=RES-*" --dry-run
+
+  # Send the studies in a file
+  orthanc-oauth send archive --from studies.txt`,
+		Args: o.parse,
+		RunE: func(cmd *cobra.Command, _ []string) error { return o.run(cmd) },
+	}
+	o.add(cmd, "", sendTimeout)
+	f := cmd.Flags()
+	f.BoolVar(&o.dryRun, "dry-run", false, "list the missing studies, and send nothing")
+	f.BoolVar(&o.yes, "yes", false, "send without asking, as a script must")
+	f.BoolVar(&o.json, "json", false, "print the result as a JSON object")
+	f.DurationVar(&o.wait, "wait", 30*time.Second, "how long the archive may take to list an upload")
+	return cmd
+}
+
+// parse completes o from the command line. Its errors are usage errors.
+func (o *sendOptions) parse(cmd *cobra.Command, args []string) error {
+	switch err := o.selectionFlags.parse(cmd, args); {
+	case err != nil:
+		return err
+	case o.wait <= 0:
+		return errors.New("--wait must be longer than 0, such as 30s")
+	case !o.yes && !o.dryRun && terminal.InputTerminal(cmd) == nil:
+		return errors.New("send asks before it sends, so run it at a terminal, or add --dry-run to only list the studies; the help says how a script consents")
+	}
+	return nil
+}
+
+// sendRun is the state of one run of send.
+type sendRun struct {
+	*sendOptions
+	cmd    *cobra.Command
+	text   io.Writer // With --json, the text for people goes to standard error.
+	bar    *terminal.ProgressBar
+	report *send.Report
+}
+
+func (o *sendOptions) run(cmd *cobra.Command) error {
+	// The signals stay caught to the end, so that a second Ctrl-C or hangup cannot leave a job behind.
+	ctx, stop := terminal.WithStopSignals(cmd.Context())
+	defer stop()
+	r := &sendRun{
+		sendOptions: o, cmd: cmd, text: cmd.OutOrStdout(), bar: terminal.NewProgressBar(cmd.ErrOrStderr()),
+		report: send.NewReport(&verify.Report{Server: o.config.Server}, false),
+	}
+	if o.json {
+		r.text = cmd.ErrOrStderr()
+	}
+	err := r.compareAndSend(ctx)
+	r.bar.Clear()
+	switch {
+	case ctx.Err() != nil:
+		r.report.Error = "interrupted"
+	case err != nil:
+		r.report.Error = err.Error()
+		if !errors.Is(err, errDeclined) {
+			terminal.PrintErrors(cmd, err)
+		}
+	}
+	if o.json {
+		err = cmp.Or(err, terminal.WriteJSON(cmd.OutOrStdout(), r.report))
+	}
+	return r.exitCode(ctx, err)
+}
+
+func (r *sendRun) exitCode(ctx context.Context, err error) error {
+	switch {
+	case ctx.Err() != nil:
+		return exitError(exitInterrupted)
+	case errors.Is(err, errDeclined):
+		return exitError(exitUsage)
+	case send.IsInconclusive(err):
+		return exitError(exitInconclusive)
+	case r.report.HasMissingStudies():
+		return terminal.ErrReported
+	case r.report.Counts[send.Unchecked] > 0:
+		return exitError(exitInconclusive)
+	}
+	return nil
+}
+
+func (r *sendRun) compareAndSend(ctx context.Context) error {
+	release, err := r.connect(r.bar)
+	if err != nil {
+		return err
+	}
+	defer release()
+	comparison := verify.CompareForSending(ctx, r.config)
+	r.bar.Clear()
+	r.report = send.NewReport(comparison.Report, r.config.List != nil)
+	if err := comparison.Report.Err(); err != nil {
+		return err
+	}
+	orthanc := send.Orthanc{API: comparison.API(), Server: r.config.Server, ServerRoute: comparison.ServerRoute()}
+	transfer, err := send.New(ctx, send.Config{
+		Archive: comparison, Sender: orthanc, Wait: r.wait, OnProgress: r.showProgress, OnFailure: r.showFailure,
+	}, comparison.Findings)
+	if err != nil {
+		return err
+	}
+	r.report.AddPlan(transfer, r.dryRun)
+	if err := r.showPlan(); err != nil || r.dryRun || r.report.ToSend.Studies == 0 {
+		return err
+	}
+	question := fmt.Sprintf("Send %s to %s?", verify.CountStudies(r.report.ToSend.Studies), r.config.Server)
+	if !r.yes && !terminal.Confirm(ctx, r.cmd, question) {
+		fmt.Fprintln(r.text, "Nothing was sent.")
+		return errDeclined
+	}
+	return r.send(ctx, transfer, orthanc)
+}
+
+func (r *sendRun) showPlan() error {
+	if r.dryRun && !r.json {
+		if err := r.report.WriteStudies(r.text); err != nil {
+			return err
+		}
+	}
+	r.report.WritePlan(r.text, r.address(r.cmd))
+	if r.report.Selected == 0 {
+		return errors.New("no study is selected; check --since, which is about the last change in Orthanc, and the other flags")
+	}
+	return nil
+}
+
+func (r *sendRun) send(ctx context.Context, transfer *send.Transfer, orthanc send.Orthanc) error {
+	planned := r.report.Counts
+	stopNotice := context.AfterFunc(ctx, func() { r.bar.ShowLast("Stopping after the current job...") })
+	err := transfer.Run(ctx)
+	stopNotice()
+	r.report.AddResult(transfer)
+	if failed := r.report.IDsIn(send.Failed); len(failed) > 0 {
+		r.report.WillRetry = orthanc.RetriedStudies(ctx, failed)
+	}
+	r.bar.Clear()
+	r.report.WriteResult(r.text, r.address(r.cmd), planned, err != nil)
+	return err
+}
+
+func (r *sendRun) showProgress(p send.Progress) {
+	r.bar.ShowWithNote("Sending", p.Done, p.Studies, p.Note())
+}
+
+func (r *sendRun) showFailure(studyID, cause string) {
+	r.bar.Clear()
+	terminal.PrintWrapped(r.text, "Failed:   ", studyID+": "+cause)
+}
