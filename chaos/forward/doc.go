@@ -10,8 +10,7 @@
 // A study that is dropped or cancelled on that line must not be sent (withhold_test.go). A file that Orthanc has
 // too little memory to send must be held (memory_test.go). A reader who follows the manual's steps to withhold a
 // study, to switch from the script or to restore an instance must get the right images into the archive
-// (manual_test.go). The manual's loop for missing studies must not delay new ones, and must send exactly the unmarked
-// lines of its list, in sh and in PowerShell (manual_loop_test.go).
+// (manual_test.go).
 //
 // With Resend instead of Forward, a user sends studies while the archive or the provider refuses connections,
 // or while all packets to both are dropped. Orthanc is restarted with open jobs. Each study must arrive exactly

@@ -116,7 +116,6 @@ func (r *reader) tryToKeepStudy(study string, stableAge time.Duration) (isKept b
 			}
 		},
 		"Look for the study in each archive": func() {}, // The test's verdict does that.
-		"reports a dropped study as missing": func() {},
 	})
 	return isKept
 }
@@ -246,7 +245,11 @@ func (r *reader) follow(page, heading string, actions map[string]func()) {
 // Orthanc in place of the defaults, which are those of the machine's own Orthanc.
 func (r *reader) run(commands string) string {
 	const wrapper = `orthanc-oauth() {
-		if [ "$1" = init ]; then "$BINARY" "$@" --output "$CONFIG"; else "$BINARY" "$@" "$ADDRESS"; fi
+		case $1 in
+		init) "$BINARY" "$@" --output "$CONFIG" ;;
+		send) "$BINARY" "$@" --yes "$ADDRESS" ;; # The reader agrees.
+		*) "$BINARY" "$@" "$ADDRESS" ;;
+		esac
 	}
 	`
 	t := r.site.T

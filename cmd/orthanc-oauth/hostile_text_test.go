@@ -106,6 +106,7 @@ func TestHostileText_OfAnInstanceStaysText(t *testing.T) {
 		"watch":         {{maliciousText}}, // also tested below
 		"resend":        {{instance}, {maliciousText, instance}, {"x", maliciousText}, {"--json", instance}, {"--wait", instance}},
 		"verify":        {{maliciousText, instance}, {"x", "--label", maliciousText, instance}, {"x", "--since", maliciousText, instance}},
+		"send":          {{maliciousText, "--all", "--yes", instance}, {"x", "--all", "--exclude", maliciousText, instance}, {"x", "--from", odd, instance}},
 		"unsent":        {{"--details", instance}, {"--server", maliciousText, instance}, {"drop", "--study", maliciousText, instance}},
 	}
 	for _, args := range instanceCommands {

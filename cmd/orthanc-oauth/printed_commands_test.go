@@ -219,6 +219,9 @@ func parseCommandLine(args []string) error {
 			args[i] = value
 		}
 	}
+	if i := slices.Index(args, "--from"); i >= 0 { // The file of an example does not exist.
+		args = slices.Replace(args, i, min(i+2, len(args)), "--all")
+	}
 	root, _ := newRootCommand()
 	root.SetOut(io.Discard)
 	root.SetErr(io.Discard)

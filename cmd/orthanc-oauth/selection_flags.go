@@ -13,6 +13,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
+	"orthanc-oauth/internal/util/sanitize"
 )
 
 // selectionHelp explains the flags that verify and send share.
@@ -101,7 +102,7 @@ func (s *selectionFlags) parsePeriodOrFile(cmd *cobra.Command) (err error) {
 	switch {
 	case cmd.Flags().Changed("from"):
 		if s.config.List, err = verify.ReadStudyList(s.from); err != nil {
-			return fmt.Errorf("--from: %w", err)
+			return errors.New("--from: " + sanitize.Line(err.Error()))
 		}
 	case s.all:
 	case s.since == "" && !cmd.Flags().Changed("since"):

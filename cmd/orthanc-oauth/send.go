@@ -18,7 +18,10 @@ import (
 // sendTimeout is longer than the minute for which the proxy waits for a busy archive.
 const sendTimeout = 90 * time.Second
 
-var errDeclined = errors.New("nothing was sent")
+var (
+	errDeclined   = errors.New("nothing was sent")
+	errNoTerminal = errors.New("send asks before it sends, so run it at a terminal, or add --dry-run to only list the studies; for scripts, see: orthanc-oauth send --help")
+)
 
 // sendOptions holds the command line of send.
 type sendOptions struct {
@@ -73,15 +76,10 @@ that are still arriving change the exit code only if --from names them.`,
 
 // parse completes o from the command line. Its errors are usage errors.
 func (o *sendOptions) parse(cmd *cobra.Command, args []string) error {
-	switch err := o.selectionFlags.parse(cmd, args); {
-	case err != nil:
-		return err
-	case o.wait <= 0:
+	if o.wait <= 0 {
 		return errors.New("--wait must be longer than 0, such as 30s")
-	case !o.yes && !o.dryRun && terminal.InputTerminal(cmd) == nil:
-		return errors.New("send asks before it sends, so run it at a terminal, or add --dry-run to only list the studies; the help says how a script consents")
 	}
-	return nil
+	return o.selectionFlags.parse(cmd, args)
 }
 
 // sendRun is the state of one run of send.
@@ -94,6 +92,10 @@ type sendRun struct {
 }
 
 func (o *sendOptions) run(cmd *cobra.Command) error {
+	if !o.yes && !o.dryRun && terminal.InputTerminal(cmd) == nil {
+		terminal.PrintErrors(cmd, errNoTerminal)
+		return exitError(exitUsage)
+	}
 	// The signals stay caught to the end, so that a second Ctrl-C or hangup cannot leave a job behind.
 	ctx, stop := terminal.WithStopSignals(cmd.Context())
 	defer stop()

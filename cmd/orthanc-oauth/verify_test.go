@@ -142,7 +142,7 @@ func TestVerify_ComparesTwoRealOrthancs(t *testing.T) {
 		l.expect("archive --label urgent", exitOK, `1 study with the label "urgent"`, "1 listed")
 	}
 
-	// The request in the command's help sends the chosen studies.
+	// Orthanc accepts the printed IDs.
 	l.must(l.orthanc.Post(t.Context(), "/dicom-web/servers/archive/stow", map[string]any{"Resources": ids, "Synchronous": false}, nil))
 	l.must(proctest.Eventually(t.Context(), time.Minute, func(ctx context.Context) error {
 		var stored []string

@@ -80,7 +80,7 @@ func (r *Report) WriteResult(out io.Writer, address string, planned map[State]in
 	terminal.PrintWrapped(out, heading, text)
 	if r.WillRetry > 0 {
 		terminal.PrintWrapped(out, "", fmt.Sprintf("The plugin will retry %d of the failed studies by itself. To follow that, run: %s",
-			r.WillRetry, terminal.CommandLine("unsent", address)))
+			r.WillRetry, withAddress(terminal.CommandLine("unsent"), address)))
 	}
 }
 
@@ -115,7 +115,7 @@ func (r *Report) explain(state State, address string) string {
 	switch state {
 	case Held:
 		return "held by the plugin. To send one on purpose, run: " +
-			terminal.CommandLine("unsent", "resend", "--server", terminal.ShellArg(r.Server, "server"), "--study", "ID", address)
+			withAddress(terminal.CommandLine("unsent", "resend", "--server", terminal.ShellArg(r.Server, "server"), "--study", "STUDY"), address)
 	case Dropped:
 		return "with images that were dropped for this archive. " + onPurpose
 	case Arriving:
@@ -130,6 +130,8 @@ func (r *Report) explain(state State, address string) string {
 	}
 	return "anonymized. To send such copies, add --anonymized."
 }
+
+func withAddress(command, address string) string { return strings.TrimSpace(command + " " + address) }
 
 func (r *Report) describeSelection() string {
 	text := fmt.Sprintf("%d of %s, ", r.Selected, verify.CountStudies(r.Total))

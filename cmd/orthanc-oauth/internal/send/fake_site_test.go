@@ -1,0 +1,194 @@
+package send
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
+)
+
+// jobGrid is the least time for which a job occupies Orthanc's worker.
+const jobGrid = 500 * time.Millisecond
+
+// fakeSite is an Orthanc and an archive that misbehave on command, in virtual time. An image's ID has the
+// form STUDY/NUMBER. The tests of the command use real ones.
+type fakeSite struct {
+	studies, imagesPerStudy int
+	imageSize               int64
+
+	bytesPerSecond float64       // Zero means no limit.
+	latency        time.Duration // Each upload takes this much longer.
+	lag            time.Duration // The archive lists an image this long after its upload.
+	maxImages      int           // A larger upload is rejected.
+	isInvalid      func(image string) bool
+	isStrict       bool // An invalid image makes the archive reject its whole upload.
+	forgets        bool // Uploads are confirmed, but not stored.
+	hasNoHistory   bool
+	// afterJob is called with the number of jobs so far. It can replace the job's result by an error.
+	afterJob func(jobs int) error
+
+	mu            sync.Mutex
+	listedAt      map[string]time.Time
+	stored, tried map[string]int
+	held, dropped map[string]bool
+	serverErr     error
+	jobTimes      []time.Duration
+	largestJob    int
+	failures      []string
+}
+
+func (s *fakeSite) RunJob(_ context.Context, images []string) (JobResult, error) {
+	took := jobGrid + s.latency
+	if s.bytesPerSecond > 0 {
+		took += time.Duration(float64(int64(len(images))*s.imageSize) / s.bytesPerSecond * float64(time.Second))
+	}
+	time.Sleep(took)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.jobTimes = append(s.jobTimes, took)
+	s.largestJob = max(s.largestJob, len(images))
+	hasInvalid := s.isInvalid != nil && slices.ContainsFunc(images, s.isInvalid)
+	isRejected := hasInvalid && s.isStrict || s.maxImages > 0 && len(images) > s.maxImages
+	for _, image := range images {
+		s.tried[image]++
+		if !isRejected && !s.forgets && (!hasInvalid || !s.isInvalid(image)) {
+			s.stored[image]++
+			s.listedAt[image] = time.Now().Add(s.lag)
+		}
+	}
+	result := JobResult{IsSuccess: !isRejected && !hasInvalid && !s.hasNoHistory, IsUnknown: s.hasNoHistory, Took: took, Cause: "rejected"}
+	if s.afterJob != nil {
+		return result, s.afterJob(len(s.jobTimes))
+	}
+	return result, nil
+}
+
+func (s *fakeSite) HeldStudies(context.Context) (map[string]bool, error) { return s.held, nil }
+
+func (s *fakeSite) RecheckServer(context.Context) error { return s.serverErr }
+
+func (s *fakeSite) Recheck(ctx context.Context, findings []*verify.Finding) error {
+	for _, f := range findings {
+		f.Missing = nil
+		for i := range s.imagesPerStudy {
+			f.Missing = append(f.Missing, verify.Image{ID: fmt.Sprintf("%s/%d", f.ID, i), Size: s.imageSize})
+		}
+		f.ComparedAt = time.Now()
+		s.removeListed(f, func(verify.Image) bool { return true })
+	}
+	return ctx.Err()
+}
+
+func (s *fakeSite) RecheckSent(ctx context.Context, findings []*verify.Finding) error {
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	for _, f := range findings {
+		s.removeListed(f, func(i verify.Image) bool { return i.IsSent })
+	}
+	return nil
+}
+
+func (s *fakeSite) RecheckDrops(ctx context.Context, findings []*verify.Finding) error {
+	for _, f := range findings {
+		if s.dropped[f.ID] {
+			f.DroppedImageIDs = []string{f.ID + "/0"}
+		}
+	}
+	return ctx.Err()
+}
+
+func (s *fakeSite) removeListed(f *verify.Finding, isAsked func(verify.Image) bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f.Missing = slices.DeleteFunc(f.Missing, func(i verify.Image) bool {
+		listedAt, isStored := s.listedAt[i.ID]
+		return isAsked(i) && isStored && !time.Now().Before(listedAt)
+	})
+	f.MissingImages = len(f.Missing)
+	f.MissingBytes = int64(len(f.Missing)) * s.imageSize
+	f.State = verify.Incomplete
+	if len(f.Missing) == 0 {
+		f.State = verify.Listed
+	}
+}
+
+// plan compares all studies, and plans their transfer.
+func (s *fakeSite) plan(t *testing.T) *Transfer {
+	t.Helper()
+	s.listedAt = map[string]time.Time{}
+	s.stored = map[string]int{}
+	s.tried = map[string]int{}
+	s.held = map[string]bool{}
+	s.dropped = map[string]bool{}
+	var findings []*verify.Finding
+	for i := range s.studies {
+		findings = append(findings, &verify.Finding{ID: fmt.Sprint(i)})
+	}
+	s.Recheck(t.Context(), findings)
+	transfer, err := New(t.Context(), Config{
+		Archive: s, Sender: s, Wait: 30 * time.Second, OnProgress: func(Progress) {},
+		OnFailure: func(study, cause string) { s.failures = append(s.failures, study+": "+cause) },
+	}, findings)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return transfer
+}
+
+// finish runs a transfer, and returns the number of studies in each state. It checks what must hold after
+// every run: no image was stored twice, and exactly the complete studies count as arrived.
+func (s *fakeSite) finish(ctx context.Context, t *testing.T, transfer *Transfer) (map[State]int, error) {
+	t.Helper()
+	err := transfer.Run(ctx)
+	listedImages := map[string]int{}
+	for image, listedAt := range s.listedAt {
+		if s.stored[image] > 1 {
+			t.Errorf("the image %s was stored %d times", image, s.stored[image])
+		}
+		if !time.Now().Before(listedAt) {
+			listedImages[studyOf(image)]++
+		}
+	}
+	counts := map[State]int{}
+	for _, study := range transfer.studies {
+		counts[study.state]++
+		isComplete := listedImages[study.ID] == s.imagesPerStudy
+		if study.state == Arrived && !isComplete || err == nil && isComplete && study.state != Arrived {
+			t.Errorf("the study %s is %s with %d listed images", study.ID, study.state, listedImages[study.ID])
+		}
+	}
+	if transfer.progress.Done != s.studies-counts[Left] || len(s.failures) < counts[Failed] {
+		t.Errorf("the progress is %+v with %d reported failures, but the states are %v", transfer.progress, len(s.failures), counts)
+	}
+	return counts, err
+}
+
+func (s *fakeSite) run(t *testing.T) (map[State]int, error) {
+	t.Helper()
+	return s.finish(t.Context(), t, s.plan(t))
+}
+
+// untriedStudies returns the studies that have been in no job.
+func (s *fakeSite) untriedStudies() (studies []string) {
+	isTried := map[string]bool{}
+	for image := range s.tried {
+		isTried[studyOf(image)] = true
+	}
+	for i := range s.studies {
+		if !isTried[fmt.Sprint(i)] {
+			studies = append(studies, fmt.Sprint(i))
+		}
+	}
+	return studies
+}
+
+func studyOf(image string) string {
+	study, _, _ := strings.Cut(image, "/")
+	return study
+}
