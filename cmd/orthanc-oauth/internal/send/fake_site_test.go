@@ -12,9 +12,6 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
 )
 
-// jobGrid is the least time for which a job occupies Orthanc's worker.
-const jobGrid = 500 * time.Millisecond
-
 // fakeSite is an Orthanc and an archive that misbehave on command, in virtual time. An image's ID has the
 // form STUDY/NUMBER. The tests of the command use real ones.
 type fakeSite struct {

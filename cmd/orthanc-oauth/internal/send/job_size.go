@@ -8,6 +8,9 @@ import (
 const (
 	// jobTime is about how long a job should take, and so how long a new study or Ctrl-C waits for it.
 	jobTime = 5 * time.Second
+	// jobGrid is the interval at which Orthanc notices that an upload has ended. On average, a job
+	// therefore takes half of it longer than its upload.
+	jobGrid = 500 * time.Millisecond
 	// maxJobImages exists because the DICOMweb plugin rewrites a job's whole list after each image.
 	maxJobImages = 1000
 	maxJobWeight = 512 << 20
@@ -37,12 +40,12 @@ type jobSize struct {
 }
 
 func (s *jobSize) recordSuccess(jobWeight int64, took time.Duration) {
-	took = max(took, time.Millisecond)
+	took = max(took, jobGrid) - jobGrid/2
 	if jobWeight <= smallJobWeight {
 		s.latency = min(took, cmp.Or(s.latency, took))
 	}
 	inTime := int64(float64(jobWeight) * max(jobTime, 2*s.latency).Seconds() / took.Seconds())
-	largest := 16 * jobWeight
+	largest := 20 * jobWeight
 	switch {
 	case s.steadyLeft > 0:
 		s.steadyLeft--
