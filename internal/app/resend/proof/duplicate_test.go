@@ -9,15 +9,15 @@ func TestArrival_IsNotADuplicateThatMayBeAnotherImage(t *testing.T) {
 		arrived   string
 		isInDoubt bool
 	}{
-		{"no other image has the UID", situation{job: job(failed), uploads: []sent{{images: "a:duplicate b"}}, listed: "a"}, "a b", false},
+		{"no other image has the UID", situation{job: job(failed), uploads: []sent{{images: "a:duplicate b"}}}, "a b", false},
 		{
-			"an unsent image shares its UID",
-			situation{job: job(failed), uploads: []sent{{images: "a:duplicate b"}}, listed: "a", sharingUID: "a"},
+			"another image has the UID",
+			situation{job: job(failed), uploads: []sent{{images: "a:duplicate b"}}, sharingUID: "a"},
 			"b", true,
 		},
 		{
 			"the same in a job of the plugin",
-			situation{job: job(ofThePlugin, failed), uploads: []sent{{images: "a:duplicate b", isMarked: true}}, listed: "a", sharingUID: "a"},
+			situation{job: job(ofThePlugin, failed), uploads: []sent{{images: "a:duplicate b", isMarked: true}}, sharingUID: "a"},
 			"b", true,
 		},
 		{
@@ -26,18 +26,13 @@ func TestArrival_IsNotADuplicateThatMayBeAnotherImage(t *testing.T) {
 			"b", true,
 		},
 		{
-			"a user sends a corrected copy of a delivered image",
-			situation{job: job(failed), uploads: []sent{{images: "a:duplicate b"}}, sharingUID: "a"},
-			"a b", false,
-		},
-		{
 			"the image with the shared UID is stored",
-			situation{job: job(failed), uploads: []sent{{images: "a b:duplicate"}}, listed: "a", sharingUID: "a"},
+			situation{job: job(failed), uploads: []sent{{images: "a b:duplicate"}}, sharingUID: "a"},
 			"a b", false,
 		},
 		{
 			"another upload has stored it",
-			situation{job: job(failed), uploads: []sent{{images: "a b"}, {images: "a:duplicate b"}}, listed: "a", sharingUID: "a"},
+			situation{job: job(failed), uploads: []sent{{images: "a b"}, {images: "a:duplicate b"}}, sharingUID: "a"},
 			"a b", true,
 		},
 	} {

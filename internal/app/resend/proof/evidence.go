@@ -33,7 +33,7 @@ type Evidence struct {
 	// These fields are set only if the ids in the uploads do not prove the whole job. The keys are Orthanc's ids.
 	uids               map[string]string // It lacks the instances that were deleted.
 	uniqueUIDs         map[string]string // See UncertainUIDs.
-	sharedUIDs         map[string]string // See DoubtfulUIDs.
+	sharedUIDs         map[string]string // See SetSharedUIDs.
 	deletedAfterUpload bool              // See CountDeletedInstances.
 }
 

@@ -129,7 +129,6 @@ type situation struct {
 	settledAfter       time.Duration // the time from the job's end to its judgement
 	deleted            string        // Orthanc no longer has these images.
 	sharingUID         string        // Orthanc has another image with the UID of each of these.
-	listed             string        // These images are in the backlog.
 	ofOtherJobs        string        // Other open jobs have these images.
 	suspectsOwnHeaders bool
 }
@@ -208,7 +207,7 @@ func (p *playedSituation) gather() *Evidence {
 	unique := evidence.UncertainUIDs()
 	maps.DeleteFunc(unique, func(id, _ string) bool { return contains(p.sharingUID, id) })
 	evidence.SetUniqueUIDs(unique)
-	shared := evidence.DoubtfulUIDs(func(id string) bool { return contains(p.listed, id) })
+	shared := evidence.DuplicateUIDs()
 	maps.DeleteFunc(shared, func(id, _ string) bool { return !contains(p.sharingUID, id) })
 	evidence.SetSharedUIDs(shared)
 	evidence.CountDeletedInstances(p.log)
