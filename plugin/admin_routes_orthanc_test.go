@@ -63,6 +63,7 @@ func routeCases() map[string]func(resendLab) {
 		"POST /dicomweb-oauth/jobs/{id}/resend":          testResendJob,
 		"GET /dicomweb-oauth/unsent":                     func(l resendLab) { l.expectGet(adminRoot+"unsent", 200, `"studies":[]`) },
 		"GET /dicomweb-oauth/unsent?server":              func(l resendLab) { l.expectUnsentPage("server=my+other+pacs", spacedServer) },
+		"GET /dicomweb-oauth/unsent?study":               testListOneStudy,
 		"GET /dicomweb-oauth/unsent?state":               func(l resendLab) { l.expectUnsentPage("state=held") },
 		"GET /dicomweb-oauth/unsent?offset":              func(l resendLab) { l.expectUnsentPage("offset=1", spacedServer) },
 		"GET /dicomweb-oauth/unsent?limit":               func(l resendLab) { l.expectUnsentPage("limit=1", plainServer) },

@@ -69,6 +69,14 @@ func (l resendLab) expectUnsentPage(query string, servers ...string) {
 	l.actOnUnsent("drop", admin.UnsentSelection{All: true}, 2)
 }
 
+func testListOneStudy(l resendLab) {
+	_, study := l.failOneAfterTheOther()
+	if got := l.listUnsent("study=" + study); len(got) != 1 || got[0].Study != study {
+		l.t.Errorf("the entries are %+v", got)
+	}
+	l.actOnUnsent("drop", admin.UnsentSelection{All: true}, 2)
+}
+
 func testResendSelection(l resendLab) {
 	_, study := l.failOneAfterTheOther()
 	if s := l.listUnsent("")[1]; s.Study != study || s.State != "waiting" || s.Instances != 1 || !strings.Contains(s.Cause, "storage is full") {

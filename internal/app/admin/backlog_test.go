@@ -158,7 +158,7 @@ func TestUnsent_SelectsAnEntryWithoutAServerAndAdvisesVerify(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 	serveRequest(t, h, http.MethodPost, routePrefix+"unsent/acknowledge", `{"server": "unknown"}`, "Content-Type", "application/json")
-	wantEqual(t, "selection", selected, resend.Selection{Server: resend.Unknown})
+	wantEqual(t, "selection", fmt.Sprint(selected), fmt.Sprint(resend.Selection{Server: resend.Unknown}))
 }
 
 func TestUnsent_IsFilteredAndPaged(t *testing.T) {
@@ -173,6 +173,7 @@ func TestUnsent_IsFilteredAndPaged(t *testing.T) {
 		"state=held":             "1 of 1 from held",
 		"server=pacs&offset=500": "1 of 501 from 500",
 		"offset=3&limit=2":       "2 of 502 from 2",
+		"study=500":              "1 of 1 from 500",
 		"offset=9999":            "0 of 502",
 	} {
 		var response struct{ Data UnsentList }

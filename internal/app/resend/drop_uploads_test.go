@@ -77,12 +77,12 @@ func TestDrop_NamesTheServersForWhichTheStudyStaysQueued(t *testing.T) {
 }
 
 func TestDrop_IsNotUndoneByAnEarlierJobOfAUserThatFails(t *testing.T) {
-	for selection, want := range map[Selection]string{{Study: "a"}: "cancelled a.1", {Server: "pacs"}: "waiting a.1"} {
+	for selection, want := range map[*Selection]string{{Study: "a"}: "cancelled a.1", {Server: "pacs"}: "waiting a.1"} {
 		withOrthanc(t, orthancOptions{manual: true}, func(m *member) {
 			m.fail("a")
 			release := m.hang("")
 			m.send("a")
-			_, _ = m.engine.Drop(m.Context(), selection)
+			_, _ = m.engine.Drop(m.Context(), *selection)
 			m.setDown(true)
 			release()
 			m.wait(2 * time.Second)

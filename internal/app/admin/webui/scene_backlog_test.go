@@ -106,10 +106,15 @@ func (b *sceneBacklog) Acknowledge(_ context.Context, s resend.Selection) (resen
 func (b *sceneBacklog) apply(action string, s resend.Selection) resend.Selected {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.actions = append(b.actions, fmt.Sprintf("%s server=%s study=%s state=%s", action, s.Server, s.Study, s.State))
+	description := fmt.Sprintf("%s server=%s study=%s state=%s", action, s.Server, s.Study, s.State)
+	if len(s.AlsoFor) > 0 {
+		description += fmt.Sprintf(" also_for=%v", s.AlsoFor)
+	}
+	b.actions = append(b.actions, description)
 	var names []resend.StudyName
 	b.entries = slices.DeleteFunc(b.entries, func(e resend.Entry) bool {
-		matches := (s.Server == "" || s.Server == e.Server) && (s.Study == "" || s.Study == cmp.Or(e.Study, resend.Unknown)) && (s.State == "" || s.State == e.State) &&
+		isOfServer := (s.Server == "" || s.Server == e.Server) && (s.State == "" || s.State == e.State) || slices.Contains(s.AlsoFor, e.Server)
+		matches := isOfServer && (s.Study == "" || s.Study == cmp.Or(e.Study, resend.Unknown)) &&
 			(e.State == resend.StateLost) == (action == "acknowledge")
 		if matches {
 			names = append(names, resend.StudyName{Server: e.Server, Study: e.Study})

@@ -86,6 +86,61 @@ func TestUnsent_ActsOnSingleStudies(t *testing.T) {
 	b.wantNoErrors(origin)
 }
 
+func TestUnsent_DropCoversTheOtherServersUnlessTheyAreDeselected(t *testing.T) {
+	b, s := openTab(t), undeliveredScene()
+	for i := range 600 { // The page does not load the entries that come after these.
+		s.backlog.entries = append(s.backlog.entries, resend.Entry{Server: "offsite", Study: fmt.Sprint("study-", i), State: resend.StateWaiting})
+	}
+	for server, state := range map[string]resend.State{"offsite": resend.StateWaiting, "<b>cloud</b>": resend.StateHeld, "gone": resend.StateLost} {
+		s.backlog.entries = append(s.backlog.entries, resend.Entry{Server: server, Study: heldStudy, State: state})
+	}
+	origin, at := serveScene(t, s)
+	b.loadPage(at, phone)
+	b.openGroups("#unsent")
+	const question, drop = "Drop study 8a8cf898-ca27c490 for research?", `#unsent li [aria-label$="for research"][data-act=drop]`
+	for _, button := range []string{"#cancelled", "#confirmed"} {
+		b.waitUntil("document.querySelector(" + jsString(drop) + ") !== null")
+		b.click(drop)
+		b.waitUntil("byId('confirm').open")
+		if got := b.visible("#choices label:has(:checked) span"); got != "<b>cloud</b>|offsite" {
+			t.Errorf("the dialog has selected %q", got)
+		}
+		b.wantNoOverflow()
+		b.click("#choices label:first-child input")
+		b.answerDialog(question, button)
+	}
+	wantActions(t, s, "drop server=research study="+heldStudy+" state=held also_for=[offsite]")
+	if got := b.visible("#unsent-result"); !strings.HasPrefix(got, "1 dropped study is still listed for <b>cloud</b>, and can be sent there.") {
+		t.Errorf("the result is %q", got)
+	}
+	b.click(`#unsent li [aria-label$="for azure"][data-act=drop]:not([hidden])`)
+	b.waitUntil("byId('confirm').open && byId('choices').hidden")
+	b.answerDialog("Drop study 27f7126f-4f66fb14 for azure?", "#confirmed")
+	wantActions(t, s, "drop server=azure study="+waitingStudy+" state=waiting")
+	b.wantNoErrors(origin)
+}
+
+func TestUnsent_ShowsTheNotesOfADropFirstAndUncut(t *testing.T) {
+	b, s := openTab(t), healthyScene()
+	var servers []string
+	for i := range 20 {
+		study := fmt.Sprintf("%08x", i) + heldStudy[8:]
+		servers = append(servers, fmt.Sprintf("the-archive-of-hospital-number-%02d", i))
+		s.backlog.entries = append(s.backlog.entries,
+			resend.Entry{Server: "research", Study: study, State: resend.StateHeld}, resend.Entry{Server: servers[i], Study: study, State: resend.StateWaiting})
+	}
+	origin, at := serveScene(t, s)
+	b.loadPage(at, phone)
+	b.click(panel(1, "footer [data-act=drop]"))
+	b.answerDialog("Drop 20 held studies for research?", "#confirmed")
+	got := b.visible("#unsent-result")
+	if !strings.HasPrefix(got, "20 dropped studies are still listed for "+strings.Join(servers, ", ")) || !strings.HasSuffix(got, heldStudy[8:]+".") {
+		t.Errorf("the result is %q", got)
+	}
+	b.wantNoOverflow()
+	b.wantNoErrors(origin)
+}
+
 func TestUnsent_AnOutageFitsOneScreen(t *testing.T) {
 	b, s := openTab(t), outageScene()
 	origin, at := serveScene(t, s)

@@ -15,5 +15,8 @@ const (
 // group, whereas they would report an unknown kind of record as damage.
 const OutageHold = "outage"
 
+// DroppedHold does the same for dropped images that have yet to be recorded in their study's metadata.
+const DroppedHold = "dropped"
+
 // Key returns the key of a record.
 func Key(fields ...string) string { return strings.Join(fields, "/") }

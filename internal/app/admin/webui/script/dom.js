@@ -9,9 +9,9 @@ const fieldOf = (row, name) => row.querySelector('[data-is="' + name + '"]');
 
 // sanitize truncates a text, and replaces control characters, invisible characters and
 // bidirectional overrides.
-function sanitize(text) {
+function sanitize(text, maxLength = maxTextLength) {
   text = String(text);
-  if (text.length > maxTextLength) text = text.slice(0, maxTextLength) + '\u2026';
+  if (text.length > maxLength) text = text.slice(0, maxLength) + '\u2026';
   return text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, '\ufffd');
 }
 
@@ -34,8 +34,8 @@ function asCode(command) {
 
 // setText sets the text of an element. It skips an unchanged text, which a screen reader would
 // announce again.
-function setText(element, text) {
-  text = text === undefined || text === null ? '' : sanitize(text);
+function setText(element, text, maxLength = maxTextLength) {
+  text = text === undefined || text === null ? '' : sanitize(text, maxLength);
   if (element.textContent === text) return;
   element.replaceChildren(...text.split(codePattern).map((part, i) => i % 2 === 1 ? asCode(part) : part).filter(Boolean));
 }
@@ -83,14 +83,15 @@ function onButton(container, handler) {
 
 // runAction marks an element as busy while an action runs, shows the text that the action returns
 // or its error, and refreshes the page. It does nothing if the element is busy already.
-async function runAction(busyElement, resultElement, pendingText, action) {
+// Only that text may be longer than usual, up to maxLength.
+async function runAction(busyElement, resultElement, pendingText, action, maxLength = maxTextLength) {
   if (busyElement.hasAttribute('aria-busy')) return;
   busyElement.setAttribute('aria-busy', 'true');
   clearTimeout(resultElement.timer);
   resultElement.classList.remove('error');
   setText(resultElement, pendingText);
   try {
-    setText(resultElement, asSentence(await action()));
+    setText(resultElement, asSentence(await action()), maxLength);
   } catch (error) {
     resultElement.classList.add('error');
     setText(resultElement, describeError(error));
@@ -101,8 +102,13 @@ async function runAction(busyElement, resultElement, pendingText, action) {
 }
 
 // askToConfirm shows a question in a dialog, and resolves to true if the user confirms it.
-function askToConfirm(question, explanation, confirmLabel) {
+// Each of the choices gets a checkbox that is selected at first; see selectedChoices.
+function askToConfirm(question, explanation, confirmLabel, {title = '', choices = []} = {}) {
   const dialog = byId('confirm');
+  byId('choices').hidden = choices.length === 0;
+  setText(byId('choices-title'), title);
+  byId('choice-list').replaceChildren(); // A reused row would keep the user's last answer.
+  updateRows(byId('choice-list'), 'choice', choices, (name) => name, (row, name) => fillRow(row, {name}));
   setText(byId('question'), question);
   setText(byId('explanation'), explanation);
   setText(byId('confirmed'), confirmLabel);
@@ -110,6 +116,9 @@ function askToConfirm(question, explanation, confirmLabel) {
   dialog.showModal();
   return new Promise((resolve) => dialog.addEventListener('close', () => resolve(dialog.returnValue === 'confirmed'), {once: true}));
 }
+
+// selectedChoices returns the choices of the last dialog that the user has left selected.
+const selectedChoices = () => Array.from(byId('choice-list').children).filter((row) => row.control.checked).map((row) => row.item);
 
 onButton(byId('confirm'), (button) => byId('confirm').close(button.id));
 

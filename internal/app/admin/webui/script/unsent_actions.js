@@ -13,6 +13,15 @@ async function describeSelection(selection) {
   return countEntries(studies, total, selection.state + ' ') + destination;
 }
 
+// findOtherServers returns the further servers for which the study of a selection is waiting or held. It asks
+// the instance, because the page shows only a part of a long list.
+async function findOtherServers({server, study}) {
+  if (!study) return [];
+  const {studies} = await queryUnsent({study});
+  const others = studies.filter((entry) => entry.study === study && entry.server && entry.server !== server && entry.state !== 'lost');
+  return Array.from(new Set(others.map((entry) => entry.server))).sort();
+}
+
 // confirmUnsentAction asks before studies leave the list, and before held studies are sent.
 async function confirmUnsentAction(action, selection, entry) {
   if (action === 'resend' && selection.state !== 'held') return true;
@@ -23,12 +32,16 @@ async function confirmUnsentAction(action, selection, entry) {
         (takesQueued ? 'That includes any further images of the study that are due. ' : '') + 'Nothing is deleted from Orthanc.',
     acknowledge: 'The archive has not confirmed these images, and this list will no longer show them.',
   }[action];
-  return askToConfirm(capitalize(action) + ' ' + await describeSelection(selection) + '?', explanation, capitalize(action));
+  const choices = action === 'drop' ? await findOtherServers(selection) : [];
+  const title = 'The study is listed for other servers too. Also drop it for:';
+  return askToConfirm(capitalize(action) + ' ' + await describeSelection(selection) + '?', explanation, capitalize(action), {title, choices});
 }
 
 // describeUnsentResult describes the result of an action. It leaves out that a resend has begun,
-// because the progress shows that and stays up to date.
-function describeUnsentResult({status, summary, studies, progress, notes = []}) {
+// because the progress shows that and stays up to date. The notes of a drop come first, because they say
+// which images can still be sent.
+function describeUnsentResult({status, summary, outcome, studies, progress, notes = [], notes_do: advice = []}) {
+  if (outcome) return [...notes.flatMap((note, i) => [note, advice[i]]), outcome].map(asSentence).join(' ');
   if (status !== 'resent') return summary;
   const isRunning = studies > 0 || isResendRunning(progress);
   return (isRunning ? notes : ['no study to resend', ...notes]).join('; ');
@@ -44,6 +57,7 @@ onButton(byId('unsent'), (button) => {
   if (entry) selection.study = entry.study || 'unknown';
   runAction(byId('unsent'), byId('unsent-result'), '', async () => {
     if (!await confirmUnsentAction(action, selection, entry)) return '';
+    if (action === 'drop' && selectedChoices().length > 0) selection.also_for = selectedChoices();
     return describeUnsentResult(await postAction('unsent/' + action, selection));
-  });
+  }, Infinity);
 });

@@ -1,0 +1,61 @@
+package admin
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"orthanc-oauth/internal/app/resend"
+)
+
+// This file tells the operator in which ways a dropped study can still reach an archive.
+
+// noteWhatGetsThrough names the images that may reach an archive although their study has been dropped.
+func (r *UnsentResult) noteWhatGetsThrough(selected resend.Selected) {
+	if selected.Uploading > 0 {
+		r.addNote(Count(selected.Uploading, "study was already being uploaded, so its", "studies were already being uploaded, so their")+" images may still arrive", "check the archive")
+	}
+	if selected.SentElsewhere > 0 {
+		r.addNote("another Orthanc has a job for "+Count(selected.SentElsewhere, "study", "studies")+", whose images may still arrive if the upload has begun", "check the archive")
+	}
+	if len(selected.StillQueuedFor) > 0 {
+		r.addNote("Forward will still send images of this study to "+strings.Join(selected.StillQueuedFor, ", ")+", because they are queued but not listed", "to withhold them, delete the study in Orthanc")
+	}
+}
+
+// noteStillListed names the servers for which any of the dropped studies is still waiting or held.
+func (r *UnsentResult) noteStillListed(ctx context.Context, backlog Backlog, selected resend.Selected) {
+	dropped := map[string]bool{}
+	for _, name := range selected.Names {
+		dropped[name.Study] = true
+	}
+	if len(dropped) == 0 {
+		return
+	}
+	servers, studies := map[string]bool{}, map[string]bool{}
+	for _, e := range backlog.List(ctx) {
+		if dropped[e.Study] && e.Study != "" && e.Server != "" && e.State != resend.StateLost {
+			servers[e.Server] = true
+			studies[e.Study] = true
+		}
+	}
+	if len(servers) > 0 {
+		names := strings.Join(slices.Sorted(maps.Keys(servers)), ", ")
+		r.addNote(Count(len(studies), "dropped study is", "dropped studies are")+" still listed for "+names+", and can be sent there",
+			"to withhold a study from every server, run orthanc-oauth unsent drop --study STUDY")
+	}
+}
+
+// noteUnrecorded warns that verify does not know of a drop, because Orthanc has no record of it.
+func (r *UnsentResult) noteUnrecorded(selected resend.Selected) {
+	studies := Count(selected.Unrecorded, "study", "studies")
+	switch {
+	case selected.Unrecorded == 0:
+	case selected.IsReadOnly:
+		r.addNote("Orthanc is read-only, so the drop of "+studies+" is not recorded, and verify will report the images as missing", "do not send them")
+	default:
+		r.addNote("the drop of "+studies+" is not recorded in Orthanc yet, so verify still reports the images as missing",
+			"do not send them; the plugin keeps trying, and orthanc-oauth status reports it if that keeps failing")
+	}
+}

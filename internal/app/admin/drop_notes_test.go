@@ -1,0 +1,74 @@
+package admin
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+
+	"orthanc-oauth/internal/app/resend"
+)
+
+func TestDrop_NamesTheServersThatStillListADroppedStudy(t *testing.T) {
+	harmless := []resend.Entry{
+		{Server: "unrelated", Study: "c", State: resend.StateWaiting},
+		{Server: "gone", Study: "a", State: resend.StateLost},
+	}
+	for want, entries := range map[string][]resend.Entry{
+		"": harmless,
+		"2 dropped studies are still listed for offsite, pacs, and can be sent there": append([]resend.Entry{
+			{Server: "pacs", Study: "a", State: resend.StateHeld},
+			{Server: "offsite", Study: "a", State: resend.StateWaiting},
+			{Server: "offsite", Study: "b", State: resend.StateWaiting},
+		}, harmless...),
+	} {
+		dropped := resend.Selected{Studies: 2, Instances: 2, Names: []resend.StudyName{{Server: "pacs", Study: "a"}, {Server: "pacs", Study: "b"}}}
+		h := newTestHandler(t, func(c *Config) {
+			c.Backlog = &fakeBacklog{entries: entries, act: func(resend.Selection) (resend.Selected, error) { return dropped, nil }}
+		})
+		var response struct{ Data UnsentResult }
+		w := serveRequest(t, h, http.MethodPost, routePrefix+"unsent/drop", `{"server": "pacs", "state": "waiting"}`, "Content-Type", "application/json")
+		must(t, json.Unmarshal(w.Body.Bytes(), &response))
+		result := response.Data
+		wantEqual(t, "the notes", strings.Join(result.Notes, "|"), want)
+		wantEqual(t, "the advice", len(result.NoteAdvice), len(result.Notes))
+		wantEqual(t, "the summary has the note", strings.Contains(result.Summary, want), true)
+		wantEqual(t, "the outcome", result.Outcome, "dropped 2 studies (2 images): a, b")
+	}
+}
+
+func TestDrop_SaysWhatVerifyDoesNotKnow(t *testing.T) {
+	for want, selected := range map[string]resend.Selected{
+		"the drop of 2 studies is not recorded in Orthanc yet":         {Studies: 3, Unrecorded: 2},
+		"Orthanc is read-only, so the drop of 1 study is not recorded": {Studies: 1, Unrecorded: 1, IsReadOnly: true},
+	} {
+		if summary := dropWithResult(t, selected).Summary; !strings.Contains(summary, want) {
+			t.Errorf("no %q in %q", want, summary)
+		}
+	}
+}
+
+func TestUnsentActions_AcceptFurtherServersOnlyForTheDropOfOneStudy(t *testing.T) {
+	for _, c := range []struct {
+		action, body, want string
+	}{
+		{"drop", `{"server": "pacs", "study": "a", "also_for": ["offsite"]}`, "200 [offsite]"},
+		{"drop", `{"server": "pacs", "also_for": ["offsite"]}`, "400 []"},
+		{"drop", `{"also_for": ["offsite"]}`, "400 []"},
+		{"drop", `{"server": "pacs", "study": "a", "also_for": [""]}`, "400 []"},
+		{"drop", `{"server": "pacs", "study": "a", "also_for": ["removed"]}`, "404 []"},
+		{"resend", `{"server": "pacs", "study": "a", "also_for": ["offsite"]}`, "400 []"},
+		{"acknowledge", `{"server": "pacs", "study": "a", "also_for": ["offsite"]}`, "400 []"},
+	} {
+		var alsoFor []string
+		h := newTestHandler(t, func(config *Config) {
+			config.Backlog = &fakeBacklog{act: func(s resend.Selection) (resend.Selected, error) {
+				alsoFor = s.AlsoFor
+				return resend.Selected{}, nil
+			}}
+		})
+		w := serveRequest(t, h, http.MethodPost, routePrefix+"unsent/"+c.action, c.body, "Content-Type", "application/json")
+		wantEqual(t, c.action+" "+c.body, fmt.Sprint(w.Code, alsoFor), c.want)
+	}
+}

@@ -1,0 +1,83 @@
+package resend
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"slices"
+
+	"orthanc-oauth/internal/app/droprecord"
+	"orthanc-oauth/internal/app/resend/archives"
+	"orthanc-oauth/internal/app/resend/journal"
+	"orthanc-oauth/internal/app/resend/runloop"
+)
+
+// dropRecorder enters dropped images into the metadata of their studies; see package droprecord. Each study costs
+// a write, so a drop only queues them, and the worker writes them. The journal keeps the queue across a restart.
+// It has at most one element for each group that was in the backlog.
+type dropRecorder struct {
+	rt      *runloop.Runtime
+	pending map[studyKey]*pendingDrop
+}
+
+// pendingDrop is the value of a record in the journal. It never changes, so the worker can read it without the mutex.
+type pendingDrop struct {
+	To     archives.Destination `json:"to"`
+	Images []string             `json:"images"`
+}
+
+func newDropRecorder(rt *runloop.Runtime) *dropRecorder {
+	return &dropRecorder{rt: rt, pending: map[studyKey]*pendingDrop{}}
+}
+
+// addLocked queues dropped images. A record names its server, so there is none for an unknown one.
+func (d *dropRecorder) addLocked(to archives.Destination, study string, images []string) {
+	if to.Server == "" || study == "" || len(images) == 0 {
+		return
+	}
+	key := studyKey{Destination: to.Hash, ID: study}
+	if earlier := d.pending[key]; earlier != nil {
+		images = slices.Concat(earlier.Images, images)
+	}
+	d.pending[key] = &pendingDrop{To: to, Images: images}
+	d.rt.Journal.Put(pendingDropKey(key), d.pending[key])
+}
+
+// restoreLocked reports whether a record of an earlier process was a pending drop.
+func (d *dropRecorder) restoreLocked(key []string, value json.RawMessage) (isRead bool) {
+	var drop pendingDrop
+	if len(key) != 4 || key[0] != journal.GroupRecord || key[2] != journal.DroppedHold || json.Unmarshal(value, &drop) != nil {
+		return false
+	}
+	d.addLocked(drop.To, key[3], drop.Images)
+	return true
+}
+
+// countLocked returns the number of studies whose record has yet to be written, once for each server.
+func (d *dropRecorder) countLocked() int { return len(d.pending) }
+
+// writeRecords is a step of the worker. A study that fails stays queued, and does not hold up the others.
+func (d *dropRecorder) writeRecords(ctx context.Context) (lastErr error) {
+	var pending map[studyKey]*pendingDrop
+	d.rt.WithLock(func() { pending = maps.Clone(d.pending) })
+	for key, drop := range pending {
+		if ctx.Err() != nil {
+			break
+		}
+		if err := droprecord.Add(d.rt.Client, key.ID, drop.To.Server, drop.Images); err != nil {
+			lastErr = err
+			continue
+		}
+		d.rt.WithLock(func() {
+			if d.pending[key] == drop { // Otherwise further images were dropped during the write.
+				delete(d.pending, key)
+				d.rt.Journal.Remove(pendingDropKey(key))
+			}
+		})
+	}
+	return lastErr
+}
+
+func pendingDropKey(key studyKey) string {
+	return journal.Key(journal.GroupRecord, key.Destination, journal.DroppedHold, key.ID)
+}
