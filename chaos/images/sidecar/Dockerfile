@@ -9,6 +9,6 @@ COPY build/orthanc-oauth /orthanc-oauth
 USER 10001
 EXPOSE 8043 7946/tcp 7946/udp
 HEALTHCHECK --interval=5s --timeout=3s --start-period=10s --retries=6 \
-  CMD ["/orthanc-oauth", "status", "--token-file", "/run/oauth/admin.token", "http://127.0.0.1:8044"]
+  CMD ["/orthanc-oauth", "live", "http://127.0.0.1:8044"]
 ENTRYPOINT ["/orthanc-oauth"]
 CMD ["serve", "/etc/orthanc-oauth/sidecar.json"]

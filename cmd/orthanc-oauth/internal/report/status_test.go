@@ -38,3 +38,28 @@ func TestTokenState_TellsAnUnusedServerFromAnIdleOne(t *testing.T) {
 		}
 	}
 }
+
+func TestStatus_FailsOnlyIfItSaysThatUploadsCannotBeSent(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		problem       *admin.ServerProblem
+		wantSucceeded bool
+	}{
+		"uploads work":                    {nil, true},
+		"uploads fail":                    {&admin.ServerProblem{}, false},
+		"only queries fail":               {&admin.ServerProblem{QueriesOnly: true}, true},
+		"a valid token can still be used": {&admin.ServerProblem{StillWorks: true}, true},
+	} {
+		servers := func() []admin.ServerStatus {
+			return []admin.ServerStatus{{Name: "works"}, {Name: "pacs", Problem: c.problem}}
+		}
+		result := StatusResult{Status: &admin.Status{Status: admin.Degraded, Situation: admin.Assess(nil, admin.Fleet{}, servers).Notices}}
+		if result.Succeeded() != c.wantSucceeded {
+			t.Errorf("%s: Succeeded returns %t for %+v", name, result.Succeeded(), result.Status.Situation)
+		}
+	}
+	mayBeOver := admin.Notice{Kind: admin.NoticeCannotSend, Level: admin.LevelWarning}
+	if result := (StatusResult{Status: &admin.Status{Situation: []admin.Notice{mayBeOver}}}); !result.Succeeded() {
+		t.Error("a problem that may be over fails the command")
+	}
+}
