@@ -84,6 +84,10 @@ func (p *plugin) forwardToProxy(c relayRequest, body io.ReadCloser, w *relayWrit
 		w.failure = badRequest("the request is malformed", "check its method and path")
 		return
 	}
+	if req.Method == http.MethodDelete && p.lacksHasDelete(server) {
+		w.failure = badRequest("deletion is not enabled for this server", `if scripts are meant to delete in its archive, set "HasDelete": true on the server`)
+		return
+	}
 	if body == nil {
 		p.node.Data().ServeHTTP(w, req)
 		return
@@ -95,6 +99,15 @@ func (p *plugin) forwardToProxy(c relayRequest, body io.ReadCloser, w *relayWrit
 	}
 	p.setBody(req, server, readCloser{content, body}, c.contentLength)
 	p.node.Data().ServeHTTP(w, req)
+}
+
+// lacksHasDelete reports whether a server is configured without HasDelete, so that Orthanc's own route would not
+// delete in its archive either. The proxy rejects the name of an unknown server.
+func (p *plugin) lacksHasDelete(server string) bool {
+	return slices.ContainsFunc(p.node.Servers(), func(s config.Server) bool {
+		hasDelete := s.DICOMweb.HasDelete != nil && *s.DICOMweb.HasDelete
+		return s.Name == server && !hasDelete
+	})
 }
 
 // newProxyRequest returns the request for the proxy, without a body, and the name of its server.

@@ -209,6 +209,15 @@ func (r *relayFixture) evalLua(t *testing.T, expression string) string {
 	return strings.TrimSuffix(r.mustCall(t, http.MethodPost, "/tools/execute-script", script), "\n")
 }
 
+func (r *relayFixture) testDeleteWithoutHasDelete(t *testing.T) {
+	for _, path := range []string{"pacs/studies/1.2", "p%61cs/studies/1.2/series/1.3"} {
+		a, err := r.send(t, "DELETE", path, "", nil)
+		if err != nil || a.status != http.StatusBadRequest || !strings.Contains(a.body, "HasDelete") || len(r.archive.takeRequests()) > 0 {
+			t.Errorf("%s: %d %s, %v", path, a.status, a.body, err)
+		}
+	}
+}
+
 func (r *relayFixture) testRequests(t *testing.T) {
 	for _, c := range []struct{ method, path, body, want string }{
 		{"GET", "pacs/studies?PatientName=A%5EB*&limit=2", "", "GET /studies?PatientName=A%5EB*&limit=2"},
@@ -221,7 +230,7 @@ func (r *relayFixture) testRequests(t *testing.T) {
 		{"POST", "pacs/empty", "", "POST /empty"},
 		{"POST", "my%20other%20pacs/empty", "", "POST /empty"},
 		{"PUT", "pacs/studies", "images", "PUT /studies"},
-		{"DELETE", "pacs/studies/1.2", "", "DELETE /studies/1.2"},
+		{"DELETE", "my%20other%20pacs/studies/1.2", "", "DELETE /studies/1.2"},
 	} {
 		a, err := r.send(t, c.method, c.path, "", strings.NewReader(c.body))
 		if got := r.archive.takeOnlyRequest(t); err != nil || a.status != http.StatusOK || a.body != "stored" || got.line != c.want || string(got.body) != c.body {
@@ -230,7 +239,7 @@ func (r *relayFixture) testRequests(t *testing.T) {
 	}
 	for _, method := range []string{"GET", "POST", "PUT", "DELETE"} {
 		for _, status := range []int{201, 202, 404, 409} {
-			a, err := r.send(t, method, fmt.Sprint("pacs/status/", status), "", nil)
+			a, err := r.send(t, method, "my%20other%20pacs/status/"+strconv.Itoa(status), "", nil)
 			if r.archive.takeOnlyRequest(t); err != nil || a.status != status || a.body != "as told" {
 				t.Errorf("%s, answered with %d: %d %q, %v", method, status, a.status, a.body, err)
 			}
@@ -284,7 +293,7 @@ func (r *relayFixture) testLua(t *testing.T) {
 		{`RestApiPost(root .. 'pacs/status/201', '{}')`, "as told", "POST /status/201", 2},
 		{`RestApiPost(root .. 'pacs/status/202', '{}')`, "nil", "POST /status/202", 2},
 		{`RestApiPost(root .. 'pacs/status/409', '{}')`, "nil", "POST /status/409", 2},
-		{`RestApiDelete(root .. 'pacs/status/204?force=1')`, "true", "DELETE /status/204?force=1", 0},
+		{`RestApiDelete(root .. 'my other pacs/status/204?force=1')`, "true", "DELETE /status/204?force=1", 0},
 	} {
 		result := r.evalLua(t, c.call)
 		if got := r.archive.takeOnlyRequest(t); result != c.result || got.line != c.line || got.size != c.size {
@@ -490,6 +499,7 @@ func TestLibraryRelay(t *testing.T) {
 	t.Run("streams a large upload", r.testLargeUpload)
 	t.Run("passes on methods, paths, queries and statuses", r.testRequests)
 	t.Run("passes on answers of any framing, and never half of one", r.testResponses)
+	t.Run("deletes only with HasDelete", r.testDeleteWithoutHasDelete)
 	t.Run("serves Lua", r.testLua)
 	t.Run("serves Python", r.testPython)
 	t.Run("sends the resources that a list names", r.testResources)
