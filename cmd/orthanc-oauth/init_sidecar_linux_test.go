@@ -107,7 +107,7 @@ rm -r /etc/orthanc-oauth ca.pem
 cd /run/credentials && orthanc-oauth check --sidecar sidecar.json > /dev/null`)
 	out, err := runShell(t, e.dir, "", "unshare --mount --propagation private sh -e steps")
 	for _, want := range []string{
-		"the systemd service cannot read " + e.dir + "/secret", "refused", "systemctl restart orthanc-oauth", "orthanc-oauth doctor --sidecar\n",
+		"the systemd service cannot read " + e.dir + "/secret", "refused", "systemctl enable --now orthanc-oauth.socket orthanc-oauth", "orthanc-oauth doctor --sidecar\n",
 		"/etc/orthanc-oauth/sidecar.json: ok, 2 servers, 0 warnings", "\nsidecar.json: ok, 2 servers, 0 warnings",
 	} {
 		if err != nil || !strings.Contains(out, want) {

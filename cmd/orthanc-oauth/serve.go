@@ -40,8 +40,8 @@ Changes to FILE apply within 5 seconds, or immediately after SIGHUP or "orthanc-
 ` + serveReloadHelp + `
 
 On SIGINT or SIGTERM, the sidecar stops accepting transfers and waits up to StopTimeoutSeconds
-for running ones. A second signal cancels them. An idle sidecar stops within 3 seconds. If
-you enable orthanc-oauth.socket in systemd, new transfers wait while the service restarts.
+for running ones. A second signal cancels them. An idle sidecar stops within 3 seconds. Under
+systemd, orthanc-oauth.socket keeps the port open, so new transfers wait while the service restarts.
 
 The sidecar logs to standard error. On Linux, it writes no core dump, and only root can read
 its memory. To run it in the background on Windows, see "orthanc-oauth service".`,

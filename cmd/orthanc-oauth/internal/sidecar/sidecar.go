@@ -151,7 +151,7 @@ func newSidecar(conf *config.Config, log *slog.Logger, file *ConfigFile) (_ *sid
 		return nil, err
 	}
 	if len(s.inheritedSockets) > 0 { // clients of an unserved socket would wait forever
-		return nil, fmt.Errorf("systemd listens on %s for this service, but that is not the address in Listen or AdminListen; change ListenStream in orthanc-oauth.socket", s.inheritedSockets[0].Addr())
+		return nil, fmt.Errorf("systemd listens on %s for this service, but that is not the address in Listen or AdminListen; change ListenStream in orthanc-oauth.socket (\"systemctl cat orthanc-oauth.socket\" shows its files)", s.inheritedSockets[0].Addr())
 	}
 	return s, nil
 }

@@ -77,17 +77,18 @@ func (d *configDraft) rejectFileHiddenFromService(flag, file string) error {
 
 // systemdSteps returns the steps that start or restart the service with the written configuration.
 func (d *configDraft) systemdSteps() (steps []setup.Step) {
-	isInstalledIn := func(folder string) bool { return machine.FileExists(folder + "/systemd/system/orthanc-oauth.service") }
-	if !slices.ContainsFunc([]string{"/etc", "/lib", "/usr/lib", "/usr/local/lib"}, isInstalledIn) {
-		steps = append(steps, setup.Step{Instruction: "install the service: copy deploy/systemd/orthanc-oauth.service from the source code to /etc/systemd/system, and this program to /usr/bin"})
+	if !isUnitInstalled("orthanc-oauth.service") || !isUnitInstalled("orthanc-oauth.socket") {
+		steps = append(steps, setup.Step{Instruction: "install the service: copy orthanc-oauth.service and orthanc-oauth.socket from deploy/systemd in the source code to /etc/systemd/system, and this program to /usr/bin"})
 	}
 	if command := loadCredentialsCommand(d.written.SidecarFiles()); command != "" {
 		steps = append(steps, setup.Step{Instruction: "tell systemd to pass the additional files to the service", Command: command})
 	}
-	return append(steps, setup.Step{
-		Instruction: "start the sidecar now and at every boot. If it is already running, this restarts it with the new files",
-		Command:     "systemctl enable orthanc-oauth && systemctl restart orthanc-oauth",
-	})
+	return append(steps, serviceStartSteps(systemdAdminFolder, d.written.Sidecar().Listen)...)
+}
+
+func isUnitInstalled(unit string) bool {
+	isInstalledIn := func(folder string) bool { return machine.FileExists(folder + "/systemd/system/" + unit) }
+	return slices.ContainsFunc([]string{"/etc", "/lib", "/usr/lib", "/usr/local/lib"}, isInstalledIn)
 }
 
 // loadCredentialsCommand returns a command that adds to the service those of the configured files
