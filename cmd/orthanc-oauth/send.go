@@ -151,7 +151,7 @@ func (r *sendRun) compareAndSend(ctx context.Context) error {
 	if err := comparison.Report.Err(); err != nil {
 		return err
 	}
-	orthanc := send.Orthanc{API: comparison.API(), Server: r.config.Server, ServerRoute: comparison.ServerRoute()}
+	orthanc := send.Orthanc{API: comparison.API(), Server: comparison.ServerName(), ServerRoute: comparison.ServerRoute()}
 	transfer, err := send.New(ctx, send.Config{
 		Archive: comparison, Sender: orthanc, Wait: r.wait, OnProgress: r.showProgress, OnFailure: r.showFailure,
 	}, comparison.Findings)

@@ -53,7 +53,7 @@ type jobStatus struct {
 // Orthanc runs the jobs for one server, and reads what the plugin knows about them.
 type Orthanc struct {
 	API         orthancrest.API
-	Server      string // This is the archive's name in Orthanc.
+	Server      string // This is the archive's name in the plugin.
 	ServerRoute string // Orthanc's DICOMweb plugin calls the archive below this route.
 }
 

@@ -144,7 +144,7 @@ func (c *Comparison) checkStudy(ctx context.Context, f *Finding) error {
 // droppedIn returns the test for the images that a study's metadata names as dropped for the archive.
 func (c *Comparison) droppedIn(meta metadata) func(imageID string) bool {
 	record := droprecord.Parse(meta[droprecord.Metadata])
-	return func(imageID string) bool { return record.Has(c.cfg.Server, imageID) }
+	return func(imageID string) bool { return record.Has(c.server.name, imageID) }
 }
 
 // explainReadError tells a study that was deleted meanwhile from a failure of Orthanc.

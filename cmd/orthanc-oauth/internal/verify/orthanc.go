@@ -60,6 +60,7 @@ func (m metadata) isAnonymizedCopy() bool {
 
 // server is a DICOMweb server of Orthanc.
 type server struct {
+	name       string // This is the name under which the plugin records its holds and drops.
 	url        string // It has no credentials.
 	hasForward bool
 }
@@ -125,7 +126,7 @@ func (o orthanc) servers(ctx context.Context, dicomWebRoot string) (map[string]s
 	}
 	servers := map[string]server{}
 	for name, s := range registered {
-		servers[name] = server{url: withoutCredentials(s.URL)}
+		servers[name] = server{name: name, url: withoutCredentials(s.URL)}
 	}
 	// For the plugin's servers, the DICOMweb plugin knows only the address of the plugin's proxy.
 	var plugin struct {
@@ -138,7 +139,13 @@ func (o orthanc) servers(ctx context.Context, dicomWebRoot string) (map[string]s
 	}
 	_ = o.rest.Get(ctx, "/dicomweb-oauth/servers", &plugin) // The route is missing with a sidecar.
 	for _, s := range plugin.Data.Servers {
-		servers[s.Name] = server{url: withoutCredentials(s.URL), hasForward: s.Forward != nil}
+		servers[s.Name] = server{name: s.Name, url: withoutCredentials(s.URL), hasForward: s.Forward != nil}
+		// A name that the plugin has taken over from the Python plugin leads to the same address of the proxy.
+		for alias, other := range registered {
+			if other == registered[s.Name] {
+				servers[alias] = servers[s.Name]
+			}
+		}
 	}
 	return servers, nil
 }

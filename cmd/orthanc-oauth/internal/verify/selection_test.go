@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+	"orthanc-oauth/internal/app/droprecord"
 	"orthanc-oauth/internal/testkit/waitfor"
 )
 
@@ -64,13 +65,13 @@ func (o fakeOrthanc) Do(ctx context.Context, method, url string, _ any) (*http.R
 func (o fakeOrthanc) routes() http.Handler {
 	mux := http.NewServeMux()
 	for pattern, body := range map[string]string{
-		"GET /system":                         `{"ApiVersion": 31, "HasLabels": true}`,
-		"GET /tools/now":                      fakeNow,
-		"GET /plugins/dicom-web":              `{"RootUri": "../dicom-web/app/client/index.html"}`,
-		"GET /dicom-web/servers":              `{"archive": {"Url": "https://archive.invalid/"}}`,
-		"POST /dicom-web/servers/archive/get": `[]`,
-		"GET /studies/{id}/series":            `[{"ID": "series", "MainDicomTags": {"SeriesInstanceUID": "1.2.3"}}]`,
-		"GET /studies/{id}/instances":         `[{"ID": "image", "ParentSeries": "series", "MainDicomTags": {"SOPInstanceUID": "1.2.3.4"}}]`,
+		"GET /system":                        `{"ApiVersion": 31, "HasLabels": true}`,
+		"GET /tools/now":                     fakeNow,
+		"GET /plugins/dicom-web":             `{"RootUri": "../dicom-web/app/client/index.html"}`,
+		"GET /dicom-web/servers":             `{"archive": {"Url": "http://proxy.invalid/archive/"}, "alias": {"Url": "http://proxy.invalid/archive/"}}`,
+		"POST /dicom-web/servers/{name}/get": `[]`,
+		"GET /studies/{id}/series":           `[{"ID": "series", "MainDicomTags": {"SeriesInstanceUID": "1.2.3"}}]`,
+		"GET /studies/{id}/instances":        `[{"ID": "image", "ParentSeries": "series", "MainDicomTags": {"SOPInstanceUID": "1.2.3.4"}}]`,
 	} {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, body) })
 	}
@@ -81,6 +82,9 @@ func (o fakeOrthanc) routes() http.Handler {
 	})
 	mux.HandleFunc("GET /studies/{id}/metadata", func(w http.ResponseWriter, r *http.Request) {
 		meta := metadata{"LastUpdate": fakeNow}
+		if r.PathValue("id") == "dropped" {
+			meta[droprecord.Metadata] = `{"archive": ["image"]}`
+		}
 		if slices.ContainsFunc(o.studies, func(s fakeStudy) bool { return s.id == r.PathValue("id") && s.isCopy }) {
 			meta["AnonymizedFrom"] = "original"
 		}
@@ -193,5 +197,13 @@ func TestRun_CountsOlderStudiesOfAllPagesOrNotAtAll(t *testing.T) {
 	report = o.verify(t, "72h", "")
 	if got := printedOlderCount(report); got != "" || report.IsConclusive() {
 		t.Errorf("without the second page, the summary counts %q as older; the error is %q", got, report.Error)
+	}
+}
+
+func TestRun_FindsTheDropsOfAServerUnderItsFormerName(t *testing.T) {
+	o := fakeOrthanc{studies: []fakeStudy{{id: "dropped"}}, hasForward: true}
+	report := Run(t.Context(), Config{Orthanc: orthancrest.API{Client: o, BaseURL: "http://orthanc.invalid", Timeout: waitfor.HangTimeout}, Server: "alias"})
+	if report.Dropped != 1 || report.ArchiveURL != "https://archive.invalid/" {
+		t.Errorf("the report is %+v", report)
 	}
 }

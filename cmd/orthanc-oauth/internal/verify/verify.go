@@ -85,6 +85,9 @@ func compare(ctx context.Context, cfg Config, isForSending bool) *Comparison {
 // API returns the API of the Orthanc that was compared.
 func (c *Comparison) API() orthancrest.API { return c.orthanc.rest }
 
+// ServerName returns the archive's name in the plugin, which Orthanc may also know by another one.
+func (c *Comparison) ServerName() string { return c.server.name }
+
 // ServerRoute returns the route below which Orthanc's DICOMweb plugin calls the archive.
 func (c *Comparison) ServerRoute() string {
 	return c.dicomWebRoot + "servers/" + url.PathEscape(c.cfg.Server)
