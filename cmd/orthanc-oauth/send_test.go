@@ -178,6 +178,8 @@ func TestSend_SendsExactlyWhatIsSelectedAndMissing(t *testing.T) {
 	l.expectSend(l.writeList(ids[2], "1.2.3.99"), exitInconclusive, 0, "line 2", "names no study")
 	twin := l.store(l.orthanc, withPatient(proctest.SyntheticStudy(2, 1), "another patient"))
 	l.expectSend(l.writeList("1.2.3.2"), exitInconclusive, 0, "under 2 patients")
+	l.must(l.orthanc.AwaitStable(t.Context(), twin))
+	l.expectSend("--all --yes", exitInconclusive, 0, "2 studies, not checked", "under several patients")
 	l.deleteStudy(twin)
 	var report send.Report
 	l.must(json.Unmarshal([]byte(l.expectSend(l.writeList(ids[0], "1.2.3.2")+" --json", exitOK, 3).out), &report))

@@ -72,15 +72,13 @@ func (t *Transfer) peek(from int) []*study {
 	return t.queue[from:end]
 }
 
-// checkBeforeJob takes out the studies that must no longer be sent. The checks for a withheld study come
-// last, so that they are the most recent.
+// checkBeforeJob takes out the studies that must no longer be sent. The check for drops comes last, because
+// a drop ends a hold, and a study could otherwise pass between the two checks.
 func (t *Transfer) checkBeforeJob(ctx context.Context, candidates []*study) error {
 	if err := t.recheckOutdated(ctx, candidates); err != nil {
 		return err
 	}
-	err := t.cfg.Archive.RecheckDrops(ctx, findingsOf(candidates, (*study).isOpen))
-	t.applyFindings(candidates)
-	if err != nil {
+	if err := t.cfg.Archive.RecheckServer(ctx); err != nil {
 		return err
 	}
 	held, err := t.cfg.Sender.HeldStudies(ctx)
@@ -92,7 +90,8 @@ func (t *Transfer) checkBeforeJob(ctx context.Context, candidates []*study) erro
 			t.setState(s, Held)
 		}
 	}
-	return t.cfg.Archive.RecheckServer(ctx)
+	defer t.applyFindings(candidates)
+	return t.cfg.Archive.RecheckDrops(ctx, findingsOf(candidates, (*study).isOpen))
 }
 
 // checkDuringJob uses the time of an upload for the queries of the earlier jobs and of the next one.

@@ -63,7 +63,11 @@ func Run(ctx context.Context, cfg Config) *Report { return compare(ctx, cfg, fal
 
 // CompareForSending is like Run, for a caller that goes on to send the missing images. The comparison
 // keeps these images, and it waits if the archive's rate limit is exceeded.
-func CompareForSending(ctx context.Context, cfg Config) *Comparison { return compare(ctx, cfg, true) }
+func CompareForSending(ctx context.Context, cfg Config) *Comparison {
+	c := compare(ctx, cfg, true)
+	rejectSeveralPatients(c.Findings)
+	return c
+}
 
 func compare(ctx context.Context, cfg Config, isForSending bool) *Comparison {
 	if cfg.Progress == nil {

@@ -13,6 +13,25 @@ import (
 var errFormerPatient = errors.New("the archive lists the study only under the patient ID that it had before it was corrected in Orthanc; " +
 	"have the archive's operator correct or delete it there")
 
+var errSeveralPatients = errors.New("the selection has this study under several patients, as after a correction, and the archive may keep whichever comes first; " +
+	"delete the wrong one in Orthanc, or send one at a time with --from and its Orthanc ID")
+
+// rejectSeveralPatients makes those missing studies unchecked that have the same UID as another one.
+func rejectSeveralPatients(findings []*Finding) {
+	versions := map[string]int{}
+	for _, f := range findings {
+		if f.LacksImages() && len(f.DroppedImageIDs) == 0 {
+			versions[f.uid]++
+		}
+	}
+	for _, f := range findings {
+		if f.LacksImages() && versions[f.uid] > 1 {
+			f.State = Unchecked
+			f.Err = errSeveralPatients
+		}
+	}
+}
+
 // rejectFormerPatient fails if the archive has a study only under the patient that Orthanc's /modify has
 // replaced. Any other patient ID raises no alarm, because an archive may rewrite or merge them. Neither
 // does a source that still exists, because that may be the version which is meant for this archive.
