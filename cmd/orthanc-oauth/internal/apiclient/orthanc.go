@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"time"
 
@@ -69,7 +68,11 @@ func (c *Client) CallOrthanc(ctx context.Context, method, url string, body, into
 	case res.StatusCode != http.StatusOK:
 		return fmt.Errorf("the response is %s; see Orthanc's log", res.Status)
 	}
-	if err := json.NewDecoder(io.LimitReader(res.Body, MaxResponseBytes)).Decode(into); err != nil {
+	content, err := ReadBody(res)
+	if err != nil {
+		return err
+	}
+	if err := json.Unmarshal(content, into); err != nil {
 		return fmt.Errorf("the response is not from Orthanc; check the address: %w", err)
 	}
 	return nil
