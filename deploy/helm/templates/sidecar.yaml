@@ -89,10 +89,12 @@ spec:
             capabilities: {drop: [ALL]}
           resources: {{- toYaml .Values.sidecar.resources | nindent 12 }}
           volumeMounts:
+            - {name: tmp, mountPath: /tmp} # for signed uploads to AWS
             - {name: config, mountPath: /config, readOnly: true}
             - {name: tls, mountPath: /run/tls, readOnly: true}
             - {name: oauth, mountPath: /run/oauth, readOnly: true}
       volumes:
+        - {name: tmp, emptyDir: {}}
         - name: config
           secret:
             secretName: {{ .Release.Name }}-sidecar-configuration

@@ -24,6 +24,18 @@ func TestPods_CannotChangeTheirImages(t *testing.T) {
 	})
 }
 
+// Signed uploads to AWS are buffered in the temporary folder.
+func TestPods_HaveAWritableTemporaryFolder(t *testing.T) {
+	forEachRendering(t, func(t *testing.T, o renderedObjects) {
+		for name, pod := range o.podTemplates() {
+			isWritableTmp := func(m core.VolumeMount) bool { return m.MountPath == "/tmp" && !m.ReadOnly }
+			if !slices.ContainsFunc(pod.Spec.Containers[0].VolumeMounts, isWritableTmp) {
+				t.Errorf("%s has no writable volume at /tmp", name)
+			}
+		}
+	})
+}
+
 // The image's start script must preserve the settings and write only to writable volumes.
 func TestOrthanc_StartsFromItsVolumes(t *testing.T) {
 	const password = `pa$word$1`

@@ -1,5 +1,5 @@
-# The sidecar: one static binary and the public CA certificates. It writes no files, so it can run
-# with a read-only root file system. To build it:
+# The sidecar: one static binary and the public CA certificates. It writes only to its volumes, so it can
+# run with a read-only root file system. To build it:
 #
 #   docker build -f deploy/image/sidecar/Dockerfile -t orthanc-oauth-sidecar:1.9.4 .
 #
@@ -18,11 +18,14 @@ ENV GOTOOLCHAIN=${TOOLCHAIN}
 RUN apt-get update \
  && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends ca-certificates
 COPY . /source
-RUN bash /source/deploy/image/compile orthanc-oauth
+RUN bash /source/deploy/image/compile orthanc-oauth && install -d -m 1777 /folders/tmp
 
 FROM scratch
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /files/orthanc-oauth /
+# Signed uploads to AWS are buffered in /tmp. As a volume, it is writable in a read-only container too.
+COPY --from=build /folders/ /
+VOLUME /tmp
 # The configuration is in the working directory, so it can name its files without a folder.
 WORKDIR /config
 USER 10001:10001
