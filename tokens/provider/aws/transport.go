@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"log/slog"
 	"net/http"
 	"regexp"
@@ -34,7 +33,10 @@ type TransportConfig struct {
 // A body of known length is streamed without being hashed, because TLS protects it. AWS does not
 // document whether HealthImaging accepts such unsigned payloads, or how it would reject one. So until
 // an upload has succeeded, uploads are buffered on disk, and one that gets a 400 or 403 is sent again
-// with its hash. If that succeeds, all later uploads are buffered and hashed too.
+// with its hash. The first attempt may have failed for a passing reason, so the next upload tries
+// without the hash once more. If it needs its hash too, all later uploads are buffered and hashed.
+//
+// If an upload cannot be buffered, RoundTrip sends nothing and returns a [*SpoolError].
 type Transport struct {
 	cfg         TransportConfig
 	spool       uploadSpool
@@ -45,6 +47,7 @@ type Transport struct {
 // The values of Transport.payloadMode.
 const (
 	unsignedUntested int32 = iota
+	unsignedDoubted        // One upload has needed its hash, and the next one decides.
 	unsignedAccepted
 	unsignedRejected
 )
@@ -74,7 +77,22 @@ func (t *Transport) CloseIdleConnections() {
 
 // Payload describes how the bodies of uploads are signed, for status output.
 func (t *Transport) Payload() string {
-	return [...]string{unsignedUntested: "unsigned (assumed)", unsignedAccepted: "unsigned", unsignedRejected: "hash"}[t.payloadMode.Load()]
+	switch t.payloadMode.Load() {
+	case unsignedAccepted:
+		return "unsigned"
+	case unsignedRejected:
+		return "hash"
+	}
+	return "unsigned (assumed)"
+}
+
+// CheckSpool writes a small file to the folder in which uploads are buffered, and returns that folder.
+// If that fails, it returns a [*SpoolError].
+func (t *Transport) CheckSpool() (dir string, err error) {
+	spool := uploadSpool{dir: t.spool.dir, maxBytes: defaultSpoolBytes} // Running uploads must not fail the check.
+	upload, err := spool.storeUpload(strings.NewReader("test"))
+	upload.release()
+	return spool.folder(), err
 }
 
 // RoundTrip implements http.RoundTripper.
@@ -84,13 +102,7 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		return t.cfg.Base.RoundTrip(req)
 	}
 	spooled, err := t.spoolIfNeeded(req)
-	if disk, isDisk := errors.AsType[*fs.PathError](err); isDisk {
-		text, _ := json.Marshal(map[string]string{"message": "cannot buffer the upload on disk: " + disk.Err.Error()}) // strings always encode
-		return &http.Response{
-			StatusCode: http.StatusServiceUnavailable, ProtoMajor: 1, ProtoMinor: 1, Header: http.Header{"Content-Type": {"application/json"}},
-			ContentLength: int64(len(text)), Body: io.NopCloser(bytes.NewReader(text)), Request: req,
-		}, nil
-	} else if err != nil {
+	if err != nil {
 		return nil, err
 	}
 	resp, err := t.signAndSend(req, s, spooled)
@@ -139,7 +151,8 @@ const maxAttempts = 3
 // signAndSend signs and sends a request. It retries a rejected request if that can help: with the
 // service's time, or with the hash of the body. It returns the response to the last attempt.
 func (t *Transport) signAndSend(req *http.Request, s awsSession, spooled *spooledUpload) (*http.Response, error) {
-	hashed := t.payloadMode.Load() == unsignedRejected
+	modeAtStart := t.payloadMode.Load()
+	hashed := modeAtStart == unsignedRejected
 	isRepeatable := spooled != nil || !hasBody(req) || req.GetBody != nil
 	for try := 1; ; try++ {
 		out, err := t.prepareAttempt(req, spooled, hashed, try > 1)
@@ -153,7 +166,7 @@ func (t *Transport) signAndSend(req *http.Request, s awsSession, spooled *spoole
 			return nil, err
 		}
 		if spooled != nil && resp.StatusCode < 300 && (isUnsigned || hashed) {
-			t.recordPayloadMode(isUnsigned)
+			t.recordPayloadMode(modeAtStart, isUnsigned)
 		}
 		clockAdjusted := t.adjustClock(resp)
 		switch {
@@ -212,10 +225,20 @@ func (t *Transport) prepareAttempt(req *http.Request, spooled *spooledUpload, ha
 	return out, nil
 }
 
-// recordPayloadMode records whether the service has accepted an unsigned payload or needed a hash.
-func (t *Transport) recordPayloadMode(isUnsigned bool) {
-	mode := map[bool]int32{true: unsignedAccepted, false: unsignedRejected}[isUnsigned]
-	if t.payloadMode.Swap(mode) != mode {
+// recordPayloadMode records whether the service has accepted an unsigned payload or needed a hash. An
+// upload that needed its hash counts only if the mode has not changed since it began, because uploads
+// that overlap can all be rejected for the same passing reason.
+func (t *Transport) recordPayloadMode(modeAtStart int32, isUnsigned bool) {
+	var isDecided bool
+	switch {
+	case isUnsigned:
+		isDecided = t.payloadMode.Swap(unsignedAccepted) != unsignedAccepted
+	case modeAtStart == unsignedDoubted:
+		isDecided = t.payloadMode.CompareAndSwap(unsignedDoubted, unsignedRejected)
+	case modeAtStart != unsignedRejected:
+		t.payloadMode.CompareAndSwap(modeAtStart, unsignedDoubted)
+	}
+	if isDecided {
 		t.cfg.Log.Info("upload accepted by AWS", "payload", t.Payload())
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/iotest"
 	"time"
 
 	"orthanc-oauth/backend"
@@ -91,6 +92,21 @@ func (f *signingFixture) sendRequest(method, path string, body io.Reader) (int, 
 	return resp.StatusCode, string(text)
 }
 
+// failUpload sends an upload that must fail without a response, and returns the error.
+func (f *signingFixture) failUpload(body io.Reader) error {
+	f.t.Helper()
+	req, err := http.NewRequestWithContext(f.t.Context(), http.MethodPost, f.server.URL+datastore+"/studies", body)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	resp, err := f.Do(req)
+	if err == nil {
+		resp.Body.Close()
+		f.t.Fatalf("the upload got the response %s", resp.Status)
+	}
+	return err
+}
+
 func unknownLengthBody(size int) io.Reader {
 	return io.MultiReader(bytes.NewReader(make([]byte, size)))
 }
@@ -135,11 +151,35 @@ func TestTransport_SignsTheHashIfTheServiceRequiresIt(t *testing.T) {
 	if sizes, payload := fixture.archive.Uploads(); len(sizes) != 2 || len(payload) != 64 || fixture.transport.Payload() != "hash" {
 		t.Errorf("stored %v, signed %q, says %q", sizes, payload, fixture.transport.Payload())
 	}
-	if status, body := fixture.sendRequest("POST", "/studies", unknownLengthBody(2<<20)); status != 503 || !strings.Contains(body, "temporary files of uploads to AWS have reached their size limit") {
-		t.Errorf("upload above the spool limit: %d %s", status, body)
+	if err := fixture.failUpload(unknownLengthBody(2 << 20)); !errors.Is(err, aws.ErrSpoolFull) || !strings.Contains(err.Error(), fixture.spool) {
+		t.Errorf("upload above the spool limit: %v", err)
 	}
 	if status, body := fixture.sendRequest("POST", "/studies", unknownLengthBody(900<<10)); status != 200 {
 		t.Errorf("the spool space was not released: %d %s", status, body)
+	}
+}
+
+func TestTransport_NamesAFolderThatCannotBeWritten(t *testing.T) {
+	fixture := newSigningFixture(t, nil)
+	if dir, err := fixture.transport.CheckSpool(); dir != fixture.spool || err != nil {
+		t.Errorf("the check of a usable folder: %q, %v", dir, err)
+	}
+	if err := os.Remove(fixture.spool); err != nil { // This also shows that the check has left no file.
+		t.Fatal(err)
+	}
+	_, checkErr := fixture.transport.CheckSpool()
+	for _, err := range []error{checkErr, fixture.failUpload(unknownLengthBody(10))} {
+		if spoolErr, ok := errors.AsType[*aws.SpoolError](err); !ok || spoolErr.Dir != fixture.spool || !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("got %v", err)
+		}
+	}
+}
+
+func TestTransport_AnUnreadableSourceIsNoFaultOfTheSpool(t *testing.T) {
+	unreadable := &os.PathError{Op: "read", Path: "study", Err: os.ErrPermission}
+	err := newSigningFixture(t, nil).failUpload(iotest.ErrReader(unreadable))
+	if _, blamesSpool := errors.AsType[*aws.SpoolError](err); blamesSpool || !errors.Is(err, unreadable) {
+		t.Error(err)
 	}
 }
 
@@ -262,9 +302,9 @@ func TestTransport_RepeatsAnUploadOnlyIfThatMayHelp(t *testing.T) {
 		payloads, mode string
 		status         int // what the caller gets last, if not the status that ends the script
 	}{
-		"first upload, 400":                   {script: script{invalid, stored}, payloads: "unsigned hash", mode: "hash"},
-		"first upload, 403":                   {script: script{denied, stored}, payloads: "unsigned hash", mode: "hash"},
-		"first upload, 400 without a type":    {script: script{{status: 400}, stored}, payloads: "unsigned hash", mode: "hash"},
+		"first upload, 400":                   {script: script{invalid, stored}, payloads: "unsigned hash", mode: untested},
+		"first upload, 403":                   {script: script{denied, stored}, payloads: "unsigned hash", mode: untested},
+		"first upload, 400 without a type":    {script: script{{status: 400}, stored}, payloads: "unsigned hash", mode: untested},
 		"first upload, refused with its hash": {script: script{invalid, denied}, payloads: "unsigned hash", mode: untested},
 		"first upload, 404":                   {script: script{{status: 404}}, payloads: "unsigned", mode: untested},
 		"first upload, 409":                   {script: script{{status: 409}}, payloads: "unsigned", mode: untested},
@@ -281,20 +321,31 @@ func TestTransport_RepeatsAnUploadOnlyIfThatMayHelp(t *testing.T) {
 			script: script{invalid, {status: 403, errorType: "ExpiredTokenException"}}, payloads: "unsigned hash", mode: untested, status: 401,
 		},
 		"a failed upload settles nothing": {
-			methods: "POST POST", script: script{invalid, invalid, invalid, stored}, payloads: "unsigned hash unsigned hash", mode: "hash",
+			methods: "POST POST", script: script{invalid, invalid, invalid, stored}, payloads: "unsigned hash unsigned hash", mode: untested,
 		},
 		"a successful query settles nothing": {
-			methods: "GET POST", script: script{stored, invalid, stored}, payloads: "none unsigned hash", mode: "hash",
+			methods: "GET POST", script: script{stored, invalid, stored}, payloads: "none unsigned hash", mode: untested,
 		},
 		"a refused query": {methods: "GET GET", script: script{invalid, denied}, payloads: "none none", mode: untested},
 		"refusals after an unsigned upload": {
 			methods: "POST POST POST", script: script{stored, invalid, denied}, payloads: "unsigned unsigned unsigned", mode: "unsigned",
 		},
-		"refusals after a hashed upload": {
-			methods: "POST POST POST", script: script{invalid, stored, invalid, denied}, payloads: "unsigned hash hash hash", mode: "hash",
+		"refusals after two hashed uploads": {
+			methods: "POST POST POST POST", script: script{invalid, stored, invalid, stored, invalid, denied},
+			payloads: "unsigned hash unsigned hash hash hash", mode: "hash",
+		},
+		"a passing 403 at the first upload": {
+			methods: "POST POST POST", script: script{denied, stored, stored, stored}, payloads: "unsigned hash unsigned unsigned", mode: "unsigned",
+		},
+		"a passing signature error after an unsigned upload": {
+			methods: "POST POST POST", script: script{stored, badSignature, stored, stored}, payloads: "unsigned unsigned hash unsigned", mode: "unsigned",
+		},
+		"two signature errors after an unsigned upload": {
+			methods: "POST POST POST POST", script: script{stored, badSignature, stored, badSignature, stored, stored},
+			payloads: "unsigned unsigned hash unsigned hash hash", mode: "hash",
 		},
 		"a signature error after an unsigned upload": {
-			methods: "POST POST", script: script{stored, badSignature, stored}, payloads: "unsigned unsigned hash", mode: "hash",
+			methods: "POST POST", script: script{stored, badSignature, stored}, payloads: "unsigned unsigned hash", mode: untested,
 		},
 		"a wrong clock needs no hash": {
 			script:   script{badSignature.withClockAhead(tooFar), stored.withClockAhead(tooFar)},
@@ -302,11 +353,11 @@ func TestTransport_RepeatsAnUploadOnlyIfThatMayHelp(t *testing.T) {
 		},
 		"a wrong clock, and then a 400": {
 			script:   script{badSignature.withClockAhead(tooFar), invalid.withClockAhead(tooFar), stored.withClockAhead(tooFar)},
-			payloads: "unsigned unsigned hash", mode: "hash",
+			payloads: "unsigned unsigned hash", mode: untested,
 		},
 		"a 400 that also reveals a wrong clock": {
 			script:   script{invalid.withClockAhead(tooFar), stored.withClockAhead(tooFar)},
-			payloads: "unsigned hash", mode: "hash",
+			payloads: "unsigned hash", mode: untested,
 		},
 		"a 400 that reveals a wrong clock after an upload": {
 			methods: "POST POST", script: script{stored, invalid.withClockAhead(tooFar)}, payloads: "unsigned unsigned", mode: "unsigned",
@@ -332,17 +383,18 @@ func TestTransport_RepeatsAnUploadOnlyIfThatMayHelp(t *testing.T) {
 	}
 }
 
-// The first upload is refused only after a second one has succeeded.
+// The first upload is refused only after a second one has succeeded. If both need their hash, they count
+// as one, because the same passing fault can explain both refusals.
 func TestTransport_FirstUploadsThatOverlap(t *testing.T) {
 	for mode, c := range map[string]struct {
 		laterResponses []scriptedResponse
 		payloads       string
 		status         int
 	}{
-		"hash":     {[]scriptedResponse{invalid, stored, stored}, "unsigned unsigned hash hash", 200},
-		"unsigned": {[]scriptedResponse{stored}, "unsigned unsigned", 400},
+		"unsigned (assumed)": {[]scriptedResponse{invalid, stored, stored}, "unsigned unsigned hash hash", 200},
+		"unsigned":           {[]scriptedResponse{stored}, "unsigned unsigned", 400},
 	} {
-		t.Run("the second succeeds as "+mode, func(t *testing.T) {
+		t.Run("the mode becomes "+mode, func(t *testing.T) {
 			service := newScriptedService(t, append([]scriptedResponse{invalid}, c.laterResponses...)...)
 			service.script[0].meanwhile = func() { service.send(http.MethodPost) }
 			if status, body := service.send(http.MethodPost); status != c.status {
