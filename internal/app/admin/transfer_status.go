@@ -36,7 +36,7 @@ type SendingSummary struct {
 
 // ServerProblem is the JSON form of a problem that stops uploads to a server, or soon will.
 type ServerProblem struct {
-	Side       string `json:"half,omitempty"` // the failing side: "token" or "archive"
+	Side       string `json:"half,omitempty"` // the failing side: "token", "archive" or "instance"
 	Cause      string `json:"cause"`          // the cause, in one sentence
 	Advice     string `json:"do,omitempty"`   // advice for the operator
 	Detail     string `json:"words,omitempty"`
@@ -103,7 +103,11 @@ func ProblemsOf(s *ServerStatus) (all []*ServerProblem) {
 		return all
 	}
 	if p := s.Archive.Problem; p != nil {
-		all = slices.Insert(all, 0, &ServerProblem{Side: problem.SideArchive, Cause: p.Reason(), Advice: p.AdviceLine(), Detail: p.Detail(), Since: s.Archive.Since, QueriesOnly: s.Archive.QueriesOnly})
+		side := problem.SideArchive
+		if p.Side == problem.SideInstance {
+			side = p.Side
+		}
+		all = slices.Insert(all, 0, &ServerProblem{Side: side, Cause: p.Reason(), Advice: p.AdviceLine(), Detail: p.Detail(), Since: s.Archive.Since, QueriesOnly: s.Archive.QueriesOnly})
 	}
 	return all
 }

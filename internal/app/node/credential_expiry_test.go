@@ -74,7 +74,7 @@ func TestCredentialExpiry_OfTheClientCertificateExplainsAStatus400(t *testing.T)
 		server.mu.Lock()
 		server.expiries = []config.CredentialExpiry{{Kind: c.kind, Time: time.Now().Add(c.left), File: "/etc/a.pem"}}
 		server.mu.Unlock()
-		got := s.n.probeArchive(t.Context(), server, "")
+		got := s.n.probeFinding(t.Context(), server, s.n.proxy.ProbeQuietly(t.Context(), server.conf.Name), "")
 		if got.State != c.want || strings.Contains(got.Fix, "/etc/a.pem") != (c.want == doctor.StateFailed) {
 			t.Errorf("%+v: %+v", c, got)
 		}

@@ -335,7 +335,7 @@ func TestDoctor_TellsAStoppedArchiveFromAWrongURL(t *testing.T) {
 			s.sendStudies(1)
 		}
 		s.setArchiveResponse(c.status, "text/plain", "no service", true)
-		got := s.n.probeArchive(t.Context(), s.n.currentState().servers[0], "")
+		got := s.n.probeFinding(t.Context(), s.n.currentState().servers[0], s.n.proxy.ProbeQuietly(t.Context(), "pacs"), "")
 		if got.State != c.want || !strings.Contains(got.Fix, c.wantFix) || c.hasStored && strings.Contains(got.Fix, "set Url") {
 			t.Errorf("%+v: %+v", c, got)
 		}

@@ -25,7 +25,7 @@ var (
 	tokenExpires = newGaugeDesc("orthanc_oauth_token_expiry_seconds", "Seconds until the cached token expires; 0 if there is no token.", "server")
 	tokenFailing = newGaugeDesc("orthanc_oauth_token_failing", "1 if the last token request failed, otherwise 0.", "server")
 	lastSuccess  = newGaugeDesc("orthanc_oauth_last_success_timestamp_seconds", "Unix time of the last successful transfer to or from the archive; 0 if there has been none.", "server")
-	archiveOK    = newGaugeDesc("orthanc_oauth_archive_ok", "0 if the archive rejects requests, does not respond or does not store uploads, otherwise 1.", "server")
+	archiveOK    = newGaugeDesc("orthanc_oauth_archive_ok", "0 if the archive rejects requests, does not respond or does not store uploads, or if the instance cannot buffer them, otherwise 1.", "server")
 	configInfo   = newGaugeDesc("orthanc_oauth_config_fingerprint_info", "Always 1. Compare the fingerprint label between instances: it differs if their versions or settings differ. Secrets are not compared.", "fingerprint")
 	healthy      = newGaugeDesc("orthanc_oauth_healthy", "1 if the status of this instance is healthy, 0 if it is degraded or unhealthy.")
 	buildInfo    = newGaugeDesc("orthanc_oauth_build_info", "Always 1. The labels give the versions of orthanc-oauth and Go.", "version", "goversion")
@@ -71,7 +71,7 @@ func (c statusCollector) Collect(ch chan<- prometheus.Metric) {
 		emit(tokenValid, boolToFloat(s.TokenValid), s.Name)
 		emit(tokenExpires, float64(s.ExpiresIn), s.Name)
 		emit(tokenFailing, boolToFloat(s.LastErrorCode != ""), s.Name)
-		emit(archiveOK, boolToFloat(s.Problem == nil || s.Problem.Side != problem.SideArchive), s.Name)
+		emit(archiveOK, boolToFloat(s.Problem == nil || s.Problem.Side == problem.SideToken), s.Name)
 		var last float64
 		if at := c.node.proxy.Record(s.Name).LastSuccessAt; !at.IsZero() {
 			last = float64(at.UnixMilli()) / 1e3

@@ -18,7 +18,7 @@ func TestOwnRefusal_DegradesOnlyTheRefusedInstanceAndFailsItsDoctor(t *testing.T
 	reportsRefusal := func(n *Node) (inStatus, inDoctor bool) {
 		status := n.status(t.Context())
 		inStatus = status.Status == admin.Degraded && strings.Contains(strings.Join(status.OtherReasons, "\n"), ownRefusalText)
-		inDoctor = slices.ContainsFunc(n.checkToken(t.Context(), n.currentState().servers[0]), func(f doctor.Finding) bool {
+		inDoctor = slices.ContainsFunc(n.checkServer(t.Context(), n.currentState().servers[0], newProbeRound(n, 1)), func(f doctor.Finding) bool {
 			return f.State == doctor.StateFailed && strings.Contains(f.Observed, "status 451") && strings.HasPrefix(f.Fix, ownRefusalAdvice)
 		})
 		return inStatus, inDoctor

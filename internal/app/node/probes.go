@@ -2,7 +2,10 @@ package node
 
 import (
 	"context"
+	"maps"
+	"sync"
 
+	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/proxy"
 	"orthanc-oauth/internal/app/transfers"
@@ -15,20 +18,86 @@ import (
 // probe tries a server's token on the archive, for an operator's test.
 func (n *Node) probe(ctx context.Context, name string) proxy.ProbeResult {
 	result := n.proxy.Probe(ctx, name)
-	n.endOutageIfIdle(ctx, name, result)
+	if n.mayEndOutage(name, result) {
+		n.endIdleOutages(n.assess(ctx), map[string]bool{name: true})
+	}
 	return result
 }
 
-// endOutageIfIdle accepts a successful query in place of an upload, if there is nothing to upload.
-func (n *Node) endOutageIfIdle(ctx context.Context, name string, probe proxy.ProbeResult) {
-	if !probe.Accepted || !n.proxy.Record(name).Archive.Fails() {
-		return
-	}
-	for _, s := range n.assess(ctx).Servers {
-		if s.Name == name && s.Problem != nil && s.Problem.MayBeOver {
-			n.proxy.EndOutage(name)
+// mayEndOutage reports whether a probe has succeeded although the server counts as failing.
+func (n *Node) mayEndOutage(name string, probe proxy.ProbeResult) bool {
+	return probe.Accepted && n.proxy.Record(name).Archive.Fails()
+}
+
+// endIdleOutages accepts a successful query to the responding servers in place of an upload, if there is
+// nothing to upload. It reports whether it has done so for any server.
+func (n *Node) endIdleOutages(assessment admin.Assessment, responding map[string]bool) (hasEnded bool) {
+	for _, s := range assessment.Servers {
+		if responding[s.Name] && s.Problem != nil && s.Problem.MayBeOver {
+			n.proxy.EndOutage(s.Name)
+			hasEnded = true
 		}
 	}
+	return hasEnded
+}
+
+// probeRound lets the checks of one doctor run share an assessment. An assessment covers all servers, so
+// one for each server would cost time and memory in proportion to the square of their number. It is
+// made after all probes, because a probe can end an outage.
+type probeRound struct {
+	node     *Node
+	finished chan struct{} // closed when no server is pending
+
+	mu         sync.Mutex
+	pending    int             // the number of servers whose check may still send a probe
+	responding map[string]bool // the failing servers whose probe has succeeded
+
+	assessOnce sync.Once
+	assessment admin.Assessment
+}
+
+func newProbeRound(n *Node, servers int) *probeRound {
+	r := &probeRound{node: n, finished: make(chan struct{}), pending: servers, responding: map[string]bool{}}
+	if servers == 0 {
+		close(r.finished)
+	}
+	return r
+}
+
+func (r *probeRound) recordProbe(name string, probe proxy.ProbeResult) {
+	if r.node.mayEndOutage(name, probe) {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.responding[name] = true
+	}
+}
+
+// finishServer must be called once for each server, whether or not it was probed.
+func (r *probeRound) finishServer() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.pending--
+	if r.pending == 0 {
+		close(r.finished)
+	}
+}
+
+// awaitAssessment waits until all servers have finished or ctx is done, and returns the shared assessment.
+func (r *probeRound) awaitAssessment(ctx context.Context) admin.Assessment {
+	select {
+	case <-r.finished:
+	case <-ctx.Done():
+	}
+	r.assessOnce.Do(func() {
+		r.mu.Lock()
+		responding := maps.Clone(r.responding)
+		r.mu.Unlock()
+		r.assessment = r.node.assess(ctx)
+		if r.node.endIdleOutages(r.assessment, responding) {
+			r.assessment = r.node.assess(ctx)
+		}
+	})
+	return r.assessment
 }
 
 // tokenForDoctor returns a token of the current secret, because one of an earlier secret proves nothing.

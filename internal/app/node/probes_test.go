@@ -3,8 +3,10 @@ package node
 import (
 	"fmt"
 	"net/http"
+	"runtime"
 	"strings"
 	"testing"
+	"time"
 
 	"orthanc-oauth/internal/app/admin"
 )
@@ -54,5 +56,44 @@ func TestDoctor_ChecksTheLengthOfTheCurrentSecret(t *testing.T) {
 			}
 			return nil
 		})
+	}
+}
+
+func TestDoctor_AssessesAfterTheSlowestProbe(t *testing.T) {
+	t.Parallel()
+	s := newTransferScenario(t, nil)
+	s.archiveHandler.Store(&abortConnection)
+	s.sendStudies(1)
+	if s.n.assess(t.Context()).Servers[0].Problem == nil {
+		t.Fatal("the failed upload has raised no alarm")
+	}
+	slow := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		<-time.After(200 * time.Millisecond) // The checks that send no probe are ready long before.
+		w.WriteHeader(http.StatusNoContent)
+	})
+	s.archiveHandler.Store(&slow)
+	if report := s.n.doctor.RunChecks(t.Context()); !report.OK {
+		t.Errorf("the doctor reports the outage that its probe has ended: %+v", report)
+	}
+}
+
+// The test counts the allocations of the whole process, so it must not run in parallel with others.
+func TestDoctor_CostOfAServerDoesNotGrowWithTheirNumber(t *testing.T) {
+	env := newTestEnv(t)
+	bytesPerServer := func(count uint64) uint64 {
+		section := env.configSection(secretFile(t, oldSecret), nil)
+		servers := section["Servers"].(map[string]any)
+		for i := range count - 1 {
+			servers[fmt.Sprint("copy", i)] = servers["pacs"]
+		}
+		n, _ := startNode(t, section)
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		n.doctor.RunChecks(t.Context())
+		runtime.ReadMemStats(&after)
+		return (after.TotalAlloc - before.TotalAlloc) / count
+	}
+	if few, many := bytesPerServer(10), bytesPerServer(200); many > few*3/2 {
+		t.Errorf("the doctor allocates %d bytes for each of 10 servers, and %d for each of 200", few, many)
 	}
 }

@@ -287,7 +287,11 @@ func (s *serverState) newArchiveTransport() (http.RoundTripper, error) {
 	if err != nil {
 		return nil, err
 	}
-	return aws.NewTransport(aws.TransportConfig{Region: region, Base: base, Log: s.node.cfg.Log})
+	signer, err := aws.NewTransport(aws.TransportConfig{Region: region, Base: base, Log: s.node.cfg.Log})
+	if err != nil {
+		return nil, err
+	}
+	return signingTransport{signer}, nil
 }
 
 // transportConfig returns the settings for connections to the archive or the provider. The server's

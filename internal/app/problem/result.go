@@ -12,6 +12,7 @@ const (
 	ResultClientGone  Result = "client_gone"
 	ResultClosing     Result = "closing"
 	ResultForbidden   Result = "forbidden"
+	ResultLocalError  Result = "local_error"
 	ResultNoToken     Result = "no_token"
 	ResultPanic       Result = "panic"
 	ResultRedirect    Result = "redirect"

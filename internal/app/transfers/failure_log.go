@@ -37,7 +37,7 @@ type Failure struct {
 
 	Cause       string `json:"cause"`            // the cause, in one sentence
 	Advice      string `json:"do,omitempty"`     // advice for the operator
-	Side        string `json:"half,omitempty"`   // the failing side: "token", "archive" or "caller"; "" for an internal error
+	Side        string `json:"half,omitempty"`   // the failing side: "token", "archive", "instance" or "caller"; "" for an internal error
 	Detail      string `json:"detail,omitempty"` // the logged error, including the identity provider's message
 	ArchiveText string `json:"said,omitempty"`   // the archive's text, which may name a patient; see proxy.Config.Private
 

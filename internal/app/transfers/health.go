@@ -12,7 +12,7 @@ import (
 
 // The states of an archive, derived from its latest responses.
 const (
-	ArchiveUnknown     = "unknown" // it has not responded yet, or no token is available for it
+	ArchiveUnknown     = "unknown" // it has not responded yet, no token is available for it, or this instance cannot send
 	ArchiveOK          = "ok"
 	ArchiveRefuses     = "refuses"
 	ArchiveUnreachable = "unreachable"
@@ -42,8 +42,8 @@ type ArchiveStatus struct {
 	// archive, so it does not affect State.
 	GetsEmptyUploads bool `json:"-"`
 
-	// Problem is the value that the fields above describe. It is set if the archive fails, but not
-	// in a status that was decoded from JSON.
+	// Problem is the value that the fields above describe. It is set if the archive fails or this
+	// instance cannot send to it, but not in a status that was decoded from JSON.
 	Problem *problem.Problem `json:"-"`
 }
 
@@ -123,13 +123,14 @@ func (h *archiveHealth) recordSuccess(upload bool) {
 func (h *archiveHealth) recordFailure(f *problem.Problem, upload bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if f.Side == problem.SideToken || f.Side == problem.SideArchive {
+	stopsDelivery := f.Side == problem.SideArchive || f.Side == problem.SideInstance
+	if f.Side == problem.SideToken || stopsDelivery {
 		h.lastFailureAt = time.Now()
 	}
 	if f.Side == problem.SideToken {
 		h.noToken = f
 	}
-	if f.Side != problem.SideArchive {
+	if !stopsDelivery {
 		return
 	}
 	if h.noToken = nil; f.AlreadyPresent { // The archive works, and has everything.
@@ -170,9 +171,10 @@ func (h *archiveHealth) excuseRefusal(study string) bool {
 }
 
 // AffectsOnlyUploads reports whether queries may work despite the failure of an upload. The archive may
-// be full, refuse such images, grant only read access, or hang during uploads.
+// be full, refuse such images, grant only read access, or hang during uploads. This instance may be unable
+// to buffer them.
 func AffectsOnlyUploads(f *problem.Problem) bool {
-	return f.Code == "" || f.Code == problem.CodeScope || f.Code == problem.CodeTimeout
+	return f.Side == problem.SideInstance || f.Code == "" || f.Code == problem.CodeScope || f.Code == problem.CodeTimeout
 }
 
 // IsOutage reports whether a problem says that the archive or the identity provider was unavailable. Such
@@ -233,7 +235,10 @@ func StatusOfFailingArchive(p *problem.Problem, since time.Time) ArchiveStatus {
 		State: ArchiveRefuses, Problem: p, Failures: 1, Since: since.UTC().Format(time.RFC3339),
 		ErrorCode: p.Code, RemoteStatus: p.RemoteStatus, Reason: p.Detail(), Cause: p.Reason(), Advice: p.AdviceLine(), Hint: p.AdviceLine(),
 	}
-	if p.RemoteStatus == 0 {
+	switch {
+	case p.Side == problem.SideInstance:
+		s.State = ArchiveUnknown
+	case p.RemoteStatus == 0:
 		s.State = ArchiveUnreachable
 	}
 	return s
