@@ -44,7 +44,7 @@ type selectionFlags struct {
 	config     verify.Config
 	since      string
 	all        bool
-	from       string
+	files      []string
 	labels     []string
 	match      []string
 	exclude    []string
@@ -55,7 +55,7 @@ func (s *selectionFlags) add(cmd *cobra.Command, defaultPeriod string, timeout t
 	f := cmd.Flags()
 	f.StringVar(&s.since, "since", defaultPeriod, "select studies that changed in this period (72h, 7d) or since this date (2027-01-31)")
 	f.BoolVar(&s.all, "all", false, "select studies of any age")
-	f.StringVar(&s.from, "from", "", "select the studies in `FILE`, one Orthanc ID or Study Instance UID on each line")
+	f.StringArrayVar(&s.files, "from", nil, "select the studies in `FILE`, one Orthanc ID or Study Instance UID on each line")
 	f.StringArrayVar(&s.labels, "label", nil, "select only studies with this `label`")
 	f.StringArrayVar(&s.match, "match", nil, "select only studies that match `TAG=PATTERN`; can be repeated")
 	f.StringArrayVar(&s.exclude, "exclude", nil, "leave out studies that match `TAG=PATTERN`; can be repeated")
@@ -100,8 +100,10 @@ func (s *selectionFlags) parse(cmd *cobra.Command, args []string) (err error) {
 
 func (s *selectionFlags) parsePeriodOrFile(cmd *cobra.Command) (err error) {
 	switch {
+	case len(s.files) > 1:
+		return errors.New("--from takes one file; join the files, or run the command for each")
 	case cmd.Flags().Changed("from"):
-		if s.config.List, err = verify.ReadStudyList(s.from); err != nil {
+		if s.config.List, err = verify.ReadStudyList(s.files[0]); err != nil {
 			return errors.New("--from: " + sanitize.Line(err.Error()))
 		}
 	case s.all:

@@ -162,12 +162,18 @@ func (r *sendRun) compareAndSend(ctx context.Context) error {
 	if err := r.showPlan(); err != nil || r.dryRun || r.report.ToSend.Studies == 0 {
 		return err
 	}
-	question := fmt.Sprintf("Send %s to %s?", verify.CountStudies(r.report.ToSend.Studies), r.config.Server)
-	if !r.yes && !terminal.Confirm(ctx, r.cmd, question) {
+	if !r.yes && !r.confirm(ctx) {
 		fmt.Fprintln(r.text, "Nothing was sent.")
 		return errDeclined
 	}
 	return r.send(ctx, transfer, orthanc)
+}
+
+func (r *sendRun) confirm(ctx context.Context) bool {
+	if !r.json && !terminal.IsOutputTerminal(r.cmd) { // The plan has gone into a file, but the user must see it.
+		r.report.WritePlan(r.cmd.ErrOrStderr(), r.address(r.cmd))
+	}
+	return terminal.Confirm(ctx, r.cmd, fmt.Sprintf("Send %s to %s?", verify.CountStudies(r.report.ToSend.Studies), r.config.Server))
 }
 
 func (r *sendRun) showPlan() error {
@@ -178,7 +184,7 @@ func (r *sendRun) showPlan() error {
 	}
 	r.report.WritePlan(r.text, r.address(r.cmd))
 	if r.report.Selected == 0 {
-		return errors.New("no study is selected; check --since, which is about the last change in Orthanc, and the other flags")
+		return errors.New("no study is selected; check the flags that select and exclude studies")
 	}
 	return nil
 }

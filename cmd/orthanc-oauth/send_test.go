@@ -31,6 +31,7 @@ func TestSend_RejectsAWrongCommandLine(t *testing.T) {
 		"archive --yes --all=false":                       "--since PERIOD, --all or --from FILE",
 		"archive --yes --since=":                          "--since needs",
 		"archive --yes --from=":                           "--from",
+		"archive --yes --from a --from b":                 "takes one file",
 		"archive --yes --all --since 1h":                  "cannot be used together",
 		"archive --yes --all --wait 0s":                   "--wait",
 		"archive --yes --all --exclude Patient=1":         "where TAG is",
@@ -169,10 +170,12 @@ func TestSend_SendsExactlyWhatIsSelectedAndMissing(t *testing.T) {
 		"Present: 1", "To send: 5 studies, 11 images")
 	l.expectSend("--all --yes --match PatientID=Nobody", exitInconclusive, 0, "no study meets")
 	l.expectSend("--since 1ms --yes", exitInconclusive, 0, "no study is selected")
+	l.expectSend("--all --yes --exclude PatientID=canary", exitInconclusive, 0, "almost matches 6 studies")
+	l.expectSend("--all --yes --exclude PatientID=Canary‑2*", exitInconclusive, 0, "almost matches 1 study")
 	const selection = "--all --match StudyDate=2026* --exclude patientid=canary2 --exclude ModalitiesInStudy=us"
 	l.expect("archive "+selection, exitFailed, "2 missing, 1 incomplete", "send archive --all --exclude patientid=canary2 --exclude ModalitiesInStudy=us --match 'StudyDate=2026*' --password-file")
 	l.expectSend(selection+" --yes", exitOK, 7, "1 study with PatientID=canary2", "none of the selection has ModalitiesInStudy=us", "3 arrived, 0 failed, 0 left")
-	l.expectSend(selection+" --yes", exitOK, 0, "To send: nothing")
+	l.expectSend(selection+" --yes --exclude PatientID=TEST*", exitOK, 0, "To send: nothing")
 	l.expectSend("--all --yes --exclude ModalitiesInStudy=ot", exitOK, 1)
 
 	l.expectSend(l.writeList(ids[2], "1.2.3.99"), exitInconclusive, 0, "line 2", "names no study")
@@ -196,6 +199,7 @@ func TestSend_NeverMixesOriginalsAndCopies(t *testing.T) {
 	l.must(l.orthanc.AwaitStable(t.Context(), anonymized))
 	l.expectSend("--all --yes", exitInconclusive, 0, "add --anonymized=false")
 	l.expectSend(l.writeList(ids[1]), exitInconclusive, 0, "add --anonymized=false")
+	l.expectSend("--all --dry-run --anonymized --exclude PatientID=Canary0", exitFailed, 0, "Excluded: no study", "To send: 1 study")
 	l.expectSend(l.writeList(ids[1], anonymized)+" --anonymized", exitFailed, 3, "Left out: 1 study, not anonymized")
 	l.expectSend("--all --yes", exitInconclusive, 0, "add --anonymized=false")
 	l.expectSend("--all --yes --anonymized=false", exitOK, 6, "Skipped: 1 study, anonymized")
@@ -245,7 +249,7 @@ func TestSend_GetsPastAnInvalidImageAndARateLimit(t *testing.T) {
 		}
 		return false
 	})
-	l.expectSend("--all --yes", exitFailed, 17, "Failed: "+ids[4], "HTTP 400", "5 arrived, 1 failed, 0 left")
+	l.expectSend("--all --yes", exitFailed, 17, "Failed: "+ids[4], "HTTP 400", "5 arrived, 1 failed, 0 left", "a resend does not replace")
 
 	// A hold that the command's own failure has caused must not keep it from continuing.
 	l.intercept.Store(nil)
@@ -264,7 +268,9 @@ func TestSend_AsksAtATerminal(t *testing.T) {
 		keyboard, terminal := openPTY(t)
 		fmt.Fprint(keyboard, c.typed)
 		var out strings.Builder
-		if code := run(l.commandLine("--all"), terminal, &out, &out); code != c.code || l.uploadedImages.Load() != c.images || !strings.Contains(out.String(), "Send 1 study to archive? [y/N]") {
+		code := run(l.commandLine("--all"), terminal, io.Discard, &out) // The plan must be shown despite a redirection.
+		isAsked := strings.Contains(out.String(), "To send:  1 study, 3 images") && strings.Contains(out.String(), "Send 1 study to archive? [y/N]")
+		if code != c.code || l.uploadedImages.Load() != c.images || !isAsked {
 			t.Errorf("after %q, send exits with %d and has sent %d images:\n%s", c.typed, code, l.uploadedImages.Load(), &out)
 		}
 	}

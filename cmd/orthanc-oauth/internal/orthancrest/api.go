@@ -25,7 +25,8 @@ var (
 	// ErrTimeout means that a request has reached API.Timeout.
 	ErrTimeout = errors.New("timeout")
 	// ErrMalformed replaces the errors of the JSON decoder, which can quote patient data.
-	ErrMalformed = errors.New("the response is incomplete or not in the expected format")
+	ErrMalformed      = errors.New("the response is incomplete or not in the expected format")
+	errConnectionLost = errors.New("the connection to Orthanc was lost; if Orthanc is restarting, wait until it is running")
 	// ErrDenied means that Orthanc accepts the login, but not for this route.
 	ErrDenied = errors.New("verify needs GET on /system, /tools/now, /plugins/dicom-web, /studies and the routes below it, and /dicom-web/servers, and POST on /dicom-web/servers/NAME/get, " +
 		"which only queries; send also needs GET on /jobs/ID and below /dicomweb-oauth, and POST on /dicom-web/servers/NAME/stow and /jobs/ID/cancel; " +
@@ -58,6 +59,9 @@ func (a API) Call(ctx context.Context, method, path string, body any, read func(
 	if _, isAuthError := errors.AsType[apiclient.AuthError](err); isAuthError && a.HasAccess {
 		route, _, _ := strings.Cut(path, "?")
 		return fmt.Errorf("this user may read /system, but Orthanc denies %s %s; %w", method, route, ErrDenied)
+	}
+	if err != nil && a.HasAccess && ctx.Err() == nil { // The client's advice would doubt an address that has worked.
+		return errConnectionLost
 	}
 	if err == nil {
 		defer response.Body.Close()

@@ -99,6 +99,7 @@ func (t *Transfer) checkDuringJob(ctx context.Context, next []*study) error {
 	if err := t.askForSent(ctx, t.listing.due()); err != nil {
 		return err
 	}
+	t.cfg.OnProgress(t.progress)
 	if err := t.listing.checkProgress(t.cfg.Wait); err != nil {
 		return err
 	}
@@ -126,6 +127,7 @@ func (t *Transfer) fillJob(studies []*study) job {
 			}
 			if !s.isStarted() {
 				s.isConfirmed = map[string]bool{}
+				s.hadJob = true
 			}
 			s.Missing[i].IsSent = true
 			if len(j.studies) == 0 || j.studies[len(j.studies)-1] != s {

@@ -2,6 +2,7 @@ package send
 
 import (
 	"cmp"
+	"slices"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
 )
@@ -24,13 +25,15 @@ type Report struct {
 	Counts map[State]int `json:"counts"`
 	// WillRetry counts the failed studies that the plugin is going to resend by itself.
 	WillRetry int `json:"will_retry,omitempty"`
-	// Studies has the selected studies that the archive is not known to list, newest first.
+	// Studies has the selected studies that the archive is not known to list. A dry run sorts them by date.
 	Studies []StudyResult `json:"studies"`
 	// Error says why the transfer did not start or did not finish.
 	Error string `json:"error,omitempty"`
 
 	isFromFile bool
 	otherKind  int
+	begun      int // This many of the studies that are left have had a job.
+	unlisted   int // This many studies have images that the archive has confirmed, but does not list.
 }
 
 // Amount is what a transfer has planned to send.
@@ -83,7 +86,17 @@ func (r *Report) AddPlan(t *Transfer, withDetails bool) {
 }
 
 // AddResult replaces the states of the plan by those that the transfer has reached.
-func (r *Report) AddResult(t *Transfer) { r.setStudies(t, false) }
+func (r *Report) AddResult(t *Transfer) {
+	r.setStudies(t, false)
+	for _, s := range t.studies {
+		if s.state == Left && s.hadJob {
+			r.begun++
+		}
+		if s.state == Failed && s.awaitsListing() {
+			r.unlisted++
+		}
+	}
+}
 
 // IDsIn returns the studies in a state.
 func (r *Report) IDsIn(state State) map[string]bool {
@@ -128,4 +141,5 @@ func (r *Report) setStudies(t *Transfer, withDetails bool) {
 		}
 		r.Studies = append(r.Studies, result)
 	}
+	slices.SortStableFunc(r.Studies, func(a, b StudyResult) int { return cmp.Compare(a.Date, b.Date) })
 }

@@ -31,8 +31,9 @@ const (
 // study is one selected study, with its progress.
 type study struct {
 	*verify.Finding
-	state State
-	cause string // It says why the study has failed or is unchecked.
+	state  State
+	cause  string // It says why the study has failed or is unchecked.
+	hadJob bool
 	// isConfirmed has the images that must not be sent again. It is true if the archive has confirmed the
 	// image, and false if the image has failed alone. It is nil until the study's first job.
 	isConfirmed map[string]bool

@@ -70,6 +70,8 @@ func (r *Report) WriteResult(out io.Writer, address string, planned map[State]in
 		text += fmt.Sprintf(", %d left out", leftOut)
 	}
 	switch {
+	case r.unlisted > 0:
+		text += ". Repeat this command only when the archive has had time to list its uploads, or it gets them again."
 	case r.Counts[Failed] > 0:
 		text += ". Fix the cause, and repeat this command."
 	case r.Counts[Left] > 0:
@@ -78,9 +80,14 @@ func (r *Report) WriteResult(out io.Writer, address string, planned map[State]in
 		text += "."
 	}
 	terminal.PrintWrapped(out, heading, text)
+	if r.begun > 0 {
+		terminal.PrintWrapped(out, "", "Of those that are left, the archive may already have all or a part of "+verify.CountStudies(r.begun)+".")
+	}
 	if r.WillRetry > 0 {
-		terminal.PrintWrapped(out, "", fmt.Sprintf("The plugin will retry %d of the failed studies by itself. To follow that, run: %s",
-			r.WillRetry, withAddress(terminal.CommandLine("unsent"), address)))
+		terminal.PrintWrapped(out, "", "The plugin will retry the failed images of "+verify.CountStudies(r.WillRetry)+" by itself.")
+	}
+	if r.Counts[Failed] > r.unlisted {
+		terminal.PrintWrapped(out, "", "The list of unsent studies has only the images that were tried, so a resend does not replace repeating this command.")
 	}
 }
 
@@ -114,8 +121,8 @@ func (r *Report) explain(state State, address string) string {
 	const onPurpose = "To send one on purpose, use Orthanc Explorer."
 	switch state {
 	case Held:
-		return "held by the plugin. To send one on purpose, run: " +
-			withAddress(terminal.CommandLine("unsent", "resend", "--server", terminal.ShellArg(r.Server, "server"), "--study", "STUDY"), address)
+		command := terminal.CommandLine("unsent", "resend", "--server", terminal.ShellArg(r.Server, "server"), "--study", "STUDY")
+		return "held by the plugin. To send one on purpose, run: " + strings.TrimSpace(command+" "+address)
 	case Dropped:
 		return "with images that were dropped for this archive. " + onPurpose
 	case Arriving:
@@ -130,8 +137,6 @@ func (r *Report) explain(state State, address string) string {
 	}
 	return "anonymized. To send such copies, add --anonymized."
 }
-
-func withAddress(command, address string) string { return strings.TrimSpace(command + " " + address) }
 
 func (r *Report) describeSelection() string {
 	text := fmt.Sprintf("%d of %s, ", r.Selected, verify.CountStudies(r.Total))

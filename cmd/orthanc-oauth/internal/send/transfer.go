@@ -42,11 +42,11 @@ type Config struct {
 	Archive Archive
 	Sender  Sender
 	// Wait is how long the archive may take to list an upload.
-	Wait time.Duration
-	// OnProgress and OnFailure are called only between two jobs. A write to a closed pipe ends the
-	// program, and must not leave a job behind.
+	Wait       time.Duration
 	OnProgress func(Progress)
-	OnFailure  func(studyID, cause string)
+	// OnFailure is called only between two jobs. A write to a closed pipe ends the program, and must
+	// not leave a job behind.
+	OnFailure func(studyID, cause string)
 }
 
 // Transfer sends the missing images of a comparison.

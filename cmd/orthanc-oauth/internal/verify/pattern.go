@@ -25,15 +25,16 @@ type tag struct {
 	parse       func(text string, ignoresCase bool) (func(value string) bool, error)
 	separators  string // These characters separate the alternatives. DICOM's is the backslash.
 	ignoresCase bool
+	isFreeText  bool // Any pattern is valid, so only the studies can show that one is misspelt.
 }
 
 // tags is read-only.
 var tags = []tag{
 	{name: dateTag, values: func(s study) []string { return []string{s.date()} }, parse: parseDates, separators: `\,;`},
 	{name: modalitiesTag, values: func(s study) []string { return s.modalities }, parse: parseModality, separators: `\,;|/ `, ignoresCase: true},
-	{name: "PatientID", values: func(s study) []string { return []string{s.PatientMainDicomTags.PatientID} }, parse: parseIdentifier, separators: `\`},
-	{name: "AccessionNumber", values: func(s study) []string { return []string{s.MainDicomTags.AccessionNumber} }, parse: parseIdentifier, separators: `\`},
-	{name: "StudyDescription", values: func(s study) []string { return []string{s.MainDicomTags.StudyDescription} }, parse: parseWildcards, separators: `\`, ignoresCase: true},
+	{name: "PatientID", values: func(s study) []string { return []string{s.PatientMainDicomTags.PatientID} }, parse: parseIdentifier, separators: `\`, isFreeText: true},
+	{name: "AccessionNumber", values: func(s study) []string { return []string{s.MainDicomTags.AccessionNumber} }, parse: parseIdentifier, separators: `\`, isFreeText: true},
+	{name: "StudyDescription", values: func(s study) []string { return []string{s.MainDicomTags.StudyDescription} }, parse: parseWildcards, separators: `\`, ignoresCase: true, isFreeText: true},
 }
 
 var (

@@ -28,10 +28,8 @@ func (s Selection) isNarrow() bool { return s.Label != "" || s.List != nil || le
 
 // selectStudies sets c.Findings, and counts the studies that it leaves out in the report.
 func (c *Comparison) selectStudies(ctx context.Context) error {
-	for _, p := range c.cfg.Exclude {
-		c.Report.Exclusions = append(c.Report.Exclusions, Exclusion{Pattern: p.String()})
-	}
-	candidates, err := c.listCandidates(ctx)
+	exclusions := newExclusions(c.cfg.Exclude)
+	candidates, err := c.listCandidates(ctx, exclusions)
 	if err != nil {
 		return fmt.Errorf("cannot list Orthanc's studies: %w", err)
 	}
@@ -42,8 +40,12 @@ func (c *Comparison) selectStudies(ctx context.Context) error {
 		if s.modalities, err = c.readModalitiesIfNeeded(ctx, s, done, len(candidates)); err != nil {
 			return err
 		}
-		c.addIfSelected(s, matchesEachTag(c.cfg.Match, s))
+		c.addIfSelected(ctx, s, exclusions)
 	}
+	if err := exclusions.rejectNearMisses(); err != nil {
+		return err
+	}
+	c.Report.Exclusions = exclusions.effects()
 	slices.SortFunc(c.Findings, func(a, b *Finding) int { return cmp.Compare(b.lastUpdate, a.lastUpdate) })
 	switch {
 	case len(c.Findings) > 0 || !c.cfg.isNarrow():
@@ -51,12 +53,12 @@ func (c *Comparison) selectStudies(ctx context.Context) error {
 	case c.cfg.List == nil && len(c.cfg.Match)+len(c.cfg.Exclude) == 0:
 		return fmt.Errorf("the label %q selects no study; check its spelling, and --since", c.cfg.Label)
 	}
-	return errors.New("no study meets all conditions; check the values of --match, --exclude, --label and --since")
+	return errors.New("no study meets all conditions; check the values of the flags that select and exclude studies")
 }
 
 // listCandidates reads all studies, and returns those that may be selected, depending on their
 // modalities and the exclusions.
-func (c *Comparison) listCandidates(ctx context.Context) (candidates []study, err error) {
+func (c *Comparison) listCandidates(ctx context.Context, exclusions exclusions) (candidates []study, err error) {
 	now, err := c.orthanc.now(ctx)
 	if err != nil {
 		return nil, err
@@ -67,6 +69,7 @@ func (c *Comparison) listCandidates(ctx context.Context) (candidates []study, er
 	older := 0
 	err = c.orthanc.eachStudy(ctx, func(s study) {
 		c.Report.Total++
+		isExcluded := exclusions.match(s)
 		isRecent := s.LastUpdate >= since || s.LastUpdate == ""
 		hasLabel := c.cfg.Label == "" || slices.Contains(s.Labels, c.cfg.Label)
 		isWanted := c.cfg.List.find(s) && hasLabel && matchesEachTag(matchWithoutModalities, s)
@@ -75,10 +78,10 @@ func (c *Comparison) listCandidates(ctx context.Context) (candidates []study, er
 			candidates = append(candidates, s)
 			return
 		}
-		if isWanted && !slices.ContainsFunc(c.cfg.Exclude, func(p Pattern) bool { return p.matches(s) }) {
+		if isWanted && !isExcluded {
 			older++
 		}
-		c.addIfSelected(s, false)
+		c.leaveOut(s, isExcluded)
 	}, func(done, total int) { c.cfg.Progress("Reading studies", done, total) })
 	if err == nil {
 		c.Report.older = older
@@ -99,24 +102,31 @@ func (c *Comparison) readModalitiesIfNeeded(ctx context.Context, s study, done, 
 	return modalities, nil
 }
 
-// addIfSelected selects a study that meets the other conditions, unless it is excluded.
-func (c *Comparison) addIfSelected(s study, meetsConditions bool) {
-	ref := studyRef{s.ID, s.MainDicomTags.StudyInstanceUID, s.LastUpdate}
-	isSelected := meetsConditions
-	for i, p := range c.cfg.Exclude {
-		if !p.matches(s) {
-			continue
+// addIfSelected selects a candidate whose modalities are known, if it meets all conditions.
+func (c *Comparison) addIfSelected(ctx context.Context, s study, exclusions exclusions) {
+	isExcluded := exclusions.match(s)
+	switch {
+	case !matchesEachTag(c.cfg.Match, s):
+	case isExcluded:
+		// A study of the other kind is skipped anyway. Counting it would suggest that the pattern has an effect.
+		if meta, err := c.orthanc.metadata(ctx, s.ID); err == nil && meta.isAnonymizedCopy() == c.cfg.Anonymized {
+			exclusions.count(s)
 		}
-		isSelected = false
-		ref.uid = "" // The archive must not even be asked for an excluded study.
-		if meetsConditions {
-			c.Report.Exclusions[i].Studies++
-		}
-	}
-	if isSelected {
+	default:
+		exclusions.noteSelected(s)
 		c.Findings = append(c.Findings, newFinding(s))
+		if s.IsStable {
+			return
+		}
 	}
-	if !isSelected || !s.IsStable {
-		c.notCompared = append(c.notCompared, ref)
+	c.leaveOut(s, isExcluded)
+}
+
+// leaveOut notes a study that is not compared. The archive must not even be asked for an excluded one.
+func (c *Comparison) leaveOut(s study, isExcluded bool) {
+	ref := studyRef{s.ID, s.MainDicomTags.StudyInstanceUID, s.LastUpdate}
+	if isExcluded {
+		ref.uid = ""
 	}
+	c.notCompared = append(c.notCompared, ref)
 }

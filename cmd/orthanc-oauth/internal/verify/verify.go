@@ -124,6 +124,8 @@ func (c *Comparison) rejectSelectionOfSkippedStudies() error {
 		return nil
 	case r.Anonymized > 0 && c.cfg.isNarrow():
 		return errors.New("only anonymized copies are selected, and they were skipped; to select them, add --anonymized")
+	case r.NotAnonymized > 0 && c.cfg.List != nil:
+		return errors.New("the file names no study that Orthanc marks as an anonymized copy; with --anonymized, it must name the copies and not their originals")
 	case r.NotAnonymized > 0:
 		return errors.New("no study was compared, because Orthanc marks none of the stable studies as an anonymized copy. " +
 			"A copy lacks that mark if it was modified afterwards, or uploaded; to select such copies, give only them a label, and use --label without --anonymized")
