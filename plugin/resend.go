@@ -11,6 +11,7 @@ import (
 
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/forward"
+	"orthanc-oauth/internal/app/proxylist"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/upload"
 )
@@ -22,8 +23,8 @@ const (
 	defaultStableAge       = 60
 )
 
-// createSenders creates the resend engine and the forwarder for an Orthanc with this configuration. They
-// use the registrar and the node only after Orthanc has started.
+// createSenders creates the resend engine, the list and the forwarder for an Orthanc with this configuration.
+// They use the registrar and the node only after Orthanc has started.
 func (p *plugin) createSenders(orthancConfig []byte, conf *config.Config) {
 	settings := struct {
 		ConcurrentJobs, JobsHistorySize, StableAge int
@@ -32,14 +33,18 @@ func (p *plugin) createSenders(orthancConfig []byte, conf *config.Config) {
 	}{defaultConcurrentJobs, defaultJobsHistorySize, defaultStableAge, "", defaultHTTPPort}
 	_ = json.Unmarshal(orthancConfig, &settings) // Orthanc itself refuses to start with invalid values.
 	hostname, _ := os.Hostname()                 // The port alone still tells the Orthancs of one host apart.
+	host := fmt.Sprintf("%s:%d", hostname, settings.Port)
 	p.resend = resend.New(resend.Config{
 		Orthanc: p.host, Log: p.log, Automatic: conf.Resend, ServersURI: serversURI(conf.Orthanc),
 		ConcurrentJobs:  cmp.Or(settings.ConcurrentJobs, runtime.NumCPU()), // For 0, Orthanc has one worker per processor.
 		NoJobHistory:    settings.JobsHistorySize == 0,
 		FixedIdentifier: settings.DatabaseServerIdentifier != "",
-		Host:            fmt.Sprintf("%s:%d", hostname, settings.Port),
+		Host:            host,
 		IsRegistered:    func(server string) bool { return p.registrar.Has(server) },
 		JobFailed:       func(failure upload.JobFailure) { p.node.RecordJobFailure(failure) },
+	})
+	p.unsent = proxylist.New(proxylist.Config{
+		Log: p.log, Servers: func() []resend.Server { return p.resendServers(nil) }, Engine: p.resend, Orthanc: p.host, Host: host,
 	})
 	stableAge := time.Duration(cmp.Or(settings.StableAge, defaultStableAge)) * time.Second // Orthanc treats 0 as its default too.
 	p.forward = forward.New(forward.Config{Orthanc: p.host, Engine: p.resend, Log: p.log, StableAge: stableAge})
@@ -72,6 +77,9 @@ var jobActionURI = regexp.MustCompile(`^/jobs/([0-9a-f-]{36})/(cancel|pause|resu
 // JobRequested handles a POST request below /jobs that Orthanc is about to serve.
 func (p *plugin) JobRequested(uri string) {
 	if match := jobActionURI.FindStringSubmatch(uri); match != nil {
+		if match[2] == "cancel" {
+			p.unsent.NoteCancel()
+		}
 		p.resend.JobRequested(match[1], match[2] == "cancel")
 	}
 }

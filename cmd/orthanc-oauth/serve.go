@@ -26,7 +26,11 @@ AdminListen, Hosts or the certificate in ListenTLS. Other host names get HTTP st
 	serveReloadHelp = `If the new configuration has an error or needs a restart, the old one stays in use, and the
 log and "orthanc-oauth status" say why. Changes to secret files, CA files, certificates,
 UsersFile and AdminTokenFile also apply without a restart. Relative file names are looked up
-in the working directory first, then in the folder of FILE.`
+in the working directory first, then in the folder of FILE.
+
+The list of unsent studies is kept in the folder that the environment variable STATE_DIRECTORY
+names. The default is next to FILE, with the ending .state instead of .json. If that folder
+cannot be created, one below the user's configuration folder is used.`
 )
 
 func newServeCommand() *cobra.Command {

@@ -15,6 +15,7 @@ import (
 	"orthanc-oauth/internal/app/node"
 	"orthanc-oauth/internal/app/winservice"
 	"orthanc-oauth/internal/util/sanitize"
+	"orthanc-oauth/internal/util/winacl"
 )
 
 func installService(cmd *cobra.Command, file string, force bool) error {
@@ -26,7 +27,7 @@ func installService(cmd *cobra.Command, file string, force bool) error {
 		return err
 	}
 	err = winservice.Install(winservice.Installation{
-		Program: program, Args: []string{"service", "run", file}, ConfigPath: file, Log: machine.ServiceLog(), Force: force,
+		Program: program, Args: []string{"service", "run", file}, ConfigPath: file, Log: machine.ServiceLog(), StateFolder: serviceStateFolder(), Force: force,
 		Validate: func(conf *config.Config) error {
 			if problems := node.CheckAccounts(conf); len(problems) > 0 {
 				return problems
@@ -42,7 +43,14 @@ func installService(cmd *cobra.Command, file string, force bool) error {
 	return err
 }
 
+// serviceStateFolder returns where the service keeps its list of unsent studies.
+func serviceStateFolder() string { return filepath.Join(machine.SidecarFolder(), "state") }
+
 func startService(cmd *cobra.Command) error {
+	if machine.InstalledServiceConfig() != "" {
+		// A service that release 1.9.4 has installed lacks the folder, and may not create it. Its status reports a failure.
+		_ = winacl.CreateServiceFolder(serviceStateFolder())
+	}
 	wasRunning, err := winservice.Start(machine.ServiceLog())
 	switch {
 	case err != nil:
@@ -72,7 +80,7 @@ func uninstallService(cmd *cobra.Command) error {
 	if err := winservice.Uninstall(func() { announceStop(cmd) }); err != nil {
 		return err
 	}
-	cmd.Println("The service is uninstalled. Its configuration, secrets and logs were kept.")
+	cmd.Println("The service is uninstalled. Its configuration, secrets, logs and list of unsent studies were kept.")
 	return nil
 }
 
@@ -89,7 +97,7 @@ func serviceEntryPoints() []*cobra.Command {
 		Args:   terminal.RequireArgsFromUsage,
 		RunE: func(_ *cobra.Command, args []string) error {
 			return winservice.Run(machine.ServiceLog(), args[0], func(ctx context.Context, host winservice.Host) error {
-				return sidecar.Serve(ctx, &sidecar.ConfigFile{Path: args[0], Hangups: host.Reloads}, host.Log, "text", host.Ready)
+				return sidecar.Serve(ctx, &sidecar.ConfigFile{Path: args[0], Hangups: host.Reloads, StateFolder: serviceStateFolder()}, host.Log, "text", host.Ready)
 			})
 		},
 	}}

@@ -93,6 +93,8 @@ func (a *adminHandler) buildRoutes() map[string]route {
 	add(cfg.Backlog != nil, "unsent/resend", action(http.MethodPost, "resend", a.backlogActionHandler(a.resendStudies)))
 	add(cfg.Backlog != nil, "unsent/drop", action(http.MethodPost, "drop", a.backlogActionHandler(a.dropStudies)))
 	add(cfg.Backlog != nil, "unsent/acknowledge", action(http.MethodPost, "acknowledge", a.backlogActionHandler(a.acknowledgeStudies)))
+	add(cfg.Entry != nil, "unsent/entry", readOnly("unsent", a.serveEntry))
+	add(cfg.Confirm != nil, "unsent/confirm", action(http.MethodPost, "confirm", a.serveConfirm))
 	add(cfg.Test != nil, "servers/*/test", remote(action(http.MethodPost, "test", http.HandlerFunc(a.serveTest))))
 	add(cfg.Test != nil, "servers/*/token", remote(action(http.MethodPost, "token", a.tokenActionHandler(cfg.Test))))
 	add(cfg.Invalidate != nil, "servers/*/invalidate", remote(action(http.MethodPost, "invalidate", a.serveInvalidate)))

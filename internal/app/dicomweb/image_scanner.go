@@ -50,6 +50,14 @@ func (s *ImageScanner) Images() []Image {
 	return slices.Clone(s.images)
 }
 
+// IsComplete reports whether the scanner has seen the end of the upload.
+func (s *ImageScanner) IsComplete() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	_, isKnown := s.parts.Count()
+	return isKnown
+}
+
 // scanContent takes a piece of a file. IsLast is true for the piece that ends the file.
 func (s *ImageScanner) scanContent(piece []byte, isLast bool) {
 	for s.headLength > 0 {

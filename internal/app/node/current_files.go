@@ -136,7 +136,6 @@ func (n *Node) diagnoseWithCurrentFiles(ctx context.Context) (doctor.Report, err
 	report, err := n.doctor.Diagnose(ctx)
 	if err == nil {
 		report.SharedTokens = n.sharedTokens(ctx) // A reused report must not list a token that has been renewed since.
-		report.Groups = withAdviceOnMissingStudies(report.Groups, n.assess(ctx).Servers)
 	}
 	return report, err
 }

@@ -38,7 +38,7 @@ func isAboutForwarding(notice admin.Notice, servers []admin.ServerStatus) bool {
 	switch notice.Kind {
 	case admin.NoticeForwardOff:
 		return true
-	case admin.NoticeHeld, admin.NoticeLost, admin.NoticeUntracked, admin.NoticeKeepsFailing, admin.NoticeRetrying,
+	case admin.NoticeHeld, admin.NoticeLost, admin.NoticeKeepsFailing, admin.NoticeRetrying,
 		admin.NoticeListFull, admin.NoticeListIncomplete, admin.NoticeUnfinishedJobs:
 		return false
 	}

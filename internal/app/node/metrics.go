@@ -38,11 +38,10 @@ var (
 
 	forwardDeleted = prometheus.NewDesc("orthanc_oauth_forward_deleted_instances_total", "New DICOM instances that were deleted before they were due, and so were not forwarded.", []string{"server"}, nil)
 
-	unsentStudies   = newGaugeDesc("orthanc_oauth_unsent_studies", "Studies that the archive has not confirmed, by state: waiting, held or lost. Plugin only.", "server", "state")
-	unsentInstances = newGaugeDesc("orthanc_oauth_unsent_instances", "DICOM instances that the archive has not confirmed, by state. Plugin only.", "server", "state")
-	unsentOldest    = newGaugeDesc("orthanc_oauth_unsent_oldest_age_seconds", "Seconds since the first failure of the oldest unsent study, by state; 0 if there is none. Plugin only.", "server", "state")
-	resendOK        = newGaugeDesc("orthanc_oauth_resend_ok", "0 if a part of resending has kept failing for a minute, otherwise 1. Plugin only.")
-	untrackedJobs   = prometheus.NewDesc("orthanc_oauth_untracked_failed_jobs_total", "Failed upload jobs that cannot be resent because the DICOMweb plugin is too old. Plugin only.", []string{"server"}, nil)
+	unsentStudies   = newGaugeDesc("orthanc_oauth_unsent_studies", "Studies that the archive has not confirmed, by state: waiting, held or lost.", "server", "state")
+	unsentInstances = newGaugeDesc("orthanc_oauth_unsent_instances", "DICOM instances that the archive has not confirmed, by state.", "server", "state")
+	unsentOldest    = newGaugeDesc("orthanc_oauth_unsent_oldest_age_seconds", "Seconds since the first failure of the oldest unsent study, by state; 0 if there is none.", "server", "state")
+	resendOK        = newGaugeDesc("orthanc_oauth_resend_ok", "0 if a part of resending keeps failing, or the list of unsent studies cannot be stored, otherwise 1.")
 )
 
 // Describe implements prometheus.Collector.
@@ -50,7 +49,7 @@ func (c statusCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		tokenValid, tokenExpires, tokenFailing, lastSuccess, archiveOK, configInfo, healthy, buildInfo,
 		forwardOK, forwardQueued, forwardOldest, forwardDeleted,
-		credentialExpiry, unsentStudies, unsentInstances, unsentOldest, untrackedJobs, resendOK,
+		credentialExpiry, unsentStudies, unsentInstances, unsentOldest, resendOK,
 	} {
 		ch <- d
 	}
@@ -88,7 +87,7 @@ func (c statusCollector) Collect(ch chan<- prometheus.Metric) {
 		}
 	}
 	backlog := assessment.Backlog
-	if c.node.cfg.Resend != nil {
+	if c.node.backlog != nil {
 		emit(resendOK, boolToFloat(backlog.Fault == nil))
 	}
 	for name, server := range backlog.Servers {
@@ -97,7 +96,6 @@ func (c statusCollector) Collect(ch chan<- prometheus.Metric) {
 			emit(unsentInstances, float64(counts.Instances), name, string(state))
 			emit(unsentOldest, float64(admin.CountsOf(counts).OldestSeconds), name, string(state))
 		}
-		ch <- prometheus.MustNewConstMetric(untrackedJobs, prometheus.CounterValue, float64(server.Untracked), name)
 	}
 }
 

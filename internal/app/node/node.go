@@ -20,6 +20,7 @@ import (
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/forward"
 	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/app/proxylist"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/util/gctune"
 	"orthanc-oauth/internal/util/safefile"
@@ -71,7 +72,9 @@ type Config struct {
 	// node, and how to fix it. It returns "" if there is no problem.
 	HostProblem func() (what, do string)
 
-	// Resend keeps track of the uploads that did not arrive. It is nil outside of Orthanc.
+	// Unsent is the list of unsent studies. The host starts and closes it. It is nil in a temporary node.
+	Unsent *proxylist.List
+	// Resend follows Orthanc's jobs. It is nil outside of Orthanc.
 	Resend *resend.Engine
 	// Forward sends new images to the servers that have that setting. It is nil outside of Orthanc.
 	Forward *forward.Forwarder
@@ -87,6 +90,7 @@ type Node struct {
 	backend   tokenBackend
 	tokens    *tokens.Manager
 	proxy     *proxy.Proxy
+	backlog   backlog // nil in a temporary node
 	admin     http.Handler
 	watcher   secretWatcher
 	clients   oauthClients
@@ -126,6 +130,7 @@ func New(cfg Config) (*Node, error) {
 	}
 	n := &Node{cfg: cfg, audit: auditLog, files: conf.Files, registry: prometheus.NewRegistry(), tasks: taskgroup.New(cfg.Log)}
 	n.state.Store(&configState{conf: conf})
+	n.backlog = backlogOf(cfg)
 	n.jobSettings = conf.Orthanc.Jobs
 	n.doctor = doctor.New(cfg.Log, n.doctorChecks)
 	n.watcher = secretWatcher{log: cfg.Log, files: n.files, onChange: n.doctor.ForgetReport, polls: taskgroup.New(cfg.Log), changeLock: make(chan struct{}, 1)}
@@ -175,7 +180,7 @@ func (n *Node) buildComponents(conf *config.Config) (err error) {
 		ReplayBytes:      conf.Proxy.ReplayBytes,
 		ReplayTotalBytes: conf.Proxy.ReplayTotalBytes,
 		WaitLimits:       n.cfg.WaitLimits,
-		Uploads:          n.uploadObserver(),
+		Uploads:          n.backlog,
 		Version:          Version,
 		Metrics:          metrics,
 		Log:              n.cfg.Log,

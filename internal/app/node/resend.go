@@ -1,6 +1,7 @@
 package node
 
 import (
+	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/proxy"
 	"orthanc-oauth/internal/app/resend/upload"
 )
@@ -8,11 +9,22 @@ import (
 // RecordJobFailure adds one of Orthanc's jobs to the failure log.
 func (n *Node) RecordJobFailure(failure upload.JobFailure) { n.proxy.RecordJobFailure(failure) }
 
-func (n *Node) uploadObserver() proxy.UploadObserver {
-	if n.cfg.Resend == nil {
-		return nil
+// backlog is the list of unsent studies.
+type backlog interface {
+	admin.Backlog
+	proxy.UploadObserver
+	UnsentStudies() map[string]map[string]bool
+}
+
+// backlogOf returns nil if the host has no list.
+func backlogOf(cfg Config) backlog {
+	switch {
+	case cfg.Unsent != nil:
+		return cfg.Unsent
+	case cfg.Resend != nil:
+		return cfg.Resend
 	}
-	return n.cfg.Resend
+	return nil
 }
 
 // unsentJobs returns the IDs of the failed Orthanc jobs whose images are still unsent.

@@ -8,8 +8,8 @@ import (
 // markResolved sets the Resolved field of each failure.
 func (n *Node) markResolved(failures []transfers.Failure) {
 	var unsent map[string]map[string]bool
-	if n.cfg.Resend != nil && len(failures) > 0 {
-		unsent = n.cfg.Resend.UnsentStudies()
+	if n.backlog != nil && len(failures) > 0 {
+		unsent = n.backlog.UnsentStudies()
 	}
 	for i, f := range failures {
 		failures[i].Resolved = isResolved(f, n.proxy.Record(f.Server), unsent[f.Server])

@@ -26,12 +26,16 @@ func (n *Node) newAdminHandler(conf *config.Config, metrics *reply.Metrics) http
 		Failures:   n.listFailures,
 		Doctor:     n.diagnoseWithCurrentFiles,
 		Redacted:   func() any { return n.currentState().conf.Redacted() },
+		Backlog:    n.backlog,
 		Auth:       n.cfg.Operators,
 		Metrics:    metrics,
 		Log:        n.cfg.Log,
 	}
+	if n.cfg.Unsent != nil {
+		routes.Entry = n.cfg.Unsent.Record
+		routes.Confirm = n.cfg.Unsent.Confirm
+	}
 	if n.cfg.Resend != nil {
-		routes.Backlog = n.cfg.Resend
 		// Only in the plugin do admin requests and transfers use the same pool of threads.
 		routes.MaxWaiters = n.cfg.WaitLimits.MaxWaiters
 	}

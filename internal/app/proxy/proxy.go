@@ -39,7 +39,7 @@ type Config struct {
 	IdleTimeout      time.Duration // how long a transfer may stall, unless Upstream.IdleTimeout is set; default 5 min
 
 	WaitLimits WaitLimits
-	Uploads    UploadObserver // nil outside of Orthanc
+	Uploads    UploadObserver // may be nil
 
 	Version string // shown in the envelope of error responses
 	Metrics *Metrics

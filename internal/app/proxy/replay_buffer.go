@@ -80,6 +80,13 @@ func (b *replayBuffer) close() (done bool) {
 	return b.sourceErr != nil
 }
 
+// discardSource reads the caller's body to its end, after a read of an abandoned attempt has returned.
+func (b *replayBuffer) discardSource(body io.Reader) {
+	b.readMu.Lock()
+	defer b.readMu.Unlock()
+	io.Copy(io.Discard, body) //nolint:errcheck // It ends with EOF or the deadline.
+}
+
 // sourceExhausted reports whether the caller has sent its whole body.
 func (b *replayBuffer) sourceExhausted() bool {
 	b.mu.Lock()

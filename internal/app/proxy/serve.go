@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"runtime/debug"
 	"strconv"
+	"sync"
 	"time"
 
 	"orthanc-oauth/internal/app/dicomweb"
@@ -74,7 +75,7 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request, t *transfer) {
 	ctx, cancel := context.WithCancelCause(requestid.NewContext(r.Context(), &t.id))
 	defer cancel(nil)
 	defer context.AfterFunc(p.requests.Context(), func() { cancel(errClosing) })()
-	stopWatchingCancel := func() {}
+	t.stopWatchingCancel = func() {}
 	if r.ContentLength != 0 {
 		// Without full duplex, net/http reads the rest of the body before it writes, so an early
 		// response would wait for a caller that has stopped sending.
@@ -85,11 +86,11 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request, t *transfer) {
 			p.interruptBodyRead(w)
 		})
 		defer unregister()
-		stopWatchingCancel = func() {
+		t.stopWatchingCancel = sync.OnceFunc(func() {
 			if !unregister() {
 				<-stopped // Otherwise its read deadline could cut drainUpload short.
 			}
-		}
+		})
 	}
 	t.watchdog = idleWatchdog{timeout: cmp.Or(t.up.IdleTimeout, p.cfg.IdleTimeout), onTimeout: func() { cancel(t.stallCause()) }}
 	if limit := t.up.Timeout; limit > 0 {
@@ -105,7 +106,7 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request, t *transfer) {
 	} else {
 		p.forward(ctx, w, r, t)
 	}
-	stopWatchingCancel()
+	t.stopWatchingCancel()
 	t.drainUpload(w, r.Body)
 }
 
@@ -122,12 +123,15 @@ func (p *Proxy) forward(ctx context.Context, w http.ResponseWriter, r *http.Requ
 	resp, err := t.up.send(ctx, r, t, interim)
 	interim.stop()
 	if err != nil {
-		p.respondWithProblem(w, t, sendProblem(ctx, err))
+		f := sendProblem(ctx, err)
+		p.readRest(w, r, t, nil)
+		p.respondWithProblem(w, t, f)
 		return
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode >= http.StatusBadRequest {
 		t.credentials.redactErrorResponse(resp)
+		p.readRest(w, r, t, resp)
 	}
 	if set := resp.Header["Set-Cookie"]; len(set) > 0 {
 		w.Header()["Set-Cookie"] = t.up.cookies.rewriteSetCookie(set, httpauth.IsSecure(r))

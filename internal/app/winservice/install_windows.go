@@ -21,11 +21,12 @@ import (
 
 // Installation describes the service to install. All paths are absolute.
 type Installation struct {
-	Program    string
-	Args       []string // they make Program call Run, and end with ConfigPath
-	ConfigPath string
-	Log        Log  // its folder and the parent of that folder become private
-	Force      bool // unsafe permissions are warnings instead of errors
+	Program     string
+	Args        []string // they make Program call Run, and end with ConfigPath
+	ConfigPath  string
+	Log         Log    // its folder and the parent of that folder become private
+	StateFolder string // It has the same parent as the folder of Log.
+	Force       bool   // unsafe permissions are warnings instead of errors
 	// Validate makes the checks of a start that parsing the configuration does not include.
 	Validate func(*config.Config) error
 	Warn     func(text string)
@@ -97,10 +98,10 @@ func (in Installation) createFolders(changes *undoList) error {
 	for _, folder := range []struct {
 		path   string
 		create func(string) error
-	}{{filepath.Dir(in.Log.Folder), winacl.CreatePrivateFolder}, {in.Log.Folder, winacl.CreateServiceFolder}} {
+	}{{filepath.Dir(in.Log.Folder), winacl.CreatePrivateFolder}, {in.Log.Folder, winacl.CreateServiceFolder}, {in.StateFolder, winacl.CreateServiceFolder}} {
 		isNew := safefile.IsMissing(folder.path)
 		if err := folder.create(folder.path); err != nil {
-			return fmt.Errorf("cannot prepare the folder for the service's log: %w", err)
+			return fmt.Errorf("cannot prepare the folder for the service's log or state: %w", err)
 		}
 		if isNew {
 			*changes = append(*changes, func() error { return os.Remove(folder.path) })

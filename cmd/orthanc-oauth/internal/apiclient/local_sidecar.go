@@ -28,6 +28,17 @@ func (o *Options) AddSidecarFlag(cmd *cobra.Command) {
 	terminal.MarkFlagsExcludeEachOther(cmd, "sidecar", "user")
 }
 
+// sidecarFlag returns --sidecar as a command line needs it, or "" if o names no sidecar.
+func (o Options) sidecarFlag() string {
+	switch o.sidecarConfig {
+	case "":
+		return ""
+	case machine.DefaultSidecarConfig():
+		return "--sidecar"
+	}
+	return "--sidecar=" + terminal.ShellArg(o.sidecarConfig, "file")
+}
+
 // ResolveInstances returns the instances that a command calls, and the options to call them with.
 // Without urls, that is the local sidecar on Windows, which has no plugin, and the local Orthanc
 // elsewhere.

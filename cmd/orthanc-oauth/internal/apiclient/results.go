@@ -58,8 +58,15 @@ type ResultHeader struct {
 	URL   string `json:"url"`
 	Error string `json:"error,omitempty"`
 
+	// SidecarFlag is set if the instance was found through its configuration. A printed command then needs this flag
+	// instead of URL, because it also provides the token.
+	SidecarFlag string `json:"-"`
+
 	label string // summarizes Error if the instance did respond
 }
+
+// Address returns the URL or the flag with which another command reaches the instance.
+func (h ResultHeader) Address() string { return cmp.Or(h.SidecarFlag, h.URL) }
 
 // FailureLabel summarizes Error for a cell of a table.
 func (h ResultHeader) FailureLabel() string { return cmp.Or(h.label, "no answer") }

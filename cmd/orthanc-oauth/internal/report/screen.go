@@ -15,6 +15,7 @@ import (
 type reportScreen struct {
 	*terminal.Page
 	hasSeveralInstances bool
+	sidecarFlag         string // See apiclient.ResultHeader.
 	pending             []notice
 	shownFixes          []string
 }
@@ -45,6 +46,7 @@ func (s *reportScreen) instanceCell(url string) string {
 
 // checkResponded reports whether the instance responded, and adds a notice if it did not.
 func (s *reportScreen) checkResponded(header apiclient.ResultHeader) bool {
+	s.sidecarFlag = header.SidecarFlag
 	if header.Error != "" {
 		text := admin.Capitalize(header.FailureLabel())
 		if !s.hasSeveralInstances { // The address may be a default that the user has not seen.
@@ -126,6 +128,9 @@ func (s *reportScreen) addCommandFor(command string, urls []string) {
 	if !s.hasSeveralInstances && apiclient.IsDefaultInstance(urls[0]) {
 		s.AddCommand(command)
 		return
+	}
+	if s.sidecarFlag != "" {
+		urls = []string{s.sidecarFlag}
 	}
 	for _, line := range withAddresses(command, urls) {
 		s.AddCommand(line)

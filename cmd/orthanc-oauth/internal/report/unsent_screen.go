@@ -110,8 +110,12 @@ func showUnsentGroup(screen *reportScreen, group []unsentRow, withDetails bool) 
 		if withDetails {
 			accession, date = r.detailCells()
 		}
+		images := imageCount(r.UnsentStudy)
+		if r.Incomplete {
+			images += " or more"
+		}
 		grid.AddRow(cmp.Or(r.Study, "unknown"), accession, date, server, screen.instanceCell(r.instance),
-			imageCount(r.UnsentStudy), admin.FormatSeconds(r.AgeSeconds), nextAttempt(r.UnsentStudy))
+			images, admin.FormatSeconds(r.AgeSeconds), nextAttempt(r.UnsentStudy))
 	}
 	screen.AddList(grid)
 	if more := len(group) - len(shown); more > 0 {

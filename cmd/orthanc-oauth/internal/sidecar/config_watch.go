@@ -19,10 +19,12 @@ const configPollInterval = 2 * time.Second
 
 // ConfigFile is the file or folder from which a sidecar reads its configuration.
 type ConfigFile struct {
-	Path       string
-	Hangups    <-chan os.Signal // requests for a reload, such as SIGHUP
-	level      slog.LevelVar    // follows the configured LogLevel
-	lastDigest atomic.Value     // configDigest of the last read, even if it failed
+	Path    string
+	Hangups <-chan os.Signal // requests for a reload, such as SIGHUP
+	// StateFolder is where the sidecar keeps its list of unsent studies, unless STATE_DIRECTORY is set. It may be empty.
+	StateFolder string
+	level       slog.LevelVar // follows the configured LogLevel
+	lastDigest  atomic.Value  // configDigest of the last read, even if it failed
 }
 
 func (f *ConfigFile) parse(contents []config.File, err error, files *safefile.DebouncedReader) (*config.Config, error) {

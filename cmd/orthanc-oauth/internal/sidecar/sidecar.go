@@ -19,10 +19,11 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/configfile"
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/audit"
-	"orthanc-oauth/internal/app/catchup"
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/node"
 	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/app/proxylist"
+	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/netx/httpserver"
 	"orthanc-oauth/internal/netx/netutil"
 	"orthanc-oauth/internal/util/oscmd"
@@ -97,6 +98,7 @@ func newLogger(w io.Writer, format string, level slog.Leveler) (*slog.Logger, er
 type sidecar struct {
 	log              *slog.Logger
 	node             *node.Node
+	unsent           *proxylist.List
 	cert             *Certificate         // nil for plain HTTP
 	servers          []*httpserver.Server // the server for Listen comes first
 	sockets          []net.Listener
@@ -116,8 +118,10 @@ func newSidecar(conf *config.Config, log *slog.Logger, file *ConfigFile) (_ *sid
 	if err != nil {
 		return nil, err
 	}
-	n, err := node.New(node.Config{
-		Config: conf, Log: log, Realm: "orthanc-oauth",
+	var n *node.Node
+	unsent := proxylist.New(proxylist.Config{Log: log, Folder: file.stateFolder(), Servers: func() []resend.Server { return serversOf(n) }})
+	n, err = node.New(node.Config{
+		Config: conf, Log: log, Unsent: unsent, Realm: "orthanc-oauth",
 		Authorize: users.Authorize,
 		Operators: operators,
 		Reread:    file.reload,
@@ -131,7 +135,7 @@ func newSidecar(conf *config.Config, log *slog.Logger, file *ConfigFile) (_ *sid
 		return nil, err
 	}
 	log = n.Log()
-	s := &sidecar{log: log, node: n, cert: cert, tasks: taskgroup.New(log), file: file, inheritedSockets: systemdSockets(), stopTimeout: conf.Sidecar.StopTimeout}
+	s := &sidecar{log: log, node: n, unsent: unsent, cert: cert, tasks: taskgroup.New(log), file: file, inheritedSockets: systemdSockets(), stopTimeout: conf.Sidecar.StopTimeout}
 	defer func() {
 		if err != nil {
 			s.close()
@@ -184,6 +188,7 @@ func (s *sidecar) listen(conf config.Sidecar, key, addr string, serverConfig htt
 // run serves until ctx ends or a listener fails.
 func (s *sidecar) run(ctx context.Context, onReady func()) error {
 	defer s.close()
+	s.unsent.Start() // It comes after the ports are open, so that a second start cannot take the list of a running sidecar.
 	if err := s.node.Start(); err != nil {
 		return err
 	}
@@ -217,7 +222,7 @@ func (s *sidecar) drain() {
 	s.sockets[0].Close()
 	if !s.servers[0].Drain(ctx) {
 		s.log.Warn("cancelling running transfers to stop", "error", context.Cause(ctx),
-			"hint", "to let long transfers finish, raise StopTimeoutSeconds; after the next start, "+catchup.Advice{IsForSidecar: true}.String())
+			"hint", "to let long transfers finish, raise StopTimeoutSeconds; after the next start, run orthanc-oauth unsent")
 	}
 }
 
@@ -231,6 +236,7 @@ func (s *sidecar) close() {
 	for _, server := range s.servers {
 		server.Close()
 	}
+	s.closeList()
 	if err = errors.Join(err, s.tasks.Close(ctx)); err != nil {
 		s.log.Warn("some background tasks did not finish before the sidecar stopped; no action is needed", "error", err)
 	}

@@ -55,6 +55,8 @@ type Slot struct {
 	Index    int
 	Header   Header
 	acquired bool
+
+	IsDamaged bool // The stored header is not valid.
 }
 
 func (s *Slot) headerProperty() int { return FirstProperty + s.Index*propertiesPerSlot }
@@ -83,7 +85,9 @@ func (s *Slot) readHeader() (Header, error) {
 		return Header{}, fmt.Errorf("cannot read the list of unsent studies: %w", err)
 	}
 	var header Header
-	if json.Unmarshal([]byte(text), &header) != nil {
+	err = json.Unmarshal([]byte(text), &header)
+	s.IsDamaged = text != "" && (err != nil || header.Process == "")
+	if err != nil {
 		return Header{}, nil
 	}
 	return header, nil
@@ -114,7 +118,8 @@ func (s *Slot) acquire(shared bool) error {
 	// A write that has failed may still have taken effect. Each such attempt would otherwise use up a slot.
 	i := slices.IndexFunc(slots, func(slot *Slot) bool { return slot.Header.Process == s.Header.Process && slot.Header.Pages == 0 })
 	if i < 0 {
-		i = slices.IndexFunc(slots, func(slot *Slot) bool { return slot.Header.Process == "" })
+		// A slot with a damaged header is left to whoever reports and erases it.
+		i = slices.IndexFunc(slots, func(slot *Slot) bool { return slot.Header.Process == "" && !slot.IsDamaged })
 	}
 	if i < 0 {
 		return errNoFreeSlot

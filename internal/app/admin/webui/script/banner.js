@@ -56,7 +56,7 @@ const isWorkingOffBacklog = (situation) => situation.some(({kind}) => kind === '
 
 // situationNotices returns the instance's notices, except for good news.
 function situationNotices({situation = [], uptime_seconds: uptime}) {
-  const isDismissible = (notice) => ['untracked', 'deleted', 'peer_missing'].includes(notice.kind);
+  const isDismissible = (notice) => ['deleted', 'peer_missing'].includes(notice.kind);
   return situation
       .filter((notice) => notice.level !== 'ok' && !(isDismissible(notice) && isDismissed(notice.text, instanceNow - 1000 * uptime)))
       .map((notice) => ({...notice, level: levelOfNotice.get(notice.level), dismiss: isDismissible(notice) ? () => dismiss([notice.text]) : undefined}));

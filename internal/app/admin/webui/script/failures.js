@@ -12,16 +12,10 @@ const discardStates = new Map([
   ['acknowledged', {level: 'idle', label: 'Loss acknowledged', note: 'The archive never confirmed these images, and they could not be resent.'}],
 ]);
 
-// adviceOnMissingStudies returns the end of a failure's advice if the instance has no list of unsent studies, and
-// otherwise "". That part still applies after the cause has gone.
-const adviceOnMissingStudies = (failure) => /run \S+ verify \S+ --since .*/.exec(failure.do)?.[0] || '';
-
 // describeResolution says why a failure counts as resolved. Without the study, the instance cannot
 // tell whether the images of a failed upload were sent again.
 function describeResolution(failure) {
   if (failure.operation !== 'STOW') return 'Later requests succeeded.';
-  const advice = adviceOnMissingStudies(failure);
-  if (advice) return 'Later uploads succeeded, but these images may be missing. ' + asSentence(advice);
   return failure.study_id ? 'Later uploads succeeded, and these images are no longer listed as unsent.' : 'Later uploads succeeded. Check that these images were sent again.';
 }
 
@@ -58,7 +52,7 @@ function showFailureGroup(group, failures, status) {
 }
 
 function showFailures(failures, status) {
-  const groups = groupBy(failures, (failure) => [failure.server, failure.operation, failure.cause, adviceOnMissingStudies(failure), stateOfFailure(failure, status)]);
+  const groups = groupBy(failures, (failure) => [failure.server, failure.operation, failure.cause, stateOfFailure(failure, status)]);
   updateRows(byId('failure-groups'), 'failure-group', groups, (group) => group.key, (row, group) => showFailureGroup(row, group, status));
   byId('failures').hidden = groups.length === 0;
 }

@@ -47,7 +47,7 @@ async function redraw() {
   const failures = shownItems('failures');
   const hasJobs = failures.some((failure) => failure.job_id);
   const learned = [
-    await lookUpStudies(shownItems('unsent').map((entry) => entry.study).filter(Boolean), showsStudyDetails),
+    !isSidecar && await lookUpStudies(shownItems('unsent').map((entry) => entry.study).filter(Boolean), showsStudyDetails),
     await lookUpStudies(failures.map((failure) => failure.study_id).filter(Boolean), true), // A deleted study gets no link.
   ];
   if (hasJobs) await lookUpJobs();
@@ -60,7 +60,7 @@ async function redraw() {
 function clearPage() {
   byId('confirm').close();
   for (const element of document.querySelectorAll('#support, #leave, section:not(#banner)')) element.hidden = true;
-  for (const element of document.querySelectorAll('tbody, #doctor ul, #unsent-panels, #failure-groups, #about, #no-list, #question, #explanation, #resend-text, .result')) element.replaceChildren();
+  for (const element of document.querySelectorAll('tbody, #doctor ul, #unsent-panels, #failure-groups, #about, #question, #explanation, #resend-text, .result')) element.replaceChildren();
   setText(byId('instance'), 'orthanc-oauth');
   instanceNow = 0;
   showsStudyDetails = false;

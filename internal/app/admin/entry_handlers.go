@@ -1,0 +1,37 @@
+package admin
+
+import (
+	"encoding/json"
+	"net/http"
+	"time"
+
+	"orthanc-oauth/internal/app/problem"
+)
+
+// This file has the routes through which the command resend works on single entries of the proxy's list.
+
+// Confirmation is the request body of POST /dicomweb-oauth/unsent/confirm.
+type Confirmation struct {
+	ID       string    `json:"id"`
+	FailedAt time.Time `json:"failed_at"`
+}
+
+const adviceOnChangedEntry = "the entry has left the list or has failed again; run orthanc-oauth unsent"
+
+// serveEntry responds with the record of an entry.
+func (a *adminHandler) serveEntry(w http.ResponseWriter, r *http.Request) {
+	record, err := a.cfg.Entry(r.URL.Query().Get("id"))
+	a.respondWithResult(w, record, explainBacklogError(err, adviceOnChangedEntry))
+}
+
+// serveConfirm removes an entry whose images the caller has found in the archive.
+func (a *adminHandler) serveConfirm(w http.ResponseWriter, r *http.Request) {
+	var body Confirmation
+	if json.NewDecoder(r.Body).Decode(&body) != nil || body.ID == "" {
+		a.respondWithProblem(w, "", problem.CallerError(http.StatusBadRequest, problem.CodeRequest, "the request body does not name an entry",
+			`send a JSON object with "id" and "failed_at"`))
+		return
+	}
+	err := a.cfg.Confirm(body.ID, body.FailedAt)
+	a.respondWithResult(w, map[string]string{"status": "confirmed"}, explainBacklogError(err, adviceOnChangedEntry))
+}

@@ -1,0 +1,139 @@
+package proxylist
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/app/resend/backlog"
+)
+
+// This file and actions.go implement admin.Backlog. The methods of resend.Engine document them.
+
+// noteIncomplete ends the cause of an incomplete entry.
+const noteIncomplete = "; only a part of the upload was read, so more images of the study may be missing"
+
+// destinations holds the hash of each configured server, by name.
+type destinations map[string]string
+
+func (l *List) destinations() destinations {
+	all := destinations{}
+	for _, server := range l.cfg.Servers() {
+		all[server.Name] = server.Hash()
+	}
+	return all
+}
+
+// describe returns what operators are told about an entry.
+func (d destinations) describe(e *entry) resend.Entry {
+	described := resend.Entry{
+		ID: e.id, Server: e.To.Server, Study: e.Study, State: resend.StateHeld, Hold: e.Hold, Cause: e.Cause, Since: e.Since,
+		Unnamed: len(e.Images), Attempts: e.Uploads - 1, IsIncomplete: e.IsIncomplete,
+	}
+	hash, isConfigured := d[e.To.Server]
+	switch {
+	case e.Study == "":
+		return resend.Entry{Server: e.To.Server, State: resend.StateLost, Cause: e.Cause, Since: e.Since, UnknownJobs: e.Uploads, IsGap: true}
+	case !isConfigured:
+		described.Hold = resend.HoldServerRemoved
+		described.Cause = backlog.CauseServerRemoved + e.Cause
+	case hash != e.To.Hash:
+		described.Hold = resend.HoldURLChanged
+		described.Cause = backlog.CauseURLChanged + e.Cause
+	case e.Hold == "":
+		described.State = resend.StateWaiting
+	}
+	return described
+}
+
+// List returns the entries, the oldest first.
+func (l *List) List(ctx context.Context) []resend.Entry {
+	l.awaitLoading(ctx)
+	if !l.isInUse() {
+		return l.cfg.Engine.List(ctx)
+	}
+	configured := l.destinations()
+	l.mu.Lock()
+	list := make([]resend.Entry, 0, len(l.entries))
+	for _, e := range l.entries {
+		list = append(list, configured.describe(e))
+	}
+	l.mu.Unlock()
+	for i := range list {
+		if list[i].IsIncomplete {
+			list[i].Cause += noteIncomplete
+		}
+	}
+	slices.SortFunc(list, func(a, b resend.Entry) int {
+		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Study, b.Study), cmp.Compare(a.ID, b.ID), cmp.Compare(a.Server, b.Server))
+	})
+	return list
+}
+
+// Summary counts the entries.
+func (l *List) Summary() resend.Summary {
+	summary := resend.Summary{Servers: map[string]resend.ServerSummary{}, IsLoaded: true}
+	if l.cfg.Engine != nil {
+		summary = l.cfg.Engine.Summary()
+	}
+	isInUse := l.isInUse()
+	configured := l.destinations()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	summary.Fault = cmp.Or(summary.Fault, l.fault)
+	summary.IsLoaded = summary.IsLoaded && l.isLoaded
+	if !isInUse {
+		summary.JobsBeingRead += len(l.entries) // They have yet to move.
+		return summary
+	}
+	summary.JobsBeingRead = 0
+	for name := range configured {
+		summary.Servers[name] = resend.ServerSummary{UnfinishedJobs: summary.Servers[name].UnfinishedJobs}
+	}
+	for _, e := range l.entries {
+		summary.Add(configured.describe(e))
+	}
+	return summary
+}
+
+// UnsentStudies returns Orthanc's ids of the listed studies, by server.
+func (l *List) UnsentStudies() map[string]map[string]bool {
+	if !l.isInUse() {
+		return l.cfg.Engine.UnsentStudies()
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	studies := map[string]map[string]bool{}
+	for _, e := range l.entries {
+		if studies[e.To.Server] == nil {
+			studies[e.To.Server] = map[string]bool{}
+		}
+		studies[e.To.Server][e.Study] = true
+	}
+	return studies
+}
+
+// Progress returns the state of the engine's resends. The command shows that of its own.
+func (l *List) Progress() resend.Progress {
+	if !l.isInUse() {
+		return l.cfg.Engine.Progress()
+	}
+	return resend.Progress{}
+}
+
+// IsConfigured reports whether a name belongs to one of the servers.
+func (l *List) IsConfigured(server string) bool {
+	if !l.isInUse() {
+		return l.cfg.Engine.IsConfigured(server)
+	}
+	return l.destinations()[server] != ""
+}
+
+// AwaitLoaded waits for a moment until the stored list has been read after a start.
+func (l *List) AwaitLoaded(ctx context.Context) {
+	if l.cfg.Engine != nil {
+		l.cfg.Engine.AwaitLoaded(ctx)
+	}
+	l.awaitLoading(ctx)
+}

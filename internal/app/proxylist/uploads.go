@@ -1,0 +1,154 @@
+package proxylist
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/app/resend/archives"
+	"orthanc-oauth/internal/app/resend/upload"
+)
+
+// These are the causes of the entry for unknown studies.
+const (
+	causeIncomplete  = "failed uploads were too large to be read to their end, so their jobs may have had further studies"
+	causeInterrupted = "an upload was broken off, as by a stop of Orthanc or of the sidecar, so the studies of other jobs may be missing too"
+	causeFull        = "the list of unsent studies was full, so it lacks some of the images that have failed"
+	causeDamaged     = "the stored list of unsent studies was damaged, so earlier failures may be missing from it; give verify a --since that covers them"
+)
+
+// These are added to the cause of a study that is held.
+const (
+	causeOwnHeaders = "; the job may have had its own HttpHeaders, which a resend would omit"
+	causeCancelled  = "; a job was cancelled during the upload"
+)
+
+// slowUpload is the time after which a user may have cancelled the job of an upload.
+const slowUpload = time.Second
+
+// BeginUpload implements proxy.UploadObserver.
+func (l *List) BeginUpload(request upload.Request) (policy upload.Policy, finish func(upload.Result)) {
+	policy = upload.Policy{Wanted: context.Background(), AwaitCancel: func() {}}
+	finishInEngine := func(upload.Result) {}
+	if l.cfg.Engine != nil {
+		policy, finishInEngine = l.cfg.Engine.BeginUpload(request)
+	}
+	if l.Capabilities().TracksFailedJobs {
+		return policy, finishInEngine
+	}
+	policy.ReadRest = true
+	beganAt := time.Now()
+	done, isTracked := l.uploads.Track("upload")
+	return policy, func(result upload.Result) {
+		if isTracked {
+			defer done()
+		}
+		if !l.Capabilities().TracksFailedJobs { // An upload can begin before Orthanc's version is known.
+			l.record(request, result, beganAt)
+		}
+		finishInEngine(result)
+	}
+}
+
+// NoteOwnHeaders implements proxy.UploadObserver.
+func (l *List) NoteOwnHeaders(server, url string) {
+	if l.cfg.Engine != nil {
+		l.cfg.Engine.NoteOwnHeaders(server, url)
+	}
+}
+
+// NoteCancel takes the notice that a user wants to cancel a job. Nothing says which upload belongs to that job, so
+// the studies of all running uploads are held if those fail.
+func (l *List) NoteCancel() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.cancelAt = time.Now()
+}
+
+// record applies the result of an upload.
+func (l *List) record(request upload.Request, result upload.Result, beganAt time.Time) {
+	to := archives.NewDestination(request.Server, request.URL)
+	failure := Record{To: to, Cause: cmp.Or(result.Cause, upload.CauseUnconfirmed), Since: time.Now(), Uploads: 1, IsIncomplete: !result.IsComplete}
+	failure.FailedAt = failure.Since
+	if l.cfg.Engine == nil {
+		failure.Host = request.Host
+		if result.IsInterrupted || time.Since(beganAt) > slowUpload {
+			failure.SlowAt = failure.FailedAt
+		}
+	}
+	l.awaitLoading(l.tasks.Context()) // A confirmation would otherwise miss the stored entries.
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	failed, confirmed := l.sortImagesLocked(result, failure)
+	for study, hashes := range confirmed {
+		l.confirmLocked(studyKey{to.Hash, study}, request.Headers, hashes)
+	}
+	for _, r := range failed {
+		if request.Headers != "" {
+			r.Hold = resend.HoldOwnHeaders
+			r.Cause += causeOwnHeaders
+		} else if l.cancelAt.After(beganAt) {
+			r.Hold = resend.HoldCancelled
+			r.Cause += causeCancelled
+		}
+		l.addLocked(*r, request.Headers)
+	}
+	if result.IsInterrupted {
+		l.addGapLocked(failure, causeInterrupted)
+	} else if !result.IsComplete {
+		l.addGapLocked(failure, causeIncomplete)
+	}
+}
+
+// sortImagesLocked returns a copy of failure for each study with unsent images, and the confirmed images of each listed
+// study. A successful upload of a study that is not listed thus costs no hashing.
+func (l *List) sortImagesLocked(result upload.Result, failure Record) (failed map[string]*Record, confirmed map[string]map[Hash]bool) {
+	failed = map[string]*Record{}
+	confirmed = map[string]map[Hash]bool{}
+	for image, outcome := range result.Images {
+		// The archive cannot be trusted with an image of an upload that was cut off.
+		if outcome.IsConfirmed() && result.IsComplete {
+			if len(l.byStudy[studyKey{failure.To.Hash, image.Study}]) == 0 {
+				continue
+			}
+			if confirmed[image.Study] == nil {
+				confirmed[image.Study] = map[Hash]bool{}
+			}
+			confirmed[image.Study][HashOf(image.UID)] = true
+			continue
+		}
+		r := failed[image.Study]
+		if r == nil {
+			r = new(failure)
+			r.Study = image.Study
+			failed[image.Study] = r
+		}
+		r.Images = append(r.Images, HashOf(image.UID))
+		if image.Uncertain {
+			r.StudyUID = HashOf(image.StudyUID)
+		}
+		if outcome == upload.OutcomeRefused {
+			r.Hold = resend.HoldRefused
+		}
+	}
+	return failed, confirmed
+}
+
+// confirmLocked removes images that the archive has confirmed. An incomplete entry stays even without images.
+func (l *List) confirmLocked(key studyKey, headers string, confirmed map[Hash]bool) {
+	i := slices.IndexFunc(l.byStudy[key], func(e *entry) bool { return e.isFor(headers) })
+	if i < 0 {
+		return
+	}
+	e := l.byStudy[key][i]
+	left := slices.DeleteFunc(slices.Clone(e.Images), func(image Hash) bool { return confirmed[image] })
+	l.images -= len(e.Images) - len(left)
+	e.Images = left
+	if len(left) == 0 && !e.IsIncomplete {
+		l.removeLocked(e)
+	} else {
+		l.journal.Put(e.id, e.Record)
+	}
+}
