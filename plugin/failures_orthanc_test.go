@@ -46,20 +46,15 @@ func TestLibraryFailures_NameTheStudyAndAreResolvedByItsResend(t *testing.T) {
 	l.awaitResolved(map[string]bool{a: true, b: false})
 }
 
-func TestLibraryFailures_LeadToVerifyOnlyWithoutAList(t *testing.T) {
+func TestLibraryFailures_LeadToResendWithEveryDICOMwebPlugin(t *testing.T) {
 	t.Parallel()
 	l := startResendLab(t, libraryPath(t), 0, nil)
-	hasList := l.dicomWebMinorVersion(t) >= reportsRunningJobs
 	l.send("pacs", l.study("a"))
-	l.awaitJobs(1, failure)
-	if hasList {
-		l.awaitUnsent(1)
-	}
-	for _, route := range []string{"status?quiet", "failures", "servers", "unsent", "doctor"} {
+	l.awaitUnsent(1)
+	for _, route := range []string{"status?quiet", "unsent", "doctor"} {
 		eventually(t, func() error {
 			body := l.mustCall(t, http.MethodGet, adminRoot+route, "")
-			advises := strings.Contains(body, "orthanc-oauth verify pacs --since 7d to find the missing studies")
-			if advises == hasList || strings.Contains(body, "again from Orthanc") || strings.Contains(body, "find the failed jobs") {
+			if !strings.Contains(body, "orthanc-oauth resend pacs") || strings.Contains(body, "again from Orthanc") {
 				return fmt.Errorf("%s says: %s", route, body)
 			}
 			return nil

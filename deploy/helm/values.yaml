@@ -32,6 +32,8 @@ sidecar:
   replicas: 2
   image: orthanc-oauth-sidecar:1.9.4
   tlsSecret: ""
+  storage: 1Gi
+  storageClass: ""
   resources:
     requests: {cpu: 100m, memory: 64Mi}
     limits: {memory: 512Mi}

@@ -20,7 +20,7 @@ spec:
     - {name: admin, port: 8044}
 ---
 apiVersion: apps/v1
-kind: Deployment
+kind: StatefulSet # Each pod keeps its list of unsent studies when it is replaced.
 metadata:
   name: {{ .Release.Name }}-sidecar
   labels: {{- include "sidecar" . | nindent 4 }}
@@ -28,6 +28,8 @@ spec:
   {{- if hasKey .Values.sidecar "replicas" }}
   replicas: {{ .Values.sidecar.replicas }}
   {{- end }}
+  serviceName: {{ .Release.Name }}-fleet
+  podManagementPolicy: Parallel
   selector:
     matchLabels: {{- include "sidecar" . | nindent 6 }}
   template:
@@ -52,6 +54,7 @@ spec:
         runAsUser: 10001 # the image's user
         runAsGroup: 10001
         fsGroup: 10001 # lets this group read the mounted secrets
+        fsGroupChangePolicy: OnRootMismatch # leaves the files of the list at mode 0600
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: sidecar
@@ -93,6 +96,7 @@ spec:
             - {name: config, mountPath: /config, readOnly: true}
             - {name: tls, mountPath: /run/tls, readOnly: true}
             - {name: oauth, mountPath: /run/oauth, readOnly: true}
+            - {name: state, mountPath: /state}
       volumes:
         - {name: tmp, emptyDir: {}}
         - name: config
@@ -104,6 +108,20 @@ spec:
             secretName: {{ required "sidecar.tlsSecret: set this to the name of a Secret of type kubernetes.io/tls, because the connection carries patient data and passwords" .Values.sidecar.tlsSecret }}
             defaultMode: 0400
         {{- include "secrets" (dict "root" . "keys" (list "gossip.key" "users" "admin.token")) | nindent 8 }}
+  {{- if not .Values.sidecar.storage }}
+        - {name: state, emptyDir: {}}
+  {{- else }}
+  volumeClaimTemplates:
+    - metadata:
+        name: state
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.sidecar.storageClass }}
+        storageClassName: {{ . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ .Values.sidecar.storage }}}
+  {{- end }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

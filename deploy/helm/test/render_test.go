@@ -27,7 +27,6 @@ var typesByKind = map[string]func() any{
 	"Service":             func() any { return new(core.Service) },
 	"ServiceAccount":      func() any { return new(core.ServiceAccount) },
 	"StatefulSet":         func() any { return new(apps.StatefulSet) },
-	"Deployment":          func() any { return new(apps.Deployment) },
 	"NetworkPolicy":       func() any { return new(network.NetworkPolicy) },
 	"PodDisruptionBudget": func() any { return new(policy.PodDisruptionBudget) },
 	"ServiceMonitor":      func() any { return new(monitoring.ServiceMonitor) },
@@ -70,11 +69,8 @@ func mustGet[T any](t *testing.T, o renderedObjects, name string) T {
 func (o renderedObjects) podTemplates() map[string]core.PodTemplateSpec {
 	found := make(map[string]core.PodTemplateSpec)
 	for name, object := range o {
-		switch object := object.(type) {
-		case *apps.StatefulSet:
-			found[name] = object.Spec.Template
-		case *apps.Deployment:
-			found[name] = object.Spec.Template
+		if set, ok := object.(*apps.StatefulSet); ok {
+			found[name] = set.Spec.Template
 		}
 	}
 	return found

@@ -18,14 +18,16 @@ ENV GOTOOLCHAIN=${TOOLCHAIN}
 RUN apt-get update \
  && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends ca-certificates
 COPY . /source
-RUN bash /source/deploy/image/compile orthanc-oauth && install -d -m 1777 /folders/tmp
+RUN bash /source/deploy/image/compile orthanc-oauth && install -d -m 1777 /folders/tmp /folders/state
 
 FROM scratch
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /files/orthanc-oauth /
-# Signed uploads to AWS are buffered in /tmp. As a volume, it is writable in a read-only container too.
+# Signed uploads to AWS are buffered in /tmp, and the list of unsent studies is kept in /state. As
+# volumes, they are writable in a read-only container too.
 COPY --from=build /folders/ /
-VOLUME /tmp
+ENV STATE_DIRECTORY=/state
+VOLUME /tmp /state
 # The configuration is in the working directory, so it can name its files without a folder.
 WORKDIR /config
 USER 10001:10001

@@ -229,9 +229,9 @@ func TestResend_SaysThatItHasLeftADroppedStudy(t *testing.T) {
 
 func TestAdviceFor_TellsADroppedStudyFromACancelledOne(t *testing.T) {
 	entry := resend.Entry{State: resend.StateHeld, Hold: resend.HoldCancelled}
-	wantEqual(t, "after a cancel", adviceFor(entry), adviceByHold[resend.HoldCancelled])
+	wantEqual(t, "after a cancel", adviceFor(entry, false), adviceByHold[resend.HoldCancelled])
 	entry.WasDropped = true
-	wantEqual(t, "after a drop", adviceFor(entry), adviceOnDropped)
+	wantEqual(t, "after a drop", adviceFor(entry, false), adviceOnDropped)
 }
 
 func TestResendAndDrop_NameTheQueueOfForward(t *testing.T) {
@@ -287,7 +287,6 @@ func TestBacklog_NeedsAttentionIfHeldLostOrOverdue(t *testing.T) {
 	}
 	for total, want := range map[resend.ServerSummary]bool{
 		{}:                                false,
-		{Untracked: 1}:                    false,
 		{Waiting: aged(5 * time.Minute)}:  false,
 		{Waiting: aged(16 * time.Minute)}: true,
 		{Held: aged(0)}:                   true,
@@ -325,7 +324,7 @@ func TestBacklog_MentionsALimitationOnlyIfItAffectsTheList(t *testing.T) {
 		total        resend.ServerSummary
 		want         string
 	}{
-		"no list can exist":        {resend.Capabilities{Known: true}, resend.ServerSummary{}, "cannot be resent"},
+		"the proxy keeps the list": {resend.Capabilities{Known: true}, waiting, ""},
 		"no queued job was lost":   {debian13, waiting, ""},
 		"a queued job was lost":    {debian13, resend.ServerSummary{Lost: resend.Counts{Studies: 1, UnknownStudies: 1}}, "version 1.23"},
 		"nothing can be forgotten": {readOnly, resend.ServerSummary{}, ""},

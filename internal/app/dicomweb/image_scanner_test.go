@@ -11,7 +11,9 @@ import (
 )
 
 // testImage has the id that Orthanc gives an image with the identifiers of testDataset.
-var testImage = Image{ID: "952e894d-e5e12c99-5d875580-f221c266-c69a0019", UID: "1.2.3.1.1", StudyUID: "1.2.3"}
+var testImage = Image{
+	ID: "952e894d-e5e12c99-5d875580-f221c266-c69a0019", Study: "ce42f924-f6020bea-aa810144-6941b6f0-88331094", UID: "1.2.3.1.1", StudyUID: "1.2.3",
+}
 
 // encoding is a transfer syntax.
 type encoding struct {

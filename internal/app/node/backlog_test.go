@@ -31,7 +31,8 @@ func TestBacklog_DegradesOnlyIfAnOperatorIsNeeded(t *testing.T) {
 		server resend.ServerSummary
 		state  doctor.State
 	}{
-		"2 studies (0 images) are waiting for pacs":                 {resend.ServerSummary{Waiting: aged(5 * time.Minute)}, doctor.StateNote},
+		"2 studies (0 images) are waiting for pacs":                 {resend.ServerSummary{Waiting: aged(0)}, doctor.StateFailed},
+		"2 studies (0 images) for pacs failed earlier":              {resend.ServerSummary{Waiting: aged(5 * time.Minute), Failed: aged(5 * time.Minute), IsAutomatic: true}, doctor.StateNote},
 		"2 studies (0 images) are waiting":                          {resend.ServerSummary{Waiting: aged(16 * time.Minute)}, doctor.StateFailed},
 		"2 studies (0 images) for pacs are held":                    {resend.ServerSummary{Held: aged(0)}, doctor.StateFailed},
 		"2 studies (0 images) for pacs are lost":                    {resend.ServerSummary{Lost: aged(0)}, doctor.StateFailed},
@@ -39,7 +40,6 @@ func TestBacklog_DegradesOnlyIfAnOperatorIsNeeded(t *testing.T) {
 		"1 study and images from unknown studies for pacs are lost": {resend.ServerSummary{Lost: resend.Counts{Studies: 2, UnknownStudies: 1}}, doctor.StateFailed},
 		"Orthanc has 3 unfinished upload jobs for pacs":             {resend.ServerSummary{UnfinishedJobs: resend.JobCounts{Total: 3}}, doctor.StateOK},
 		"The list of unsent studies is incomplete":                  {resend.ServerSummary{HasFormerQueue: true}, doctor.StateNote},
-		"1 upload job for pacs failed":                              {resend.ServerSummary{Untracked: 1}, doctor.StateNote},
 	} {
 		assessment := assessWith(c.server, nil)
 		findings := backlogFindings(assessment)

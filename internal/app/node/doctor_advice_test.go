@@ -26,14 +26,14 @@ func TestCapabilityFindings_AnOldPluginIsMinorUntilResendingIsNeeded(t *testing.
 		"Resend":             {resends: true},
 		"Forward":            {forwards: true},
 		"a failed upload":    {assessment: admin.Assessment{Servers: []admin.ServerStatus{{LastFailedUpload: new(transfers.Failure)}}}},
-		"a failed job":       {assessment: totals(resend.ServerSummary{Untracked: 1})},
+		"a failed job":       {assessment: totals(resend.ServerSummary{Waiting: resend.Counts{Studies: 1}})},
 		"lost at a restart":  {assessment: totals(resend.ServerSummary{Lost: resend.Counts{Studies: 1}})},
 	} {
 		for version, hasList := range map[string]bool{"1.17": false, "1.20": true} {
 			capabilities := resend.Capabilities{Known: true, DICOMwebVersion: version, TracksFailedJobs: hasList, Automatic: c.resends}
 			findings := capabilityFindings(capabilities, c.forwards, hasFailedUploads(c.assessment))
 			f := findings[len(findings)-1]
-			warns := strings.Contains(f.Brief, "before a restart") && strings.Contains(f.Fix, "before a restart")
+			warns := strings.Contains(f.Brief, "restart") && strings.Contains(f.Brief, "verify") != hasList && strings.Contains(f.Fix, "before a restart")
 			if f.IsMinor != c.isMinor || !warns || len("note "+f.Brief) > 80 {
 				t.Errorf("%s with %s: %+v", name, version, f)
 			}

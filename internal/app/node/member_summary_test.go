@@ -139,11 +139,19 @@ func TestMemberFlags_FitTheNoteAndAreUnknownIfMissing(t *testing.T) {
 	}
 	for note, want := range map[string]*admin.MemberFlags{
 		"": nil, "yes http:8042": nil, "yes http:8042 starting": nil, "yes +": {}, longest: &all,
+		"yes +wx":                  {HasList: true, ProxyList: true, Waiting: true},
 		"yes http:8042 +huz later": {HasList: true, Held: true},
 		"no +flw":                  {Forwards: true, Lost: true, Waiting: true},
 	} {
 		if got := parseMemberFlags(note); !reflect.DeepEqual(got, want) {
 			t.Errorf("%q: got %+v, want %+v", note, got, want)
 		}
+	}
+}
+
+// Release 1.9.4 would otherwise advise setting Forward on a sidecar.
+func TestMemberFlags_DoNotClaimThatAProxyListCanForward(t *testing.T) {
+	if got := formatMemberFlags(&admin.MemberFlags{HasList: true, ProxyList: true, Waiting: true}); got != " +wx" {
+		t.Errorf("got %q", got)
 	}
 }

@@ -3,66 +3,97 @@ package proxylist
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
 	"orthanc-oauth/internal/app/resend"
 )
 
-// Resend fails if the list is in use, because the command submits the jobs then.
+// ErrUseCommand is the error of a resend of this list's entries.
+var ErrUseCommand = errors.New("this instance cannot submit jobs to Orthanc itself, so nothing was sent")
+
+// Resend fails for the entries of this list, because the command submits their jobs.
 func (l *List) Resend(ctx context.Context, selection resend.Selection) (resend.Selected, error) {
-	if !l.isInUse() {
+	switch {
+	case len(l.selectEntries(ctx, selection, false)) > 0:
+		return resend.Selected{}, ErrUseCommand
+	case l.cfg.Engine != nil:
 		return l.cfg.Engine.Resend(ctx, selection)
 	}
-	return resend.Selected{}, &resend.LimitationError{Limitation: resend.Limitation{
-		Text:   "this instance cannot submit jobs to Orthanc itself, so nothing was sent",
-		Advice: "run orthanc-oauth resend, with a program that is not older than this instance",
-	}}
+	return resend.Selected{}, errorIfNamed(selection)
 }
 
 // Drop removes the selected waiting and held studies.
 func (l *List) Drop(ctx context.Context, selection resend.Selection) (resend.Selected, error) {
-	if !l.isInUse() {
+	entries := l.selectEntries(ctx, selection, false)
+	if len(entries) == 0 && l.cfg.Engine != nil {
 		return l.cfg.Engine.Drop(ctx, selection)
 	}
-	selected, err := l.remove(ctx, selection, false)
+	selected, _ := l.remove(ctx, entries)
 	selected.LogDrop(l.cfg.Log)
-	return selected, err
+	if selected.Studies == 0 {
+		return selected, errorIfNamed(selection)
+	}
+	return selected, nil
 }
 
 // Acknowledge removes the selected entries for unknown studies.
 func (l *List) Acknowledge(ctx context.Context, selection resend.Selection) (resend.Selected, error) {
-	if !l.isInUse() {
+	entries := l.selectEntries(ctx, selection, true)
+	if len(entries) == 0 && l.cfg.Engine != nil {
 		return l.cfg.Engine.Acknowledge(ctx, selection)
 	}
-	selected, err := l.remove(ctx, selection, true)
+	selected, _ := l.remove(ctx, entries)
+	selected.UnknownStudies = selected.Studies
 	selected.LogAcknowledgement(l.cfg.Log)
-	return selected, err
+	if selected.Studies == 0 {
+		return selected, errorIfNamed(selection)
+	}
+	return selected, nil
 }
 
-// remove removes the selected entries that are lost, or else those that are not.
-func (l *List) remove(ctx context.Context, selection resend.Selection, lost bool) (selected resend.Selected, err error) {
+// errorIfNamed returns the error of an action that has found nothing.
+func errorIfNamed(selection resend.Selection) error {
+	if selection.Study != "" || selection.Job != "" {
+		return resend.ErrNoMatch
+	}
+	return nil
+}
+
+// selectEntries returns the selected entries that are lost, or else those that are not. The oldest comes first.
+func (l *List) selectEntries(ctx context.Context, selection resend.Selection, lost bool) (entries []*entry) {
 	l.awaitLoading(ctx)
+	if !l.isInUse() {
+		return nil
+	}
 	matches := func(wanted, value string) bool { return wanted == "" || wanted == cmp.Or(value, resend.Unknown) }
 	configured := l.destinations()
-	var removed []*entry
 	l.mu.Lock()
+	defer l.mu.Unlock()
 	for _, e := range l.entries {
 		state := configured.describe(e).State
 		isSelected := matches(selection.Server, e.To.Server) && matches(selection.Study, e.Study) && matches(string(selection.State), string(state))
 		if isSelected && lost == (state == resend.StateLost) {
-			l.removeLocked(e)
-			removed = append(removed, e)
+			entries = append(entries, e)
 		}
 	}
-	l.mu.Unlock()
-	if len(removed) == 0 && selection.Study != "" {
-		return selected, resend.ErrNoMatch
-	}
-	l.flushSoon(ctx) // A crash must not bring the studies back.
-	slices.SortFunc(removed, func(a, b *entry) int { return a.Since.Compare(b.Since) })
+	slices.SortFunc(entries, func(a, b *entry) int { return a.Since.Compare(b.Since) })
+	return entries
+}
+
+// remove removes those of the entries that are still listed, and returns their counts and records.
+func (l *List) remove(ctx context.Context, entries []*entry) (selected resend.Selected, removed []Record) {
+	defer l.flushSoon(ctx) // A crash must not bring the studies back.
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	seen := map[resend.StudyName]bool{}
-	for _, e := range removed {
+	for _, e := range entries {
+		if l.entries[e.id] != e {
+			continue
+		}
+		l.removeLocked(e)
+		removed = append(removed, e.Record)
 		selected.Instances += len(e.Images)
 		if name := (resend.StudyName{Server: e.To.Server, Study: e.Study}); !seen[name] {
 			seen[name] = true
@@ -70,10 +101,7 @@ func (l *List) remove(ctx context.Context, selection resend.Selection, lost bool
 		}
 	}
 	selected.Studies = len(selected.Names)
-	if lost {
-		selected.UnknownStudies = selected.Studies
-	}
-	return selected, nil
+	return selected, removed
 }
 
 // Record returns the entry that has an ID, or resend.ErrNoMatch.

@@ -50,12 +50,16 @@ func (d destinations) describe(e *entry) resend.Entry {
 // List returns the entries, the oldest first.
 func (l *List) List(ctx context.Context) []resend.Entry {
 	l.awaitLoading(ctx)
+	var list []resend.Entry
+	if l.cfg.Engine != nil { // It can have entries even if this list is in use, after a downgrade of the DICOMweb plugin.
+		list = l.cfg.Engine.List(ctx)
+	}
 	if !l.isInUse() {
-		return l.cfg.Engine.List(ctx)
+		return list
 	}
 	configured := l.destinations()
 	l.mu.Lock()
-	list := make([]resend.Entry, 0, len(l.entries))
+	list = slices.Grow(list, len(l.entries))
 	for _, e := range l.entries {
 		list = append(list, configured.describe(e))
 	}
@@ -89,7 +93,9 @@ func (l *List) Summary() resend.Summary {
 	}
 	summary.JobsBeingRead = 0
 	for name := range configured {
-		summary.Servers[name] = resend.ServerSummary{UnfinishedJobs: summary.Servers[name].UnfinishedJobs}
+		server := summary.Servers[name]
+		server.IsAutomatic = false
+		summary.Servers[name] = server
 	}
 	for _, e := range l.entries {
 		summary.Add(configured.describe(e))
@@ -116,7 +122,7 @@ func (l *List) UnsentStudies() map[string]map[string]bool {
 
 // Progress returns the state of the engine's resends. The command shows that of its own.
 func (l *List) Progress() resend.Progress {
-	if !l.isInUse() {
+	if l.cfg.Engine != nil {
 		return l.cfg.Engine.Progress()
 	}
 	return resend.Progress{}

@@ -1,14 +1,13 @@
 package resend
 
 import (
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
 )
 
 func TestCapabilities_FollowTheVersionOfTheDICOMwebPlugin(t *testing.T) {
-	for version, limit := range map[string]string{"1.7": "cannot be resent", "1.18": "still queued", "1.23": "", "mainline": ""} {
+	for version, limit := range map[string]string{"1.7": "only by the command", "1.18": "still queued", "1.23": "", "mainline": ""} {
 		withOrthanc(t, orthancOptions{dicomWeb: version}, func(m *member) {
 			limits := m.engine.Capabilities().Limitations()
 			if limit == "" && len(limits) > 0 || limit != "" && (len(limits) != 1 || !strings.Contains(limits[0].Text, limit) || m.logged("1.23") != 1) {
@@ -16,9 +15,8 @@ func TestCapabilities_FollowTheVersionOfTheDICOMwebPlugin(t *testing.T) {
 			}
 			_, err := m.engine.Resend(m.Context(), Selection{})
 			m.fail("a")
-			_, isLimited := errors.AsType[*LimitationError](err)
 			summary, old := m.engine.Summary(), version == "1.7"
-			if isLimited != old || m.lastPolicy().WillBeResent == old || (summary.Total.Untracked == 1) != old || (summary.Unsent == 0) != old {
+			if err != nil || m.lastPolicy().WillBeResent == old || m.engine.Capabilities().UsesProxyList() != old || (summary.Unsent == 0) != old {
 				m.Errorf("%s: %v, %+v, %+v", version, err, m.lastPolicy(), summary)
 			}
 			if advises := strings.Contains(fmt.Sprint(limits), "verify SERVER --since 7d"); advises != old { // It has several servers.

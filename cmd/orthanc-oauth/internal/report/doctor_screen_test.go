@@ -58,17 +58,3 @@ func TestPrintDoctor_AlwaysStatesALimitButAdvisesOnlyIfItMatters(t *testing.T) {
 		}
 	}
 }
-
-// The verdict is "No problems found" once the cause is fixed, so only this advice leads to the images.
-func TestPrintDoctor_NeverHidesTheAdviceOnMissingStudies(t *testing.T) {
-	const command = "orthanc-oauth verify pacs --since 7d"
-	failedJobs := groupOf("resend", doctor.Finding{
-		Name: "unsent studies", State: doctor.StateNote, Observed: "3 upload jobs failed",
-		Fix: "run " + command + ` to find the missing studies, and send those that belong in this archive; do not use Orthanc's "Resubmit", which skips images`,
-	})
-	for _, result := range []DoctorResult{reportOf("north", failedJobs, screenfulOfNotes()), reportOf("north", failedJobs, screenfulOfNotes(), notReloaded)} {
-		if out := printDoctorAt(t, 80, result); !strings.Contains(out, command) {
-			t.Error(out)
-		}
-	}
-}

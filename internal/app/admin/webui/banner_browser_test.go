@@ -26,7 +26,6 @@ func TestBanner_IsGreenOnlyIfNothingNeedsAttention(t *testing.T) {
 		"lost job":       {func(s *nodeScene) { s.backlog.entries = []resend.Entry{{State: resend.StateLost, UnknownJobs: 3}} }, "bad", "Some interrupted uploads may not have been sent."},
 		"held study":     {func(s *nodeScene) { s.backlog.entries = undelivered[1:] }, "warning", "1 study (12 images) for research is held"},
 		"waiting study":  {func(s *nodeScene) { s.backlog.entries = undelivered[2:] }, "warning", "1 study (212 images) for azure failed earlier"},
-		"untracked jobs": {func(s *nodeScene) { s.backlog.untracked = 2 }, "warning", "2 upload jobs for azure failed"},
 		"job being read": {func(s *nodeScene) { s.backlog.jobsBeingRead = 1 }, "warning", "1 failed job is still being read."},
 		"offline peer":   {func(s *nodeScene) { s.takeLastMemberOffline(time.Hour) }, "warning", "orthanc-3 has been offline since "},
 		"note":           {func(s *nodeScene) { s.status.Notes = []string{"server pacs: new images are not forwarded; enable it"} }, "warning", "Server pacs: new images are not forwarded."},

@@ -237,25 +237,6 @@ func TestPage_LinksFailuresAndMarksResolvedOnes(t *testing.T) {
 	b.wantNoErrors(origin)
 }
 
-func TestPage_SaysHowToFindTheImagesOfAResolvedFailureWithoutAList(t *testing.T) {
-	const advice = "Later uploads succeeded, but these images may be missing. Run orthanc-oauth verify research --since 8d to find the missing studies, " +
-		`and send those that belong in this archive; do not use Orthanc's "Resubmit", which skips images.`
-	for hasNoList, want := range map[bool]string{true: advice, false: "Later uploads succeeded. Check that these images were sent again."} {
-		b, s := openTab(t), healthyScene() // Its upload to "research" failed 26 hours ago.
-		s.backlog.hasNoList = hasNoList
-		origin, at := serveScene(t, s)
-		b.loadPage(at, desktop)
-		b.openGroups("#failures")
-		if got := b.visible("#failures [data-is=do]"); got != want {
-			t.Errorf("the page says %q, want %q", got, want)
-		}
-		if text := eval[string](b, "document.body.innerText"); strings.Contains(text, "run orthanc-oauth verify SERVER --since 7d.") != hasNoList {
-			t.Errorf("the page says:\n%s", text)
-		}
-		b.wantNoErrors(origin)
-	}
-}
-
 func TestPage_SaysThatAFailedRenewalKeepsTheToken(t *testing.T) {
 	b, s := openTab(t), healthyScene()
 	s.renewErr = &problem.Problem{Code: "AUTH-001", Hints: []string{"check the client secret"}, RetryAfter: 30 * time.Second}

@@ -16,21 +16,21 @@ import (
 // sceneBacklog is the backlog of a scene. It records the actions that the page requests, and
 // removes the entries that they select.
 type sceneBacklog struct {
-	mu        sync.Mutex
-	entries   []resend.Entry
-	untracked int
-	progress  resend.Progress
-	actions   []string
+	mu       sync.Mutex
+	entries  []resend.Entry
+	progress resend.Progress
+	actions  []string
 
 	changeAzure func(*resend.ServerSummary) // It adds the facts about that server that no entry shows.
 
 	jobsBeingRead int
 	isManual      bool // the setting Resend is off
-	hasNoList     bool // the DICOMweb plugin is that of Debian 12
+	hasProxyList  bool // the DICOMweb plugin is that of Debian 12, or this is a sidecar
+	isSidecar     bool
 }
 
 func (b *sceneBacklog) Capabilities() resend.Capabilities {
-	return resend.Capabilities{Known: true, Automatic: !b.isManual, TracksFailedJobs: !b.hasNoList, TracksQueuedJobs: !b.hasNoList}
+	return resend.Capabilities{Known: true, IsSidecar: b.isSidecar, Automatic: !b.isManual, TracksFailedJobs: !b.hasProxyList, TracksQueuedJobs: !b.hasProxyList}
 }
 func (b *sceneBacklog) IsConfigured(string) bool { return true }
 
@@ -53,12 +53,10 @@ func (b *sceneBacklog) Summary() (summary resend.Summary) {
 	}
 	azure := summary.Servers["azure"]
 	azure.IsAutomatic = !b.isManual
-	azure.Untracked = b.untracked
 	if b.changeAzure != nil {
 		b.changeAzure(&azure)
 	}
 	summary.Servers["azure"] = azure
-	summary.Total.Untracked = b.untracked
 	summary.JobsBeingRead = b.jobsBeingRead
 	return summary
 }

@@ -334,35 +334,25 @@ func TestUnsent_DiscardedStudiesDoNotLookDelivered(t *testing.T) {
 	}
 }
 
-func TestUnsent_SaysOnceThatNoListCanExistAndAdvisesOnlyIfOneIsNeeded(t *testing.T) {
-	for name, c := range map[string]struct {
-		change  func(*nodeScene)
-		advises bool
-	}{
-		"nothing has failed":  {change: func(*nodeScene) {}},
-		"nothing was sent":    {change: func(s *nodeScene) { s.servers = []admin.ServerStatus{{Name: "azure"}} }},
-		"a member is offline": {change: func(s *nodeScene) { s.takeLastMemberOffline(time.Hour) }},
-		"Resend":              {func(s *nodeScene) { s.backlog.isManual = false }, true},
-		"Forward":             {func(s *nodeScene) { s.servers[0].Forward = new(admin.ForwardStatus) }, true},
-		"a failed job":        {func(s *nodeScene) { s.backlog.untracked = 1 }, true},
-		"a failed upload":     {func(s *nodeScene) { s.servers[0].LastFailedUpload = healthyScene().servers[2].LastFailure }, true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			b, s := openTab(t), healthyScene()
-			s.servers = s.servers[:1]
-			s.failures = nil
-			s.backlog.hasNoList = true
-			s.backlog.isManual = true
-			c.change(s)
-			_, at := serveScene(t, s)
-			b.loadPage(at, desktop)
-			text := eval[string](b, "document.body.innerText")
-			if strings.Count(text, "has no list of unsent studies") != 1 || strings.Contains(text, "upgrade the DICOMweb plugin") != c.advises {
-				t.Errorf("the page says:\n%s", text)
-			}
-			if headings := b.visible("h2"); !c.advises && headings != "Servers|Instances" {
-				t.Errorf("the sections are %s", headings)
-			}
-		})
+func TestUnsent_ShowsTheCommandWhereTheInstanceCannotResend(t *testing.T) {
+	for isSidecar, flag := range map[bool]string{false: "", true: " --sidecar"} {
+		b, s := openTab(t), undeliveredScene()
+		s.backlog.hasProxyList = true
+		s.backlog.isSidecar = isSidecar
+		s.backlog.isManual = true
+		s.backlog.entries = s.backlog.entries[1:]
+		s.backlog.entries[1].IsIncomplete = true
+		origin, at := serveScene(t, s)
+		b.loadPage(at, desktop)
+		want := "orthanc-oauth unsent resend --server research --study STUDY" + flag + "|orthanc-oauth resend azure" + flag
+		if got := b.visible("#unsent [data-is=command] code"); got != want {
+			t.Errorf("the commands are %s", got)
+		}
+		buttons := b.visible("#unsent button")
+		if strings.Contains(buttons, "Resend") || !strings.Contains(buttons, "Drop 1 study") || strings.Contains(buttons, "accession") == isSidecar {
+			t.Errorf("the buttons are %s", buttons)
+		}
+		b.wantText("#unsent", "least 212 images")
+		b.wantNoErrors(origin)
 	}
 }

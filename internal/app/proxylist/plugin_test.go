@@ -1,0 +1,127 @@
+package proxylist
+
+import (
+	"context"
+	"encoding/json"
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/app/resend/journal"
+	"orthanc-oauth/internal/app/resend/orthanc"
+)
+
+// database is an Orthanc without jobs that has the images 1 to 3 of the study "a", under the id "real-a".
+type database struct {
+	mu         sync.Mutex
+	properties map[int]string
+	dicomWeb   string
+}
+
+func (d *database) GlobalProperty(id int) (string, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.properties[id], nil
+}
+
+func (d *database) SetGlobalProperty(id int, text string) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.properties[id] = text
+	return nil
+}
+
+func (d *database) Do(request orthanc.Request) (orthanc.Response, error) {
+	type object = map[string]any
+	image := func(id string) object {
+		return object{"ID": id, "ParentSeries": "s", "MainDicomTags": object{"SOPInstanceUID": "uid-" + id}}
+	}
+	var body any
+	switch uri := request.URI; {
+	case uri == "/system":
+		body = object{"DatabaseBackendPlugin": "postgresql"}
+	case uri == "/plugins/dicom-web":
+		body = object{"Version": d.dicomWeb}
+	case uri == "/studies/real-a/instances", uri == "/series/s/instances":
+		body = []object{image("a.1"), image("a.2"), image("a.3")}
+	case uri == "/series/s":
+		body = object{"ParentStudy": "real-a"}
+	case strings.HasPrefix(uri, "/instances/a."):
+		body = image(strings.TrimPrefix(uri, "/instances/"))
+	case strings.HasPrefix(uri, "/studies?expand&since=0&"):
+		body = []object{{"ID": "real-a", "MainDicomTags": object{"StudyInstanceUID": "uid-a"}}}
+	case strings.HasPrefix(uri, "/studies?"), uri == "/jobs":
+		body = []object{}
+	default:
+		return orthanc.Response{}, orthanc.ErrNotFound
+	}
+	text, err := json.Marshal(body)
+	return orthanc.Response{Body: text}, err
+}
+
+// startPlugin returns the list of an Orthanc, and a function that kills it.
+func (d *database) startPlugin(t *testing.T, host string) (s *site, kill func()) {
+	s = &site{T: t, servers: []resend.Server{{Name: "pacs", URL: "https://pacs/"}}}
+	log := slog.New(slog.DiscardHandler)
+	engine := resend.New(resend.Config{Orthanc: d, Log: log, Host: host, ConcurrentJobs: 2, IsRegistered: func(string) bool { return true }})
+	engine.SetServers(s.servers)
+	s.List = New(Config{Log: log, Servers: func() []resend.Server { return s.servers }, Engine: engine, Orthanc: d, Host: host})
+	engine.Start()
+	s.Start()
+	time.Sleep(time.Second)
+	kill = func() {
+		time.Sleep(time.Second)
+		s.Abort(context.Background())
+		engine.Close(context.Background())
+	}
+	t.Cleanup(kill)
+	return s, kill
+}
+
+func TestPlugin_OrthancsOnOneDatabaseKeepTheirOwnEntries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := &database{properties: map[int]string{}, dicomWeb: "1.7"}
+		north, killNorth := d.startPlugin(t, "north")
+		south, killSouth := d.startPlugin(t, "south")
+		north.upload(attempt{}, "a.1")
+		time.Sleep(time.Second)
+		south.upload(attempt{}, "b.1")
+		time.Sleep(3 * journal.AbandonedAfter)
+		killNorth()
+		north, _ = d.startPlugin(t, "north")
+		north.want("pacs a 1")
+		south.want("pacs b 1")
+		killSouth()
+		time.Sleep(2 * journal.AbandonedAfter)
+		north.want("pacs a 1", "pacs b 1")
+	})
+}
+
+func TestPlugin_MovesItsEntriesAfterAnUpgrade(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := &database{properties: map[int]string{}, dicomWeb: "1.7"}
+		s, kill := d.startPlugin(t, "north")
+		s.upload(attempt{isIncomplete: true}, "a.1", "deleted.1")
+		failedAt := time.Now()
+		kill()
+		d.dicomWeb = "1.20"
+		for range 2 {
+			s, kill = d.startPlugin(t, "north")
+			var got []string
+			for _, e := range s.List.List(t.Context()) {
+				got = append(got, strings.Join(append([]string{e.Study, string(e.State), string(e.Hold)}, e.Instances...), " "))
+				if !e.Since.Equal(failedAt) || e.ID != "" {
+					t.Errorf("the entry is %+v", e)
+				}
+			}
+			if want := " lost |deleted lost |real-a waiting  a.1|real-a held migrated a.2 a.3"; strings.Join(got, "|") != want || !s.isEmpty() {
+				t.Errorf("the list is %q", got)
+			}
+			kill()
+		}
+	})
+}

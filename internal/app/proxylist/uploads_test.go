@@ -1,0 +1,137 @@
+package proxylist
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/app/resend/upload"
+)
+
+func TestUploads_OnlyTheSameServersConfirmationOfEachImageClearsAnEntry(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.upload(stored, "c.1")
+		s.upload(attempt{}, "a.1", "a.2", "b.1")
+		s.upload(attempt{outcome: upload.OutcomeUnknown}, "a.2", "a.3")
+		s.upload(attempt{server: "other", outcome: upload.OutcomeStored}, "a.1", "a.2", "a.3")
+		s.upload(attempt{headers: "tenant", outcome: upload.OutcomeStored}, "a.1", "a.2", "a.3")
+		s.upload(stored, "a.4", "c.1")
+		s.upload(stored)
+		time.Sleep(24 * time.Hour)
+		s.want("pacs a 3", "pacs b 1")
+		s.upload(stored, "a.1", "b.1")
+		s.want("pacs a 2")
+		s.upload(attempt{outcome: upload.OutcomeDuplicate}, "a.2", "a.3")
+		s.want()
+	})
+}
+
+func TestUploads_AnIncompleteEntryNeedsAComparison(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.upload(attempt{isIncomplete: true}, "a.1", "b.1")
+		s.upload(attempt{isIncomplete: true}, "c.1")
+		s.upload(stored, "a.1", "a.2")
+		s.want("pacs a 0+", "pacs b 1+", "pacs c 1+", "pacs unknown")
+
+		id, compared := s.recordOf("b")
+		time.Sleep(time.Second)
+		s.upload(attempt{}, "b.2")
+		if err := s.Confirm(id, compared.FailedAt); !errors.Is(err, resend.ErrNoMatch) {
+			s.Errorf("a comparison from before the last failure: %v", err)
+		}
+		id, compared = s.recordOf("a")
+		s.Confirm(id, compared.FailedAt)
+		s.Confirm(compared.To.Hash+"/", compared.FailedAt)
+		s.want("pacs b 2+", "pacs c 1+", "pacs unknown")
+	})
+}
+
+func TestUploads_ThatAreBrokenOffMayHaveCompany(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.upload(attempt{isBrokenOff: true}, "a.1")
+		s.want("pacs a 1", "pacs unknown")
+	})
+}
+
+func TestUploads_AreHeldIfSendingThemMightBeWrong(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.upload(attempt{headers: "north"}, "a.1")
+		s.upload(attempt{headers: "south"}, "a.1")
+		s.upload(attempt{outcome: upload.OutcomeRefused}, "b.1")
+		s.upload(attempt{meanwhile: func() { time.Sleep(time.Millisecond); s.NoteCancel() }}, "c.1")
+		s.upload(attempt{}, "c.2", "d.1")
+		s.upload(stored, "a.1")
+		s.want("pacs a 1 headers", "pacs a 1 headers", "pacs b 1 refused", "pacs c 2 cancelled", "pacs d 1")
+		s.upload(attempt{headers: "north", outcome: upload.OutcomeStored}, "a.1")
+		s.upload(attempt{}, "b.1")
+		s.want("pacs a 1 headers", "pacs b 1", "pacs c 2 cancelled", "pacs d 1")
+	})
+}
+
+func TestUploads_ToAnotherURLClearNothing(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.upload(attempt{}, "a.1")
+		s.upload(attempt{server: "other"}, "b.1")
+		before := s.servers
+		s.servers = []resend.Server{{Name: "pacs", URL: "https://new/"}}
+		s.upload(stored, "a.1")
+		s.want("pacs a 1 url_changed", "other b 1 server_removed")
+		s.servers = before
+		s.want("pacs a 1", "other b 1")
+	})
+}
+
+func TestUploads_RememberThatAJobCouldHaveBeenCancelledUnseen(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.upload(attempt{meanwhile: func() { time.Sleep(time.Minute) }}, "a.1")
+		s.upload(attempt{}, "a.1", "b.1")
+		_, slow := s.recordOf("a")
+		_, fast := s.recordOf("b")
+		if slow.SlowAt.IsZero() || !fast.SlowAt.IsZero() {
+			s.Errorf("%+v, %+v", slow, fast)
+		}
+	})
+}
+
+func TestUploads_BeyondTheLimitsAreReported(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.limits = limits{entries: 4, images: 4, imagesOfStudy: 3}
+		s.upload(attempt{}, "a.1", "a.2", "a.3")
+		s.want("pacs a 3")
+		s.upload(attempt{}, "a.4")
+		s.upload(attempt{}, "b.1", "b.2")
+		s.upload(attempt{}, "c.1")
+		s.upload(attempt{isIncomplete: true}, "d.1")
+		s.want("pacs a 3+", "pacs b 1+", "pacs c 0+", "pacs unknown")
+		if cause := s.Summary().Servers["pacs"].GapCause; cause != causeFull || strings.Count(s.log.String(), "is full") != 1 {
+			s.Errorf("the cause is %q, and the log:\n%s", cause, s.log.String())
+		}
+		s.Drop(s.Context(), resend.Selection{})
+		s.upload(attempt{}, "e.1", "e.2", "e.3")
+		s.want("pacs e 3", "pacs unknown")
+	})
+}
+
+func TestActions_ApplyOnlyToTheirSelectionAndState(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.upload(attempt{isBrokenOff: true}, "a.1", "b.1")
+		s.upload(attempt{server: "other"}, "a.1")
+		if _, err := s.Acknowledge(s.Context(), resend.Selection{Study: "a"}); !errors.Is(err, resend.ErrNoMatch) {
+			s.Errorf("acknowledging a waiting study: %v", err)
+		}
+		if _, err := s.Resend(s.Context(), resend.Selection{}); !errors.Is(err, ErrUseCommand) {
+			s.Errorf("resending: %v", err)
+		}
+		s.Drop(s.Context(), resend.Selection{State: resend.StateHeld})
+		s.Drop(s.Context(), resend.Selection{Server: "pacs", Study: "a"})
+		s.want("pacs b 1", "other a 1", "pacs unknown")
+		s.Drop(s.Context(), resend.Selection{})
+		s.want("pacs unknown")
+		s.Acknowledge(s.Context(), resend.Selection{Server: "pacs", Study: resend.Unknown})
+		s.Abort(s.Context()) // The actions must already be stored.
+		s.start()
+		s.want()
+	})
+}
