@@ -10,13 +10,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/send"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
 )
-
-// sendTimeout is longer than the minute for which the proxy waits for a busy archive.
-const sendTimeout = 90 * time.Second
 
 var (
 	errDeclined   = errors.New("nothing was sent")
@@ -65,7 +63,7 @@ that are still arriving change the exit code only if --from names them.`,
 		Args: o.parse,
 		RunE: func(cmd *cobra.Command, _ []string) error { return o.run(cmd) },
 	}
-	o.add(cmd, "", sendTimeout)
+	o.add(cmd, "", apiclient.OrthancTimeout)
 	f := cmd.Flags()
 	f.BoolVar(&o.dryRun, "dry-run", false, "list the missing studies, and send nothing")
 	f.BoolVar(&o.yes, "yes", false, "send without asking, as a script must")

@@ -28,7 +28,7 @@ func newUnsentCommand() *cobra.Command {
 		Use:   "unsent [URL...]",
 		Short: "List studies that have not arrived; resend or drop single ones",
 		Long: `Unsent lists the studies that Orthanc was asked to send and that the archive has not
-confirmed, oldest first. Only the plugin keeps this list; a sidecar does not see Orthanc's jobs.
+confirmed, oldest first.
 
 STATE is one of:
   waiting  The next resend sends the study. With Forward or "Resend": true, that is automatic.
@@ -45,7 +45,9 @@ study's accession number and date from Orthanc, with your credentials.
 The output also names the label that these studies have in Orthanc Explorer 2.
 
 An empty list means that no failed job is known. It does not cover a study that never got a job.
-To compare Orthanc with the archive, run orthanc-oauth verify SERVER.`,
+To compare Orthanc with the archive, run orthanc-oauth verify SERVER.
+
+` + apiclient.OrthancHelp,
 		Example: `  orthanc-oauth unsent
   orthanc-oauth unsent --details
   orthanc-oauth unsent --server archive --state held --json
@@ -68,6 +70,7 @@ To compare Orthanc with the archive, run orthanc-oauth verify SERVER.`,
 			})
 		},
 	}, apiclient.DefaultTimeout, "0 if every instance responds, even if studies are unsent, otherwise 1.\nWith --details, it is also 1 if the details cannot be read.")
+	opts.AddOrthancAddressFlag(cmd)
 	cmd.Flags().BoolVar(&withDetails, "details", false, "also show the accession number and the date of each study")
 	cmd.Flags().StringVar(&filter.Server, "server", "", "list only the studies for this server")
 	cmd.Flags().StringVar((*string)(&filter.State), "state", "", "list only the studies in this state: waiting, held or lost")

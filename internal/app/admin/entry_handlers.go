@@ -18,10 +18,9 @@ type Confirmation struct {
 
 const adviceOnChangedEntry = "the entry has left the list or has failed again; run orthanc-oauth unsent"
 
-// serveEntry responds with the record of an entry.
+// serveEntry responds with the record of an entry, which has no study if the entry has left the list.
 func (a *adminHandler) serveEntry(w http.ResponseWriter, r *http.Request) {
-	record, err := a.cfg.Entry(r.URL.Query().Get("id"))
-	a.respondWithResult(w, record, explainBacklogError(err, adviceOnChangedEntry))
+	a.respondOK(w, a.cfg.Entry(r.URL.Query().Get("id")))
 }
 
 // serveConfirm removes an entry whose images the caller has found in the archive.

@@ -104,14 +104,14 @@ func (l *List) remove(ctx context.Context, entries []*entry) (selected resend.Se
 	return selected, removed
 }
 
-// Record returns the entry that has an ID, or resend.ErrNoMatch.
-func (l *List) Record(id string) (Record, error) {
+// Record returns the entry that has an ID, or the zero value.
+func (l *List) Record(id string) Record {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if e := l.entries[id]; e != nil {
-		return e.Record, nil // No slice of an entry is ever changed in place.
+		return e.Record // No slice of an entry is ever changed in place.
 	}
-	return Record{}, resend.ErrNoMatch
+	return Record{}
 }
 
 // Confirm removes a study after a comparison has found it in the archive. FailedAt is that of the record which was

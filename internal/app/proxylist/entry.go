@@ -46,6 +46,12 @@ type Record struct {
 	SlowAt time.Time `json:"slow_at,omitzero"`
 }
 
+// Has reports whether the image with this SOP Instance UID is listed.
+func (r *Record) Has(uid string) bool {
+	_, isListed := slices.BinarySearch(r.Images, HashOf(uid))
+	return isListed
+}
+
 // entry is a Record in the list.
 type entry struct {
 	Record

@@ -98,8 +98,7 @@ func (s *site) recordOf(study string) (id string, r Record) {
 	s.Helper()
 	for _, e := range s.List.List(s.Context()) {
 		if e.Study == study {
-			r, _ = s.Record(e.ID)
-			return e.ID, r
+			return e.ID, s.Record(e.ID)
 		}
 	}
 	s.Fatalf("study %s is not listed", study)

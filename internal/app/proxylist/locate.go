@@ -1,10 +1,13 @@
 package proxylist
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 
+	"orthanc-oauth/internal/app/droprecord"
 	"orthanc-oauth/internal/app/resend/orthanc"
 )
 
@@ -19,8 +22,7 @@ type Location struct {
 
 // Locator finds the images of records.
 type Locator struct {
-	// Get reads a route of Orthanc. For the status 404, its error must wrap orthanc.ErrNotFound.
-	Get func(route string, result any) error
+	API orthanc.Caller
 
 	studiesByUID map[Hash][]string // It is nil until a study has to be searched for.
 }
@@ -31,28 +33,46 @@ type resource struct {
 	MainDicomTags struct{ SOPInstanceUID, StudyInstanceUID string }
 }
 
-// Locate returns a location without instances if Orthanc does not have the study.
-func (l *Locator) Locate(r Record) (Location, error) {
-	found := Location{Study: r.Study}
-	var instances []resource
-	err := l.Get("/studies/"+found.Study+"/instances", &instances)
-	if errors.Is(err, orthanc.ErrNotFound) && r.StudyUID != 0 {
-		if err := l.readStudies(); err != nil {
-			return found, err
-		}
-		if studies := l.studiesByUID[r.StudyUID]; len(studies) == 1 { // Of several patients, any might be the wrong one.
-			found.Study = studies[0]
-			err = l.Get("/studies/"+found.Study+"/instances", &instances)
+// FindStudy returns Orthanc's id of the study of a record. Orthanc need not have that study.
+func (l *Locator) FindStudy(r Record) (string, error) {
+	if r.StudyUID == 0 {
+		return r.Study, nil
+	}
+	if err := l.get("/studies/"+r.Study, new(resource)); !errors.Is(err, orthanc.ErrNotFound) {
+		return r.Study, err
+	}
+	err := l.readStudies()
+	if studies := l.studiesByUID[r.StudyUID]; len(studies) == 1 { // Of several patients, any might be the wrong one.
+		return studies[0], nil
+	}
+	return r.Study, err
+}
+
+// RecordDrop notes in Orthanc that the images of a record were dropped for some servers. For an incomplete record,
+// that is the whole study.
+func (l *Locator) RecordDrop(r Record, servers ...string) error {
+	found, err := l.Locate(r)
+	for _, server := range servers {
+		if err == nil {
+			err = droprecord.Add(l.API, found.Study, server, slices.Concat(found.Listed, found.Others))
 		}
 	}
-	if err != nil && !errors.Is(err, orthanc.ErrNotFound) {
+	return err
+}
+
+// Locate returns a location without instances if Orthanc does not have the study.
+func (l *Locator) Locate(r Record) (found Location, err error) {
+	if found.Study, err = l.FindStudy(r); err != nil {
 		return found, err
 	}
-	present := map[Hash]bool{}
+	var instances []resource
+	if err := l.get("/studies/"+found.Study+"/instances", &instances); err != nil && !errors.Is(err, orthanc.ErrNotFound) {
+		return found, err
+	}
+	present := map[string]bool{}
 	for _, instance := range instances {
-		hash := HashOf(instance.MainDicomTags.SOPInstanceUID)
-		if _, isListed := slices.BinarySearch(r.Images, hash); isListed {
-			present[hash] = true
+		if uid := instance.MainDicomTags.SOPInstanceUID; r.Has(uid) {
+			present[uid] = true
 			found.Listed = append(found.Listed, instance.ID)
 		} else if r.IsIncomplete {
 			found.Others = append(found.Others, instance.ID)
@@ -71,7 +91,7 @@ func (l *Locator) readStudies() error {
 	studies := map[Hash][]string{}
 	for offset := 0; ; {
 		var page []resource
-		if err := l.Get(fmt.Sprintf("/studies?expand&since=%d&limit=%d", offset, pageSize), &page); err != nil {
+		if err := l.get(fmt.Sprintf("/studies?expand&since=%d&limit=%d", offset, pageSize), &page); err != nil {
 			return err
 		}
 		if len(page) == 0 {
@@ -84,4 +104,15 @@ func (l *Locator) readStudies() error {
 		}
 		offset += len(page)
 	}
+}
+
+func (l *Locator) get(route string, result any) error {
+	response, err := l.API(orthanc.Request{Method: http.MethodGet, URI: route})
+	if err == nil && json.Unmarshal(response.Body, result) != nil { // The decoder's error can quote patient data.
+		err = errors.New("the response is not in the expected format")
+	}
+	if err != nil {
+		return fmt.Errorf("read %s from Orthanc: %w", route, err)
+	}
+	return nil
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/app/resend/orthanc"
 )
 
 // moveBatch is how many entries share one write of each journal.
@@ -22,7 +21,7 @@ func (l *List) moveToEngine(ctx context.Context) error {
 		return nil
 	}
 	l.cfg.Engine.AwaitLoaded(ctx)
-	locator := Locator{Get: orthanc.NewClient(l.cfg.Orthanc).Get}
+	locator := Locator{API: l.cfg.Orthanc.Do}
 	for batch := range slices.Chunk(entries, moveBatch) {
 		var moving []resend.ProxyEntry
 		for _, e := range batch {

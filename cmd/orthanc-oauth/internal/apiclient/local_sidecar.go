@@ -46,10 +46,15 @@ func (o Options) ResolveInstances(urls []string) (_ Options, instances []string,
 	switch {
 	case o.sidecarConfig != "" && len(urls) > 0:
 		return o, nil, errors.New("--sidecar cannot be combined with a URL; to name the sidecar's configuration, write --sidecar=FILE")
-	case o.sidecarConfig != "" || machine.IsWindows && len(urls) == 0 && o.user == "":
+	case o.sidecarConfig != "", len(urls) == 0 && o.impliesSidecar():
 		return o.resolveLocalSidecar(cmp.Or(o.sidecarConfig, machine.DefaultSidecarConfig()))
 	}
 	return o.resolveAddresses(urls)
+}
+
+// impliesSidecar reports whether a command without an address means the sidecar on this machine.
+func (o Options) impliesSidecar() bool {
+	return o.orthanc != "" || machine.IsWindows && (o.user == "" || o.isUserForOrthanc)
 }
 
 // resolveAddresses is like ResolveInstances, except that it never looks for a sidecar.

@@ -19,6 +19,10 @@ const DefaultInstance = "http://127.0.0.1:8042"
 // DefaultTimeout is how long a command waits for an instance by default.
 const DefaultTimeout = 5 * time.Second
 
+// OrthancTimeout limits a request that Orthanc passes on to an archive. It is longer than the minute for which the proxy
+// waits for a busy one.
+const OrthancTimeout = 90 * time.Second
+
 // Options holds the flags of commands that call the admin API of running instances.
 type Options struct {
 	user          string
@@ -32,6 +36,9 @@ type Options struct {
 	Wide          bool
 	sidecarConfig string      // configuration file of the local sidecar to call
 	sidecarTLS    *tls.Config // trusts that sidecar's certificate; nil without TLS
+
+	orthanc          string // address of a sidecar's Orthanc
+	isUserForOrthanc bool   // the command has --orthanc, so a user does not mean that the instance is an Orthanc
 }
 
 // URLHelp explains the URL argument of commands.

@@ -24,7 +24,11 @@ const maxConcurrentLookups = 4
 
 // addStudyDetails reads the details of the studies from Orthanc, and stops at the first error. The
 // admin routes do not offer them, so that those hold no patient data.
-func addStudyDetails(ctx context.Context, c *apiclient.Client, instance string, studies []unsentStudy) error {
+func addStudyDetails(ctx context.Context, c *apiclient.Client, instance string, isSidecar bool, studies []unsentStudy) error {
+	c, instance, err := c.OrthancOf(instance, isSidecar)
+	if err != nil {
+		return err
+	}
 	lookups, ctx := errgroup.WithContext(ctx)
 	lookups.SetLimit(maxConcurrentLookups)
 	for i := range studies {

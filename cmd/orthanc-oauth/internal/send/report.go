@@ -72,7 +72,7 @@ func (r *Report) AddPlan(t *Transfer, withDetails bool) {
 			continue
 		}
 		r.Selected++
-		if date := formatDate(s.Date); date != "" {
+		if date := FormatDate(s.Date); date != "" {
 			r.FirstDate = min(date, cmp.Or(r.FirstDate, date))
 			r.LastDate = max(date, r.LastDate)
 		}
@@ -135,7 +135,7 @@ func (r *Report) setStudies(t *Transfer, withDetails bool) {
 		result := StudyResult{ID: s.ID, State: s.state, Cause: s.cause}
 		if withDetails {
 			result.AccessionNumber = s.AccessionNumber
-			result.Date = formatDate(s.Date)
+			result.Date = FormatDate(s.Date)
 			result.Modalities = s.Modalities
 			result.MissingImages = s.MissingImages
 		}

@@ -154,8 +154,8 @@ func (r *Report) describeSelection() string {
 	return text
 }
 
-// formatDate returns "" for a value that is not a date.
-func formatDate(dicomDate string) string {
+// FormatDate returns "" for a value that is not a date.
+func FormatDate(dicomDate string) string {
 	date, err := time.Parse("20060102", dicomDate)
 	if err != nil {
 		return ""

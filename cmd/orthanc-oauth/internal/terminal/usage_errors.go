@@ -3,6 +3,7 @@ package terminal
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -34,6 +35,12 @@ func MarkFlagRequires(cmd *cobra.Command, name, required string) {
 // MarkFlagsExcludeEachOther makes it a usage error to set both of two flags.
 func MarkFlagsExcludeEachOther(cmd *cobra.Command, first, second string) {
 	annotateFlag(cmd, first, excludesAnnotation, second)
+}
+
+// AllowFlagsTogether undoes MarkFlagsExcludeEachOther.
+func AllowFlagsTogether(cmd *cobra.Command, first, second string) {
+	annotations := cmd.Flag(first).Annotations
+	annotations[excludesAnnotation] = slices.DeleteFunc(annotations[excludesAnnotation], func(name string) bool { return name == second })
 }
 
 func annotateFlag(cmd *cobra.Command, name, annotation, other string) {

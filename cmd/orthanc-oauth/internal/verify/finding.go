@@ -33,6 +33,7 @@ type Finding struct {
 	lastUpdate string
 	isStable   bool
 	images     []Image // These are all images of the study.
+	choice     *Choice // It is nil for a selected study.
 }
 
 func newFinding(s study) *Finding {
@@ -102,6 +103,9 @@ func (f *Finding) result(namesDropped bool) StudyResult {
 
 // checkStudy compares one study with the archive, and updates its finding.
 func (c *Comparison) checkStudy(ctx context.Context, f *Finding) error {
+	if f.choice != nil {
+		return c.checkChosenStudy(ctx, f)
+	}
 	if !f.isStable {
 		f.State = Unstable
 		return nil
@@ -137,12 +141,15 @@ func (c *Comparison) checkStudy(ctx context.Context, f *Finding) error {
 	}
 	f.ComparedAt = time.Now()
 	f.DroppedImageIDs = nil
-	f.setAbsent(absent, c.droppedIn(meta))
+	f.setAbsent(absent, c.droppedIn(f, meta))
 	return nil
 }
 
 // droppedIn returns the test for the images that a study's metadata names as dropped for the archive.
-func (c *Comparison) droppedIn(meta metadata) func(imageID string) bool {
+func (c *Comparison) droppedIn(f *Finding, meta metadata) func(imageID string) bool {
+	if f.choice != nil && f.choice.IgnoresDrops {
+		return func(string) bool { return false }
+	}
 	record := droprecord.Parse(meta[droprecord.Metadata])
 	return func(imageID string) bool { return record.Has(c.server.name, imageID) }
 }

@@ -21,7 +21,7 @@ func (c *Comparison) RecheckDrops(ctx context.Context, findings []*Finding) erro
 		if err != nil {
 			return c.explainReadError(ctx, f, err)
 		}
-		f.setAbsent(f.Missing, c.droppedIn(meta))
+		f.setAbsent(f.Missing, c.droppedIn(f, meta))
 		return nil
 	})
 }

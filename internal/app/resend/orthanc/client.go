@@ -21,6 +21,12 @@ type API interface {
 	SetGlobalProperty(id int, text string) error
 }
 
+// Caller is the method Do of an API, for code that needs no other.
+type Caller func(Request) (Response, error)
+
+// Do calls c.
+func (c Caller) Do(request Request) (Response, error) { return c(request) }
+
 // Request is a call of Orthanc's REST API.
 type Request struct {
 	Method  string

@@ -1,0 +1,106 @@
+// Package listed resends and drops the studies of an instance that cannot call Orthanc's jobs itself: a sidecar, or
+// the plugin with a DICOMweb plugin before 1.18. It reads their entries from the instance (see package proxylist), and
+// sends their images with package send.
+package listed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+
+	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
+	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+	"orthanc-oauth/cmd/orthanc-oauth/internal/report"
+	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/proxylist"
+)
+
+// site is an instance together with its Orthanc.
+type site struct {
+	client    *apiclient.Client
+	instance  string
+	isSidecar bool
+
+	// connect sets these fields.
+	orthanc    orthancrest.API
+	locator    proxylist.Locator
+	serverURLs map[string]string // These are Orthanc's DICOMweb servers, by name.
+}
+
+// entry is an entry of the instance's list.
+type entry struct {
+	admin.UnsentStudy
+	record proxylist.Record
+}
+
+// readEntries returns the selected studies that are waiting or held.
+func readEntries(ctx context.Context, c *apiclient.Client, instance string, selection admin.UnsentSelection) (*site, []*entry, error) {
+	list := report.FetchUnsent(ctx, c, instance, admin.UnsentSelection{Server: selection.Server, State: selection.State}, false)
+	if list.Error != "" {
+		return nil, nil, errors.New(list.Error)
+	}
+	s := &site{client: c, instance: instance, isSidecar: list.Backlog != nil && list.Backlog.Sidecar}
+	var entries []*entry
+	for _, study := range list.Studies {
+		if study.ID == "" || selection.Study != "" && selection.Study != study.Study {
+			continue
+		}
+		record, err := s.readRecord(ctx, study.ID)
+		if err != nil {
+			return nil, nil, err
+		}
+		if record.Study != "" {
+			entries = append(entries, &entry{study.UnsentStudy, record})
+		}
+	}
+	return s, entries, nil
+}
+
+// readRecord returns the zero value if the entry has left the list.
+func (s *site) readRecord(ctx context.Context, id string) (record proxylist.Record, err error) {
+	if header := s.client.Get(ctx, s.instance, "unsent/entry?id="+url.QueryEscape(id), &record); header.Error != "" {
+		return record, fmt.Errorf("cannot read the list of unsent studies: %s", header.Error)
+	}
+	return record, nil
+}
+
+// connect makes sure that Orthanc can be reached, and reads its servers.
+func (s *site) connect(ctx context.Context) error {
+	client, address, err := s.client.OrthancOf(s.instance, s.isSidecar)
+	if err != nil {
+		return err
+	}
+	s.orthanc = orthancrest.API{Client: client.WithoutTimeout(), BaseURL: address, Timeout: apiclient.OrthancTimeout}
+	s.locator.API = client.PluginAPI(ctx, address)
+	s.serverURLs, err = verify.ServerURLs(ctx, s.orthanc)
+	s.orthanc.HasAccess = true
+	return err
+}
+
+// namesInOrthanc returns the DICOMweb servers through which Orthanc may have sent an entry. With a sidecar, their
+// names say nothing: a server with the same name may lead to another archive.
+func (s *site) namesInOrthanc(e *entry) ([]string, error) {
+	if !s.isSidecar {
+		return []string{e.Server}, nil
+	}
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(s.serverURLs)), func(name string) bool {
+		u, err := url.Parse(s.serverURLs[name])
+		return err != nil || !isSameHost(u, e.record.Host) || strings.Trim(u.Path, "/") != e.Server
+	})
+	if len(names) == 0 {
+		return nil, fmt.Errorf("the Orthanc at %s has no DICOMweb server whose Url leads to %s/%s; if another Orthanc has sent the study, give its address with --orthanc",
+			s.orthanc.BaseURL, e.record.Host, e.Server)
+	}
+	return names, nil
+}
+
+// isSameHost compares a URL with a Host header, which leaves out the default port.
+func isSameHost(u *url.URL, host string) bool {
+	defaultPort := map[string]string{"http": ":80", "https": ":443"}[u.Scheme]
+	return strings.EqualFold(strings.TrimSuffix(u.Host, defaultPort), strings.TrimSuffix(host, defaultPort))
+}
