@@ -38,7 +38,7 @@ type sidecarLab struct {
 
 func startSidecarLab(t *testing.T) *sidecarLab {
 	t.Helper()
-	binary := fleettest.RequireBinary(t)
+	binary, _ := fleettest.RequireProduct(t)
 	l := &sidecarLab{verifyLab: startVerifyLab(t), fleet: fleettest.New(t)}
 	l.gateway = httptest.NewServer(http.HandlerFunc(l.serve))
 	t.Cleanup(l.gateway.Close)

@@ -5,9 +5,12 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/app/resend/runloop"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // ErrUseCommand is the error of a resend of this list's entries.
@@ -30,12 +33,42 @@ func (l *List) Drop(ctx context.Context, selection resend.Selection) (resend.Sel
 	if len(entries) == 0 && l.cfg.Engine != nil {
 		return l.cfg.Engine.Drop(ctx, selection)
 	}
-	selected, _ := l.remove(ctx, entries)
+	selected, dropped := l.remove(ctx, entries)
 	selected.LogDrop(l.cfg.Log)
-	if selected.Studies == 0 {
+	switch {
+	case selected.Studies == 0:
 		return selected, errorIfNamed(selection)
+	case l.Capabilities().ReadOnly:
+		selected.IsReadOnly = true
+		selected.Unrecorded = selected.Studies
+	case l.cfg.Engine != nil: // For a sidecar, the command records the drop.
+		selected.Unrecorded = l.recordDrops(ctx, dropped)
 	}
 	return selected, nil
+}
+
+// recordDrops has the engine record the dropped images in Orthanc. It waits only for a moment, and returns the number
+// of studies that are left for later.
+func (l *List) recordDrops(ctx context.Context, dropped []Record) int {
+	var located atomic.Int64
+	locating, cancel := context.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	_ = l.await(locating, func() error {
+		locator := Locator{API: l.cfg.Orthanc.Do}
+		for _, r := range dropped {
+			found, err := locator.Locate(r)
+			for err != nil && taskgroup.Sleep(l.tasks.Context(), runloop.ErrorPause) {
+				found, err = locator.Locate(r)
+			}
+			if l.tasks.Closed() {
+				break
+			}
+			l.cfg.Engine.RecordDrop(r.To, found.Study, slices.Concat(found.Listed, found.Others))
+			located.Add(1)
+		}
+		return nil
+	})
+	return len(dropped) - int(located.Load()) + l.cfg.Engine.AwaitDropRecords(ctx)
 }
 
 // Acknowledge removes the selected entries for unknown studies.
@@ -73,7 +106,8 @@ func (l *List) selectEntries(ctx context.Context, selection resend.Selection, lo
 	defer l.mu.Unlock()
 	for _, e := range l.entries {
 		state := configured.describe(e).State
-		isSelected := matches(selection.Server, e.To.Server) && matches(selection.Study, e.Study) && matches(string(selection.State), string(state))
+		isNamed := matches(selection.Server, e.To.Server) && matches(string(selection.State), string(state))
+		isSelected := matches(selection.Study, e.Study) && (isNamed || slices.Contains(selection.AlsoFor, e.To.Server))
 		if isSelected && lost == (state == resend.StateLost) {
 			entries = append(entries, e)
 		}

@@ -5,9 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 
-	"orthanc-oauth/internal/app/droprecord"
 	"orthanc-oauth/internal/app/resend/orthanc"
 )
 
@@ -46,18 +44,6 @@ func (l *Locator) FindStudy(r Record) (string, error) {
 		return studies[0], nil
 	}
 	return r.Study, err
-}
-
-// RecordDrop notes in Orthanc that the images of a record were dropped for some servers. For an incomplete record,
-// that is the whole study.
-func (l *Locator) RecordDrop(r Record, servers ...string) error {
-	found, err := l.Locate(r)
-	for _, server := range servers {
-		if err == nil {
-			err = droprecord.Add(l.API, found.Study, server, slices.Concat(found.Listed, found.Others))
-		}
-	}
-	return err
 }
 
 // Locate returns a location without instances if Orthanc does not have the study.

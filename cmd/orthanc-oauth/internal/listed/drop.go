@@ -3,10 +3,12 @@ package listed
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/action"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/droprecord"
 )
 
 // WithDropRecords makes a drop at a sidecar also record its images in Orthanc, as the plugin does by itself. The drop
@@ -39,7 +41,15 @@ func (s *site) recordDrops(ctx context.Context, entries []*entry) (lastErr error
 		names, err := s.namesInOrthanc(e)
 		if err != nil {
 			lastErr = err
-		} else if err := s.locator.RecordDrop(e.record, names...); err != nil {
+			continue
+		}
+		found, err := s.locator.Locate(e.record)
+		for _, name := range names {
+			if err == nil {
+				err = droprecord.Add(s.locator.API, found.Study, name, slices.Concat(found.Listed, found.Others))
+			}
+		}
+		if err != nil {
 			return err
 		}
 	}

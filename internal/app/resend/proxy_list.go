@@ -1,8 +1,10 @@
 package resend
 
 import (
+	"context"
 	"slices"
 
+	"orthanc-oauth/internal/app/resend/archives"
 	"orthanc-oauth/internal/app/resend/backlog"
 )
 
@@ -21,4 +23,16 @@ func (e *Engine) Import(entries []ProxyEntry) error {
 	}
 	e.rt.WakeWorker()
 	return e.rt.FlushJournal()
+}
+
+// RecordDrop queues the record of images that were dropped from the proxy's list; see dropRecorder.
+func (e *Engine) RecordDrop(to archives.Destination, study string, images []string) {
+	e.rt.WithLock(func() { e.drops.addLocked(to, study, images) })
+}
+
+// AwaitDropRecords gives the queued records a moment to be written, and counts those that are left.
+func (e *Engine) AwaitDropRecords(ctx context.Context) (left int) {
+	e.worker.AwaitRounds(ctx, actionTimeout, func() bool { return e.drops.countLocked() == 0 })
+	e.rt.WithLock(func() { left = e.drops.countLocked() })
+	return left
 }
