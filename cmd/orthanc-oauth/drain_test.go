@@ -95,7 +95,7 @@ func TestServe_CancelsTransfersBeforeItIsKilled(t *testing.T) {
 				t.Errorf("the upload: %v, want 503", err)
 			}
 			must(t, p.hasLogged("cancelling running transfers to stop")())
-			must(t, p.hasLogged("orthanc-oauth verify SERVER --since 7d")())
+			must(t, p.hasLogged("run orthanc-oauth unsent")())
 		})
 	}
 }

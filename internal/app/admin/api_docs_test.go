@@ -8,8 +8,10 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/app/proxylist"
 	"orthanc-oauth/internal/app/reply"
 )
 
@@ -25,11 +27,17 @@ func TestAPI_EachDocumentedRouteExists(t *testing.T) {
 		c.Doctor = func(context.Context) (doctor.Report, error) { return doctor.Report{}, nil }
 		c.Reload = func(context.Context) (ReloadResult, error) { return ReloadResult{}, nil }
 		c.Backlog = new(fakeBacklog)
+		c.Entry = func(string) proxylist.Record { return proxylist.Record{} }
+		c.Confirm = func(string, time.Time) error { return nil }
 		c.Redacted = func() any { return nil }
 		c.Auth = newTestAuthenticator(t)
 	})
 	for _, row := range rows {
-		if w := serveRequest(t, h, row[1], strings.NewReplacer("{name}", "my%20pacs", "{id}", "7f2d").Replace(row[2]), `{"all": true}`, "Content-Type", "application/json", "Authorization", "Bearer "+adminToken); w.Code != http.StatusOK && w.Code != http.StatusTemporaryRedirect {
+		body := `{"all": true}`
+		if strings.HasSuffix(row[2], "/confirm") {
+			body = `{"id": "a"}`
+		}
+		if w := serveRequest(t, h, row[1], strings.NewReplacer("{name}", "my%20pacs", "{id}", "7f2d").Replace(row[2]), body, "Content-Type", "application/json", "Authorization", "Bearer "+adminToken); w.Code != http.StatusOK && w.Code != http.StatusTemporaryRedirect {
 			t.Errorf("%s %s: %d", row[1], row[2], w.Code)
 		}
 	}

@@ -92,6 +92,7 @@ func TestBacklog_SaysThatResendingIsNotWorking(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.cfg.Resend = engine
+	n.backlog = engine
 	n.clients.deriveRoot = deriveQuickly
 	if err := n.Start(); err != nil {
 		t.Fatal(err)
