@@ -107,7 +107,7 @@ func TestBacklog_SaysThatResendingIsNotWorking(t *testing.T) {
 	}
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(statusCollector{n})
-	const metric = "# HELP orthanc_oauth_resend_ok 0 if a part of resending has kept failing for a minute, otherwise 1. Plugin only.\n" +
+	const metric = "# HELP orthanc_oauth_resend_ok 0 if a part of resending keeps failing, or the list of unsent studies cannot be stored, otherwise 1.\n" +
 		"# TYPE orthanc_oauth_resend_ok gauge\northanc_oauth_resend_ok 0\n"
 	if err := testutil.GatherAndCompare(registry, strings.NewReader(metric), "orthanc_oauth_resend_ok"); err != nil {
 		t.Error(err)

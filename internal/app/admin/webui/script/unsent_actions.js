@@ -30,7 +30,7 @@ async function confirmUnsentAction(action, selection, entry) {
     resend: (entry ? asSentence(entry.cause) + ' ' : '') + 'The images go to the address that is configured now, without any HTTP headers of the original job.',
     drop: 'The missing images will not be sent to the archive, and this list will no longer show them. ' +
         (takesQueued ? 'That includes any further images of the study that are due. ' : '') + 'Nothing is deleted from Orthanc.' +
-        (isSidecar ? ' The commands verify and send leave a study out only if you drop it with orthanc-oauth unsent drop instead.' : ''),
+        (isSidecar ? ' The commands verify and send leave a study out only if you drop it with orthanc-oauth unsent drop --study STUDY --sidecar instead.' : ''),
     acknowledge: 'The archive has not confirmed these images, and this list will no longer show them.',
   }[action];
   const choices = action === 'drop' ? await findOtherServers(selection) : [];
