@@ -69,6 +69,9 @@ func routeCases() map[string]func(resendLab) {
 		"GET /dicomweb-oauth/unsent?limit":               func(l resendLab) { l.expectUnsentPage("limit=1", plainServer) },
 		"POST /dicomweb-oauth/unsent/resend":             testResendSelection,
 		"POST /dicomweb-oauth/unsent/drop":               testDropSelection,
+		"GET /dicomweb-oauth/unsent/entry":               func(l resendLab) { l.expectGet(adminRoot+"unsent/entry", 200, `"uploads":0`) },
+		"GET /dicomweb-oauth/unsent/entry?id":            testEntryRoutes,
+		"POST /dicomweb-oauth/unsent/confirm":            testEntryRoutes,
 		"POST /dicomweb-oauth/unsent/acknowledge":        testAcknowledgeLoss,
 	}
 	for _, page := range pagePaths {
@@ -317,26 +320,23 @@ func testClearRoute(l resendLab) {
 }
 
 // failUploads leaves one unsent study for each server, and returns the jobs. If the DICOMweb plugin
-// is too old for resending, it checks that the route says so and skips the test.
-func (l resendLab) failUploads(route string) (jobs []string) {
+// is too old for resending, it skips the test.
+func (l resendLab) failUploads() (jobs []string) {
 	l.t.Helper()
-	if a := l.post(adminRoot + "resend"); a.status != http.StatusOK {
-		l.expect(http.MethodPost, route, a.status, "does not report what a job sends")
-		l.skipUnlessJobsListResources(l.t, reportsRunningJobs)
-	}
+	l.skipUnlessJobsListResources(l.t, reportsRunningJobs)
 	jobs = []string{l.send(plainServer, l.study("a")), l.send(url.PathEscape(spacedServer), l.study("b"))}
 	l.awaitUnsent(2)
 	return jobs
 }
 
 func testResendAll(l resendLab) {
-	l.failUploads(adminRoot + "resend")
+	l.failUploads()
 	l.resend(adminRoot+"resend", "first:a", "second:b")
 }
 
 func testResendServer(l resendLab) {
 	l.expectUnknown("servers", "resend")
-	l.failUploads(serverRoute(spacedServer, "resend"))
+	l.failUploads()
 	l.expectUnknown("servers", "resend")
 	l.resend(serverRoute(spacedServer, "resend"), "second:b")
 	l.resend(serverRoute(spacedServer, "resend"))
@@ -345,7 +345,7 @@ func testResendServer(l resendLab) {
 
 func testResendJob(l resendLab) {
 	route := func(job string) string { return adminRoot + "jobs/" + job + "/resend" }
-	jobs := l.failUploads(route("none"))
+	jobs := l.failUploads()
 	l.expectUnknown("jobs", "resend")
 	l.resend(route(jobs[1]), "second:b")
 	l.expect(http.MethodPost, route(jobs[1]), 404, "no job with this id")

@@ -5,11 +5,14 @@ package main
 import (
 	"fmt"
 	"net/http"
+	"net/url"
 	"strings"
 	"testing"
+	"time"
 
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/droprecord"
+	"orthanc-oauth/internal/app/proxylist"
 )
 
 // Every DICOMweb plugin must pass this test. Before version 1.18, the proxy keeps the list.
@@ -64,4 +67,39 @@ func TestLibraryList_HoldsAnUploadThatFailsAfterACancel(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+// testEntryRoutes goes through the steps of the command resend. The engine's entries have no record.
+func testEntryRoutes(l resendLab) {
+	l.t.Helper()
+	confirm := func(id string, failedAt time.Time) error {
+		return l.Post(l.t.Context(), adminRoot+"unsent/confirm", admin.Confirmation{ID: id, FailedAt: failedAt}, nil)
+	}
+	if l.dicomWebMinorVersion(l.t) >= reportsRunningJobs {
+		if confirm("none", time.Now()) == nil {
+			l.t.Error("an unknown entry was confirmed")
+		}
+		return
+	}
+	l.archive.accept(false)
+	study := l.study("entry")
+	l.send(plainServer, study)
+	l.awaitUnsent(1)
+	l.expect(http.MethodPost, adminRoot+"resend", http.StatusConflict, `"kind":"resent_by_command"`)
+	var list struct{ Data admin.UnsentList }
+	var entry struct{ Data proxylist.Record }
+	if err := l.Get(l.t.Context(), adminRoot+"unsent", &list); err != nil {
+		l.t.Fatal(err)
+	}
+	id := list.Data.Studies[0].ID
+	if err := l.Get(l.t.Context(), adminRoot+"unsent/entry?id="+url.QueryEscape(id), &entry); err != nil || entry.Data.Study != study {
+		l.t.Fatalf("the record is %+v, %v", entry.Data, err)
+	}
+	if confirm(id, entry.Data.FailedAt.Add(-time.Second)) == nil {
+		l.t.Error("an outdated comparison has cleared the entry")
+	}
+	if err := confirm(id, entry.Data.FailedAt); err != nil {
+		l.t.Error(err)
+	}
+	l.awaitUnsent(0)
 }

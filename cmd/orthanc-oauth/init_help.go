@@ -26,8 +26,8 @@ the whole file.
 With --forward, Orthanc sends every new image to this archive, and retries failed uploads.
 With --resend, it only retries failed uploads, to all archives. Both need the plugin, and
 Orthanc's DICOMweb plugin 1.18 or newer, as in Debian 13. With an older one, as in Debian 12
-or Ubuntu 24.04, forward with the script forward.lua, and find the studies that you must send
-again with the command verify. Orthanc reports the version at /plugins/dicom-web.
+or Ubuntu 24.04, forward with the script forward.lua, and retry failed uploads with the
+command resend. Orthanc reports the version at /plugins/dicom-web.
 
 If --update comes with only --forward, --resend, --peers or --client-secret-expires, init
 changes just those settings. It then needs no identity provider, asks nothing, and does not

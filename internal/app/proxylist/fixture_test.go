@@ -54,7 +54,7 @@ func (s *site) kill(meanwhile ...func()) {
 
 // attempt describes an upload. Its zero value is a complete one to "pacs" that fails at once.
 type attempt struct {
-	server, headers           string
+	server, headers, batch    string
 	outcome                   upload.Outcome
 	isIncomplete, isBrokenOff bool
 	meanwhile                 func()
@@ -64,7 +64,7 @@ var stored = attempt{outcome: upload.OutcomeStored}
 
 func (s *site) upload(a attempt, images ...string) {
 	server := s.servers[max(0, slices.IndexFunc(s.servers, func(server resend.Server) bool { return server.Name == a.server }))]
-	_, finish := s.BeginUpload(upload.Request{Server: server.Name, URL: server.URL, Headers: a.headers})
+	_, finish := s.BeginUpload(upload.Request{Server: server.Name, URL: server.URL, Headers: a.headers, Batch: a.batch})
 	if a.meanwhile != nil {
 		a.meanwhile()
 	}

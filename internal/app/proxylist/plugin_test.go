@@ -101,6 +101,17 @@ func TestPlugin_OrthancsOnOneDatabaseKeepTheirOwnEntries(t *testing.T) {
 	})
 }
 
+func TestPlugin_ListsNothingThatTheEngineFollows(t *testing.T) {
+	for version, a := range map[string]attempt{"1.7": {batch: "of the engine"}, "1.20": {}} {
+		synctest.Test(t, func(t *testing.T) {
+			s, _ := (&database{properties: map[int]string{}, dicomWeb: version}).startPlugin(t, "north")
+			if s.upload(a, "a.1"); !s.isEmpty() {
+				t.Errorf("the upload is listed with DICOMweb %s", version)
+			}
+		})
+	}
+}
+
 func TestPlugin_MovesItsEntriesAfterAnUpgrade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &database{properties: map[int]string{}, dicomWeb: "1.7"}

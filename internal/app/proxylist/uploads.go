@@ -13,7 +13,7 @@ import (
 
 // These are the causes of the entry for unknown studies.
 const (
-	causeIncomplete  = "failed uploads were too large to be read to their end, so their jobs may have had further studies"
+	causeIncomplete  = "failed uploads were too large to be read to their end, so their jobs may have had further studies; verify checks only recent studies, so also ask whether anybody has sent older ones"
 	causeInterrupted = "an upload was broken off, as by a stop of Orthanc or of the sidecar, so the studies of other jobs may be missing too"
 	causeFull        = "the list of unsent studies was full, so it lacks some of the images that have failed"
 	causeDamaged     = "the stored list of unsent studies was damaged, so earlier failures may be missing from it; give verify a --since that covers them"
@@ -35,7 +35,8 @@ func (l *List) BeginUpload(request upload.Request) (policy upload.Policy, finish
 	if l.cfg.Engine != nil {
 		policy, finishInEngine = l.cfg.Engine.BeginUpload(request)
 	}
-	if l.Capabilities().TracksFailedJobs {
+	// With any DICOMweb plugin, the engine follows its own jobs, which resend what version 1.0.0 has listed.
+	if isEnginesJob := l.cfg.Engine != nil && request.Batch != ""; isEnginesJob || l.Capabilities().TracksFailedJobs {
 		return policy, finishInEngine
 	}
 	policy.ReadRest = true
