@@ -114,7 +114,7 @@ func TestInit_SaysWhereUploadsAreRetriedAndWhichScriptToRemove(t *testing.T) {
 		{[]string{"--update", "--forward=false"}, false},
 	} {
 		got := e.runInit(initSecret, step.args...)
-		for _, text := range []string{"resubmits failed jobs", "retried only with Orthanc's DICOMweb plugin 1.18", "Older versions, as in Debian 12 or Ubuntu 24.04, retry nothing", "verify archive"} {
+		for _, text := range []string{"resubmits failed jobs", "retried only with Orthanc's DICOMweb plugin 1.18", "Older versions, as in Debian 12 or Ubuntu 24.04, retry nothing", "resend archive"} {
 			if got.code != exitOK || strings.Contains(got.out, text) != step.want {
 				t.Errorf("%v: %q: %+v", step.args, text, got)
 			}
