@@ -10,9 +10,12 @@ import (
 
 const (
 	// readRestTimeout bounds how long the response to a failed upload is held back. Orthanc copies the description of
-	// a job every 500 ms, and can crash if a DICOMweb plugin before 1.23 is rewriting it just then. A job that
-	// fails before the first copy runs no such risk.
+	// a job after each jobCopyInterval, and can crash if a DICOMweb plugin before 1.23 is rewriting it just then. A job
+	// that fails before the first copy runs no such risk.
 	readRestTimeout = 300 * time.Millisecond
+	jobCopyInterval = 500 * time.Millisecond
+	// minReadRestTime is enough for what Orthanc has already written to the connection.
+	minReadRestTime = 30 * time.Millisecond
 	// maxHeldResponse bounds the archive's response that is kept meanwhile. It is enough for about 30,000 images.
 	maxHeldResponse = 8 << 20
 )
@@ -26,7 +29,7 @@ func (p *Proxy) readRest(w http.ResponseWriter, r *http.Request, t *transfer, re
 	if t.job == nil || !t.job.ReadRest || t.upload == nil || t.job.scanner.IsComplete() {
 		return
 	}
-	timeout := time.NewTimer(readRestTimeout)
+	timeout := time.NewTimer(readRestTime(time.Since(t.job.beganAt)))
 	defer timeout.Stop()
 	if resp != nil { // Abandoning the upload closes the archive's connection.
 		body, _ := io.ReadAll(io.LimitReader(resp.Body, maxHeldResponse)) // The next read returns the error again.
@@ -53,4 +56,13 @@ func (p *Proxy) readRest(w http.ResponseWriter, r *http.Request, t *transfer, re
 	case <-ended:
 	case <-timeout.C:
 	}
+}
+
+// readRestTime returns how long an upload of this age may be read. If its job can still end before the first copy, the
+// time that has passed counts too.
+func readRestTime(age time.Duration) time.Duration {
+	if age >= jobCopyInterval {
+		return readRestTimeout
+	}
+	return max(minReadRestTime, readRestTimeout-age)
 }

@@ -44,7 +44,7 @@ func TestReadRest_HoldsTheResponseBackForAtMost300ms(t *testing.T) {
 		isComplete bool
 	}{
 		"a small upload":      {true, 5, 5 * pause, true},
-		"a large upload":      {true, 100, pause + 300*time.Millisecond, false},
+		"a large upload":      {true, 100, 300 * time.Millisecond, false},
 		"a job that is known": {false, 100, pause, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -70,6 +70,12 @@ func TestReadRest_HoldsTheResponseBackForAtMost300ms(t *testing.T) {
 	}
 }
 
+func TestReadRestTime_LetsAYoungJobEndBeforeOrthancCopiesIt(t *testing.T) {
+	for age, want := range map[time.Duration]time.Duration{0: 300, 200: 100, 400: 30, 60_000: 300} {
+		wantEqual(t, fmt.Sprint(age), readRestTime(age*time.Millisecond), want*time.Millisecond)
+	}
+}
+
 func TestReadRest_KeepsTheArchivesResponse(t *testing.T) {
 	observer := newRecordingObserver(upload.Policy{ReadRest: true})
 	r := newFixture(t, func(w http.ResponseWriter, _ *http.Request) {
@@ -82,7 +88,7 @@ func TestReadRest_KeepsTheArchivesResponse(t *testing.T) {
 	resp, body := r.do(r.newSlowJobUpload(1e9, 10*time.Millisecond, ended))
 	took := time.Since(beganAt)
 	close(ended)
-	if resp.StatusCode != http.StatusInsufficientStorage || body != "full\n" || took < readRestTimeout {
+	if resp.StatusCode != http.StatusInsufficientStorage || body != "full\n" || took < minReadRestTime {
 		t.Errorf("got %d %q after %v", resp.StatusCode, body, took)
 	}
 	if result := <-observer.results; result.IsComplete || result.IsInterrupted {
