@@ -32,7 +32,7 @@ func TestLibraryList_KeepsFailedUploadsUntilTheyArriveOrAreDropped(t *testing.T)
 	if err := l.Get(t.Context(), adminRoot+"status", &status); err != nil || status.Data.Status != admin.Degraded {
 		t.Errorf("with an unsent study, the status is %+v, %v", status.Data, err)
 	}
-	l.mustCall(t, http.MethodPost, adminRoot+"unsent/drop", `{"study": "`+withheld+`"}`)
+	l.drop(admin.UnsentSelection{Study: withheld})
 	eventually(t, func() error {
 		if record := l.mustCall(t, http.MethodGet, "/studies/"+withheld+"/metadata", ""); !strings.Contains(record, droprecord.Metadata) {
 			return fmt.Errorf("the metadata are %s", record)
@@ -43,30 +43,11 @@ func TestLibraryList_KeepsFailedUploadsUntilTheyArriveOrAreDropped(t *testing.T)
 	l.awaitUnsent(0)
 }
 
-func TestLibraryList_HoldsAnUploadThatFailsAfterACancel(t *testing.T) {
-	t.Parallel()
-	l := startResendLab(t, libraryPath(t), 0, nil)
-	if l.dicomWebMinorVersion(t) >= reportsRunningJobs {
-		return // The engine knows which job was cancelled, and lists nothing for it.
+func (l resendLab) drop(selection admin.UnsentSelection) {
+	l.t.Helper()
+	if err := l.Post(l.t.Context(), adminRoot+"unsent/drop", selection, nil); err != nil {
+		l.t.Fatal(err)
 	}
-	uploading, release := make(chan struct{}), make(chan struct{})
-	l.archive.mu.Lock()
-	l.archive.script = func(w http.ResponseWriter, _ *http.Request) {
-		close(uploading)
-		<-release
-		w.WriteHeader(http.StatusInsufficientStorage)
-	}
-	l.archive.mu.Unlock()
-	job := l.send("pacs", l.study("cancelled"))
-	<-uploading
-	l.cancel(job)
-	close(release)
-	eventually(t, func() error {
-		if list := l.mustCall(t, http.MethodGet, adminRoot+"unsent", ""); !strings.Contains(list, `"hold":"cancelled"`) {
-			return fmt.Errorf("the list is %s", list)
-		}
-		return nil
-	})
 }
 
 // testEntryRoutes goes through the steps of the command resend. The engine's entries have no record.
@@ -102,4 +83,9 @@ func testEntryRoutes(l resendLab) {
 		l.t.Error(err)
 	}
 	l.awaitUnsent(0)
+	l.archive.accept(true) // The later cases need a server whose last upload has succeeded.
+	l.send(plainServer, study)
+	l.awaitUnsent(0)
+	l.archive.takeStored()
+	l.archive.accept(false)
 }

@@ -77,7 +77,7 @@ func testImageIDs(l resendLab) {
 		scanner := dicomweb.NewImageScanner("multipart/related; boundary=edge")
 		fmt.Fprintf(scanner, "--edge\r\nContent-Length: %d\r\n\r\n%s\r\n--edge--", len(file), file)
 		switch image := scanner.Images()[0]; {
-		case image.ID == imported.ID:
+		case image.ID == imported.ID && image.Study == imported.ParentStudy:
 			certain++
 		case !image.Uncertain || image.UID == "":
 			l.t.Errorf("%q: the proxy derives %+v, and Orthanc %s", name, image, imported.ID)

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/transfers"
 	"orthanc-oauth/internal/testkit/idptest"
 )
@@ -212,6 +213,10 @@ func testCancelWhileBusy(l resendLab) {
 	l.awaitUnsent(0)
 	if n := refusals.Load(); n != 1 {
 		l.t.Errorf("the archive received %d uploads, want 1", n)
+	}
+	if l.dicomWebMinorVersion(l.t) < reportsRunningJobs { // The job does not say which study it has, so that is held.
+		l.expectGet(adminRoot+"unsent", http.StatusOK, `"hold":"cancelled"`)
+		l.drop(admin.UnsentSelection{All: true})
 	}
 }
 
