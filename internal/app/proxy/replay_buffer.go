@@ -84,7 +84,7 @@ func (b *replayBuffer) close() (done bool) {
 func (b *replayBuffer) discardSource(body io.Reader) {
 	b.readMu.Lock()
 	defer b.readMu.Unlock()
-	io.Copy(io.Discard, body) //nolint:errcheck // It ends with EOF or the deadline.
+	_, _ = io.Copy(io.Discard, body) // It ends with EOF or the deadline.
 }
 
 // sourceExhausted reports whether the caller has sent its whole body.

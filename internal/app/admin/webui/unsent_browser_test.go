@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/transfers"
 )
