@@ -351,7 +351,9 @@ func TestUnsent_ShowsTheCommandWhereTheInstanceCannotResend(t *testing.T) {
 		if strings.Contains(buttons, "Resend") || !strings.Contains(buttons, "Drop 1 study") || strings.Contains(buttons, "accession") == isSidecar {
 			t.Errorf("the buttons are %s", buttons)
 		}
-		b.wantText("#unsent", "least 212 images")
+		if facts := b.visible("#unsent [data-is=facts]"); !strings.Contains(facts, "At least 212 images") {
+			t.Errorf("the facts are %s", facts)
+		}
 		b.wantNoErrors(origin)
 	}
 }
