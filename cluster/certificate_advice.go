@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,12 +18,12 @@ const certificateRequirements = "must not have expired, must allow both client a
 	"must have the name in PeerName, and must come from a valid CA in the other instance's CAFile"
 
 // isCertificateFailure reports whether a connection has failed because one side has rejected the other's
-// certificate. It compares texts, because memberlist does not wrap errors.
+// certificate. The alert has only a text, which comes from crypto/tls.
 func (k *keyring) isCertificateFailure(err error) bool {
 	if err == nil || k.derivedCA {
 		return false
 	}
-	return strings.Contains(err.Error(), errCertificate.Error()) || strings.Contains(err.Error(), alertBadCertificate)
+	return errors.Is(err, errCertificate) || strings.Contains(err.Error(), alertBadCertificate)
 }
 
 // explainCertificateFailure returns advice for an error that isCertificateFailure accepts, and a cause that
@@ -35,8 +36,8 @@ func (k *keyring) explainCertificateFailure(peer string, err error) (advice stri
 		return "replace the certificate in Gossip.TLS.CertFile, and check those of the other instances too; if it should be valid now, check this machine's clock",
 			fmt.Errorf("this instance's gossip certificate in %s %s", k.certFile, fault)
 	}
-	if _, reason, found := strings.Cut(err.Error(), errCertificate.Error()); found {
-		reason, _, _ = strings.Cut(reason, "\n")
+	if rejected, found := errors.AsType[certificateError](err); found {
+		reason, _, _ := strings.Cut(rejected.detail, "\n")
 		return "check Gossip.TLS.CertFile on that peer: its certificate " + certificateRequirements,
 			fmt.Errorf("this instance rejects the gossip certificate of %s%s", peer, reason)
 	}

@@ -75,10 +75,16 @@ func (k *keyring) loadPKI(pki *PKI) error {
 // errCertificate means that a certificate does not meet the requirements of the operator's PKI.
 var errCertificate = errors.New("the gossip certificate is not accepted")
 
+// certificateError is errCertificate with the text that follows it.
+type certificateError struct{ detail string }
+
+func (e certificateError) Error() string { return errCertificate.Error() + e.detail }
+func (e certificateError) Unwrap() error { return errCertificate }
+
 // verifyPKI verifies a peer's chain for one key usage at the real time, and checks its name.
 func (k *keyring) verifyPKI(chain []*x509.Certificate, use x509.ExtKeyUsage) error {
 	if len(chain) == 0 {
-		return errCertificate
+		return certificateError{}
 	}
 	opts := x509.VerifyOptions{
 		Roots:         k.roots,
@@ -90,7 +96,7 @@ func (k *keyring) verifyPKI(chain []*x509.Certificate, use x509.ExtKeyUsage) err
 		opts.Intermediates.AddCert(c)
 	}
 	if _, err := chain[0].Verify(opts); err != nil {
-		return fmt.Errorf("%w: %w", errCertificate, err)
+		return certificateError{": " + err.Error()}
 	}
 	return k.checkPeerName(chain[0])
 }
@@ -104,6 +110,6 @@ func (k *keyring) checkPeerName(leaf *x509.Certificate) error {
 	if k.peerName == "" || slices.ContainsFunc(leaf.DNSNames, matches) {
 		return nil
 	}
-	return fmt.Errorf("%w: PeerName requires the DNS name %q, but the certificate has %q; reissue it with the required name",
-		errCertificate, k.peerName, leaf.DNSNames[:min(len(leaf.DNSNames), maxNamesInError)])
+	return certificateError{fmt.Sprintf(": PeerName requires the DNS name %q, but the certificate has %q; reissue it with the required name",
+		k.peerName, leaf.DNSNames[:min(len(leaf.DNSNames), maxNamesInError)])}
 }

@@ -104,7 +104,7 @@ func (c *Cluster) Trouble() (state, reason string) {
 		return StateAlone, "Gossip.Peers is empty and no other instance has joined"
 	case c.hasJoined():
 		return StateAlone, "lost contact with all other instances; check that they are running and that the gossip port is open for TCP and UDP"
-	case c.joinErr != nil && strings.Contains(c.joinErr.Error(), errWrongKey.Error()): // memberlist does not wrap errors.
+	case errors.Is(c.joinErr, errWrongKey):
 		return StateAlone, silence + "; a peer has a different gossip secret or cluster name" + c.transport.keyring.Load().base64Hint
 	}
 	if cause, _ := netutil.DNSHint(c.joinErr, "Gossip.Peers"); cause != "" {
