@@ -5,14 +5,13 @@ import (
 	"testing"
 )
 
-// namesFile goes by the wording of x-allowed in schema.json. Rewording that must not show a secret that was
-// pasted in place of a path.
-func TestNamesFile_RecognizesEverySettingForAFile(t *testing.T) {
+// Without x-file in schema.json, a secret that was pasted in place of a path would be shown.
+func TestSchema_MarksEverySettingForAFile(t *testing.T) {
 	var check func(name string, p *schemaProperty)
 	check = func(name string, p *schemaProperty) {
 		isFile := strings.HasSuffix(name, "File") || strings.HasSuffix(name, "VerifySSL")
-		if isFile && !p.namesFile() {
-			t.Errorf(`x-allowed of %s must end in " file", but is %q`, name, p.Allowed)
+		if isFile && !p.File {
+			t.Errorf(`%s lacks "x-file": true`, name)
 		}
 		for key, child := range p.Properties {
 			check(name+"."+key, child)
