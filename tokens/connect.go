@@ -10,6 +10,7 @@ import (
 
 	"orthanc-oauth/backend"
 	"orthanc-oauth/internal/netx/netutil"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/tokens/provider"
 )
 
@@ -127,12 +128,12 @@ func (attempt *connectAttempt) withStageTrace(ctx context.Context) context.Conte
 }
 
 // hintsByStage maps each step that an acquisition may wait for to advice for the operator.
-var hintsByStage = map[string]string{
-	"DNS":                              netutil.SlowDNS,
-	"TCP":                              "the connection to the identity provider is not established yet; check the network route, the firewall and HttpProxy",
-	"TLS":                              "the identity provider is overloaded, or the network drops large packets; check the provider's status and the MTU of the route",
-	"the proxy":                        "the HTTP proxy is slow to connect to the identity provider; check the proxy's log",
-	"the identity provider's response": "the identity provider is slow, or the HTTP proxy if you use one; check its status page or its log. If the token arrives late, it will still be used",
+var hintsByStage = map[string]hint.Hint{
+	"DNS":                              hint.New(netutil.SlowDNS, ""),
+	"TCP":                              hint.New("the connection to the identity provider is not established yet", "check the network route, the firewall and HttpProxy"),
+	"TLS":                              hint.New("the identity provider is overloaded, or the network drops large packets", "check the provider's status and the MTU of the route"),
+	"the proxy":                        hint.New("the HTTP proxy is slow to connect to the identity provider", "check the proxy's log"),
+	"the identity provider's response": hint.New("the identity provider is slow, or the HTTP proxy if you use one", "check its status page or its log. If the token arrives late, it will still be used"),
 }
 
 // waitingError tells a caller that an acquisition is slow. The acquisition itself continues.
@@ -155,11 +156,11 @@ func (w waitingError) Unwrap() error { return context.DeadlineExceeded }
 // and plays no part in that decision.
 func (w waitingError) toRefusal(r backend.Refusal) *backend.Refusal {
 	r.Code = string(provider.CodeTimeout)
-	hint := hintsByStage[w.stage]
+	h := hintsByStage[w.stage]
 	if w.ambiguity != nil {
-		hint += "; " + w.ambiguity.String()
+		h = h.WithStep(w.ambiguity.String())
 	}
-	r.Err = &provider.Error{Code: provider.CodeTimeout, Reach: provider.Unreachable, Hint: hint, Err: w}
+	r.Err = (&provider.Error{Code: provider.CodeTimeout, Reach: provider.Unreachable, Err: w}).WithHint(h)
 	return &r
 }
 

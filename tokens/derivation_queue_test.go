@@ -160,7 +160,7 @@ func TestDerivation_ACallerCanGiveUp(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		impatient, patient := s.call(ctx, "d"), s.call(t.Context(), "c")
-		if e, ok := errors.AsType[*Error](impatient()); !ok || e.Code != provider.CodeTimeout || e.Hint != hintSlowDerivation || !errors.Is(e, context.DeadlineExceeded) {
+		if e, ok := errors.AsType[*Error](impatient()); !ok || e.Code != provider.CodeTimeout || e.Hint != hintSlowDerivation.String() || !errors.Is(e, context.DeadlineExceeded) {
 			t.Errorf("got %#v", e)
 		}
 		source, _ := s.Source("d")

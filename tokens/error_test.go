@@ -54,7 +54,7 @@ func TestNewError_IncludesProviderMessageOnTheRequestingNode(t *testing.T) {
 	}
 	// Only the error code of a peer's refusal reaches this node.
 	e := newError("pacs", &backend.Refusal{Code: "AUTH-001", RetryAfter: time.Minute})
-	if !e.Words.IsZero() || e.Hint != hintPeerRefused || !strings.Contains(e.Error(), "another instance requested the token for the fleet and failed") {
+	if !e.Words.IsZero() || e.Hint != hintPeerRefused.String() || !strings.Contains(e.Error(), "another instance requested the token for the fleet and failed") {
 		t.Errorf("of a peer: %+v", e)
 	}
 	if !errors.As(e, new(*backend.Refusal)) {
@@ -65,7 +65,8 @@ func TestNewError_IncludesProviderMessageOnTheRequestingNode(t *testing.T) {
 // Every node can show the hint, whichever node made the token request.
 func TestNewError_IncludesTheHintFromAnotherNode(t *testing.T) {
 	const hint = "Google: the client does not exist; check ClientId"
-	inner := &provider.Error{Code: provider.CodeCredentials, Hint: hint, Words: provider.Words{Description: "canary"}}
+	predefined, _ := provider.HintOf("RYQVXUB")
+	inner := (&provider.Error{Code: provider.CodeCredentials, Words: provider.Words{Description: "canary"}}).WithHint(predefined)
 	for _, err := range []error{inner, &provider.Error{Code: provider.CodeCredentials, Err: fmt.Errorf("breaker: %w", inner)}} {
 		crossed, _ := errors.AsType[*backend.Refusal](toRefusal(err, nil))
 		if crossed.Code != "AUTH-001" || !backend.IsCode(crossed.Clue) { // other builds know the code
@@ -76,7 +77,7 @@ func TestNewError_IncludesTheHintFromAnotherNode(t *testing.T) {
 			t.Errorf("%s, %v; hint %q", e.Code, e, e.Hint)
 		}
 	}
-	if e := newError("pacs", &backend.Refusal{Code: "AUTH-001", Clue: "2222222"}); e.Code != provider.CodeCredentials || e.Hint != hintPeerRefused {
+	if e := newError("pacs", &backend.Refusal{Code: "AUTH-001", Clue: "2222222"}); e.Code != provider.CodeCredentials || e.Hint != hintPeerRefused.String() {
 		t.Errorf("a hint code of another build: %s, %q", e.Code, e.Hint)
 	}
 }
@@ -181,7 +182,7 @@ func TestError_AlwaysLogsAHint(t *testing.T) {
 	if hint := loggedHint(&Error{Code: provider.CodeTLS, Hint: "renew it"}); hint != "renew it" {
 		t.Errorf("the error's own hint was replaced by %q", hint)
 	}
-	if hint := loggedHint(newError("pacs", backend.ErrClosed)); hint != hintStopping {
+	if hint := loggedHint(newError("pacs", backend.ErrClosed)); hint != hintStopping.String() {
 		t.Errorf("a closed cache has the hint %q", hint)
 	}
 }

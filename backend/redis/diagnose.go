@@ -3,6 +3,7 @@ package redis
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -141,14 +142,22 @@ func (r *Redis) explainHangUp(ctx context.Context, err error) error {
 // Sentinels or the cluster have announced: it names that address, which is not in the configuration.
 // It also says what exactly is wrong with TLS.
 func (r *Redis) Advice(reason string) string {
+	return cmp.Or(r.health.tlsAdvice(reason).String(), joinAdvice(r.Explain(reason)))
+}
+
+// Explain returns the two parts of [Redis.Advice].
+func (r *Redis) Explain(reason string) (cause, fix string) {
+	if cause, fix = r.health.tlsAdvice(reason).Parts(); cause != "" {
+		return cause, fix
+	}
 	addrs := r.diagnosis.unreachedAddrs()
 	if addrs == "" || !slices.Contains([]string{reasonUnreachable, reasonTimeout, reasonName}, reason) {
-		return r.health.hint(reason)
+		return generalAdvice(reason)
 	}
 	source, settings := "the cluster", "cluster-announce-ip and cluster-announce-port"
 	if r.diagnosis.opts.Mode == ModeSentinel {
 		source, settings = "the Sentinels", "sentinel monitor and replica-announce-ip"
 	}
-	return fmt.Sprintf("cannot connect to Redis at %s, as announced by %s: check that the server is running and that no firewall blocks it. "+
-		"If the address is internal, such as a container's, set %s to an address that this machine can reach", addrs, source, settings)
+	return "cannot connect to Redis at " + addrs + ", as announced by " + source, "check that the server is running and that no firewall blocks it. " +
+		"If the address is internal, such as a container's, set " + settings + " to an address that this machine can reach"
 }

@@ -28,6 +28,9 @@ func TestAdvice_SaysWhatIsWrongWithTLS(t *testing.T) {
 			if advice := m.Advice(reason); reason != "tls" || !strings.Contains(advice, want) {
 				return fmt.Errorf("want %q, got %s: %s", want, reason, advice)
 			}
+			if cause, fix := m.Explain(reason); !strings.Contains(cause, want) || fix == "" {
+				return fmt.Errorf("want the cause %q, got %q and the fix %q", want, cause, fix)
+			}
 			return nil
 		})
 	}

@@ -132,7 +132,7 @@ func TestFetch_ErrorsDoNotContainTheAssertion(t *testing.T) {
 	if text := logtest.RenderAllFormats(e); strings.Contains(text, "signature-0") || !strings.Contains(text, "verify for https://idp.example/token") {
 		t.Error(text)
 	}
-	if e.Hint != hintPrivateKey {
+	if e.Hint != hintPrivateKey.String() {
 		t.Errorf("hint %q", e.Hint)
 	}
 }

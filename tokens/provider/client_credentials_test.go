@@ -393,7 +393,7 @@ func TestFetch_SilentProviderEndsWithTheTimeout(t *testing.T) {
 			<-r.Context().Done()
 			return nil, r.Context().Err()
 		})
-		if e := mustFailFetch(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: silent})); e.Code != CodeTimeout || e.Reach != Unanswered || HintOf(e.Clue()) != hintUnanswered { // the hint can be passed to other nodes
+		if e := mustFailFetch(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: silent})); e.Code != CodeTimeout || e.Reach != Unanswered || textOfCode(e.Explain().Code) != hintUnanswered.String() { // the hint can be passed to other nodes
 			t.Errorf("got %+v", e)
 		}
 	})

@@ -60,7 +60,7 @@ func TestFetch_NeverNamesACredentialThatTheClientDoesNotUse(t *testing.T) {
 			if e.Code != withSecret.Code || e.Reach != withSecret.Reach || e.RetryAfter != withSecret.RetryAfter {
 				t.Errorf("%s, %s: the credential has changed more than the hint: %v", r.name, style, e)
 			}
-			if e.Hint != "" && HintOf(e.Clue()) != e.Hint {
+			if e.Hint != "" && textOfCode(e.Explain().Code) != e.Hint {
 				t.Errorf("%s, %s: other instances do not get the hint %q", r.name, style, e.Hint)
 			}
 		}
@@ -91,11 +91,11 @@ func TestFetch_ExplainsEntraIDsRefusalsOfAnAssertion(t *testing.T) {
 func TestSubstituteHints_EachIsReachedAndHasItsOwnCode(t *testing.T) {
 	reached := reachedHints(t)
 	for _, s := range substituteHints {
-		if !slices.Contains(reached, s.hint) {
-			t.Errorf("no test response produces the hint %q", s.hint)
+		if !slices.Contains(reached, s.hint.String()) {
+			t.Errorf("no test response produces the hint %q", s.hint.String())
 		}
 		isCodeOfARule := slices.ContainsFunc(hintRules, func(r hintRule) bool { return r.clue == s.clue })
-		if len(s.clue) != 7 || HintOf(s.clue) != s.hint || isCodeOfARule {
+		if len(s.clue) != 7 || textOfCode(s.clue) != s.hint.String() || isCodeOfARule {
 			t.Errorf("%q has the code %q; want seven characters that belong to this hint only", s.hint, s.clue)
 		}
 	}

@@ -8,11 +8,10 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"reflect"
-	"strings"
 	"sync"
 	"time"
 
-	"orthanc-oauth/internal/util/phrase"
+	"orthanc-oauth/internal/util/hint"
 )
 
 const (
@@ -192,13 +191,13 @@ func (d *Discovery) toDiscoveryError(e *Error) *Error {
 	}
 	isRefused := e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden
 	switch {
-	case hintOfCause(e.Err) != "": // The hint was written for discovery.
-	case e.Hint == hintNoEndpoint:
-		e.Hint = "there is no discovery document at this address; check the path of " + d.source.setting + ", or replace that setting with " + phrase.EndpointSetting
+	case errors.As(e.Err, new(hintedError)): // The hint was written for discovery.
+	case e.hint.Code == clueNoEndpoint:
+		e.SetHint(hint.New("there is no discovery document at this address", "check the path of "+d.source.setting+", or replace that setting with TokenEndpoint"))
 	case isRefused && !e.rule.specific: // No credentials were sent, so they cannot be wrong.
-		e.Hint = "a firewall or gateway has probably refused the request for the discovery document; ask the identity provider's operator to allow it without credentials or an API key, or replace " + d.source.setting + " with " + phrase.EndpointSetting
+		e.SetHint(hint.New("a firewall or gateway has probably refused the request for the discovery document", "ask the identity provider's operator to allow it without credentials or an API key, or replace "+d.source.setting+" with TokenEndpoint"))
 	default:
-		e.Hint = strings.ReplaceAll(e.Hint, phrase.EndpointSetting, d.source.setting)
+		e.SetHint(e.hint.With(hint.Endpoint, d.source.setting))
 	}
 	e.Reach, e.RetryAfter, e.Retryable = Unreachable, 0, false
 	return e
@@ -280,7 +279,7 @@ func (f *discoveredFetcher) currentFetcher(ctx context.Context) (Fetcher, error)
 	if f.metadata != known {
 		next, err := f.newFetcher(*known)
 		if err != nil {
-			return nil, &Error{Code: CodeConfigInvalid, Reach: Unreachable, Err: err, Hint: hintOfCause(err)}
+			return nil, (&Error{Code: CodeConfigInvalid, Reach: Unreachable, Err: err}).WithHint(hintOfCause(err))
 		}
 		f.metadata, f.fetcher = known, next
 	}

@@ -7,6 +7,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"orthanc-oauth/internal/util/hint"
 )
 
 // Metadata is the part of a provider's discovery document that describes its token endpoint.
@@ -80,10 +82,10 @@ func newMetadataSource(issuer, fhirBase string) (metadataSource, error) {
 }
 
 // These are the hints for a discovery document that cannot be used.
-const (
-	hintOtherIssuer        = "the setting Issuer differs from the identity provider's own name; if this is the right provider, replace Issuer with TokenEndpoint, and copy the token_endpoint from the discovery document. Or set Issuer to the name in the error, which works only if that address has a discovery document too (not with Azure AD B2C)"
-	hintDiscoveredEndpoint = "the identity provider's discovery document names no usable token endpoint; correct the provider's public https URL, or set TokenEndpoint instead of Issuer, FhirBase or SmartConfiguration"
-	hintAuthMethod         = "the identity provider does not accept a plain client secret; use one of the methods in the error: for private_key_jwt, set PrivateKeyFile instead of the secret, and for others, set AuthStyle"
+var (
+	hintOtherIssuer        = hint.New("the setting Issuer differs from the identity provider's own name", "if this is the right provider, replace Issuer with TokenEndpoint, and copy the token_endpoint from the discovery document. Or set Issuer to the name in the error, which works only if that address has a discovery document too (not with Azure AD B2C)")
+	hintDiscoveredEndpoint = hint.New("the identity provider's discovery document names no usable token endpoint", "correct the provider's public https URL, or set TokenEndpoint instead of Issuer, FhirBase or SmartConfiguration")
+	hintAuthMethod         = hint.New("the identity provider does not accept a plain client secret", "use one of the methods in the error: for private_key_jwt, set PrivateKeyFile instead of the secret, and for others, set AuthStyle")
 )
 
 // parseDocument parses and validates a discovery document. If mutualTLS is set, it prefers the

@@ -255,7 +255,7 @@ func TestMetadata_ReportsSupportedMethods(t *testing.T) {
 		{"private_key_jwt", AuthBasic, AuthBasic, false},
 	} {
 		got, err := Metadata{AuthMethods: strings.Fields(c.methods)}.Style(c.style)
-		if got != c.want || (err != nil) != c.wantErr || c.wantErr && !strings.Contains(hintOfCause(err), "PrivateKeyFile") {
+		if got != c.want || (err != nil) != c.wantErr || c.wantErr && !strings.Contains(hintOfCause(err).String(), "PrivateKeyFile") {
 			t.Errorf("%q with %q: %q, %v", c.methods, c.style, got, err)
 		}
 	}

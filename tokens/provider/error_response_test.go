@@ -205,13 +205,13 @@ func TestFetch_DoesNotBlameAFirewallForTheRefusalOfACloudAPI(t *testing.T) {
 func TestHintRules_EachIsReached(t *testing.T) {
 	reached := reachedHints(t)
 	for _, c := range hintRules {
-		if c.hint == "" {
+		if c.hint.String() == "" {
 			continue // this rule sets only the code, and another one supplies the hint
 		}
-		if !slices.Contains(reached, c.hint) {
-			t.Errorf("no test response produces the hint %q", c.hint)
+		if !slices.Contains(reached, c.hint.String()) {
+			t.Errorf("no test response produces the hint %q", c.hint.String())
 		}
-		if cause, advice, both := strings.Cut(c.hint, "; "); !both || cause == "" || strings.HasSuffix(advice, ".") || c.code+c.aadsts+strings.Join(c.phrases, "") == "" && c.pattern == nil && c.status == 0 && !c.needsHTML {
+		if cause, advice, both := strings.Cut(c.hint.String(), "; "); !both || cause == "" || strings.HasSuffix(advice, ".") || c.code+c.aadsts+strings.Join(c.phrases, "") == "" && c.pattern == nil && c.status == 0 && !c.needsHTML {
 			t.Errorf("row %+v", c)
 		}
 	}

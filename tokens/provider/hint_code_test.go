@@ -82,13 +82,29 @@ var releasedHintCodes = map[string]string{
 	"56UD2MU": "the identity provider did not respond to the token request",
 }
 
+// textOfCode returns the hint that another instance shows for a code.
+func textOfCode(code string) string {
+	h, _ := HintOf(code)
+	return h.String()
+}
+
+func TestExplain_PrefersAHintThatAProgramHasSet(t *testing.T) {
+	h, _ := HintOf(clueUnanswered)
+	e := new(Error).WithHint(h)
+	e.Hint = "ask the help desk"
+	if got := e.Explain(); got.String() != e.Hint || got.Code != "" {
+		t.Errorf("got %q with the code %q", got, got.Code)
+	}
+}
+
 func TestHintOf_KnowsTheCodesOfReleasedBuilds(t *testing.T) {
 	for code, beginning := range releasedHintCodes {
-		hint := HintOf(code)
+		hint := textOfCode(code)
 		if !strings.HasPrefix(hint, beginning) {
 			t.Errorf("HintOf(%q) = %q, want a hint that begins with %q", code, hint, beginning)
 		}
-		if got := (&Error{Hint: hint}).Clue(); got != code {
+		h, _ := HintOf(code)
+		if got := new(Error).WithHint(h).Explain().Code; got != code {
 			t.Errorf("%q is sent as %q, want %q", hint, got, code)
 		}
 	}
@@ -97,12 +113,12 @@ func TestHintOf_KnowsTheCodesOfReleasedBuilds(t *testing.T) {
 func TestHintRules_EveryHintHasExactlyOneCode(t *testing.T) {
 	codes := map[string]string{}
 	for _, rule := range hintRules {
-		if rule.hint == "" {
+		if rule.hint.String() == "" {
 			continue
 		}
-		if other, seen := codes[rule.hint]; len(rule.clue) != 7 || HintOf(rule.clue) != rule.hint || seen && other != rule.clue {
-			t.Errorf("%q has the code %q; want seven characters that belong to this hint only", rule.hint, rule.clue)
+		if other, seen := codes[rule.hint.String()]; len(rule.clue) != 7 || textOfCode(rule.clue) != rule.hint.String() || seen && other != rule.clue {
+			t.Errorf("%q has the code %q; want seven characters that belong to this hint only", rule.hint.String(), rule.clue)
 		}
-		codes[rule.hint] = rule.clue
+		codes[rule.hint.String()] = rule.clue
 	}
 }

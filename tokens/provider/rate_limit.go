@@ -4,9 +4,9 @@ import (
 	"errors"
 	"time"
 
-	"orthanc-oauth/internal/util/phrase"
-
 	"golang.org/x/time/rate"
+
+	"orthanc-oauth/internal/util/hint"
 )
 
 // The budget is the rate limit of token requests for one key on one node. Whatever goes wrong in
@@ -38,10 +38,9 @@ func (l rateLimiter) reserve() *Error {
 		return nil
 	}
 	r.Cancel()
-	return &Error{
+	return (&Error{
 		Code: CodeUnavailable, RetryAfter: wait, Err: errBudget, unsent: true,
-		Hint: "this instance has reached its own rate limit for token requests, and the identity provider is not at fault; " + phrase.RetryingAutomatically,
-	}
+	}).WithHint(hint.New("this instance has reached its own rate limit for token requests, and the identity provider is not at fault", hint.Retry))
 }
 
 // recordRequests charges the requests that one call sent beyond the reserved one, and adapts the

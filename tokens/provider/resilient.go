@@ -13,6 +13,7 @@ import (
 
 	"github.com/sony/gobreaker/v2"
 
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/noretry"
 )
 
@@ -171,10 +172,9 @@ func (r *Resilient) Fetch(ctx context.Context) (Response, error) {
 	resp, err := r.breaker.Execute(func() (Response, error) { return r.fetchWithRetries(ctx) })
 	if errors.Is(err, gobreaker.ErrOpenState) || errors.Is(err, gobreaker.ErrTooManyRequests) {
 		r.cfg.Metrics.rejections.WithLabelValues(r.cfg.Server).Inc()
-		return Response{}, r.withLastFailureAsCause(&Error{
+		return Response{}, r.withLastFailureAsCause((&Error{
 			Code: CodeUnavailable, RetryAfter: r.breakerRetryAfter(), Err: err, unsent: true,
-			Hint: "token requests for this server are paused after repeated failures (the circuit breaker is open); see the log for the cause",
-		})
+		}).WithHint(hint.New("token requests for this server are paused after repeated failures (the circuit breaker is open)", "see the log for the cause")))
 	}
 	return resp, err
 }

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"orthanc-oauth/internal/util/phrase"
 	"orthanc-oauth/internal/util/requestid"
 	"orthanc-oauth/internal/util/sanitize"
 )
@@ -75,17 +74,17 @@ func redactString(name, text string) string {
 var (
 	// providerResponsePattern matches a provider's response inside an error message. The match ends
 	// at this program's error code, or at the end of a truncated message.
-	providerResponsePattern = regexp.MustCompile(`(?s)(` + regexp.QuoteMeta(phrase.TokenRequestError+phrase.StatusFollows) + `[0-9]{3}): (?:(.*)( \([A-Z]+-[0-9]{3}\))|(.*)$)`)
+	providerResponsePattern = regexp.MustCompile(`(?s)(token endpoint: status [0-9]{3}): (?:(.*)( \([A-Z]+-[0-9]{3}\))|(.*)$)`)
 
 	// safePhrasePattern matches the parts of a response that cannot identify anyone: the error
 	// codes of OAuth and Entra ID, and this program's own descriptions of an unusable response.
 	safePhrasePattern = regexp.MustCompile(`\b(?:AADSTS[0-9]+|invalid_(?:client|scope|grant|request|target)|unauthorized_client|access_denied|unsupported_grant_type|` +
-		`server_error|temporarily_unavailable|` + regexp.QuoteMeta(phrase.RedirectNotFollowed) + `|` +
-		regexp.QuoteMeta(phrase.NotJSON) + `|` + regexp.QuoteMeta(phrase.NoAccessToken) + `)\b`)
+		`server_error|temporarily_unavailable|redirect, which is not followed|body is not a JSON object|no access_token)\b`)
 )
 
 // stripProviderText removes the provider's free text from the error messages in text, because
-// providers may name their users.
+// providers may name their users. It has to read the messages, because stored failures and the replies
+// of 1.9.4 do not mark that text in any other way.
 func stripProviderText(text string) string {
 	return providerResponsePattern.ReplaceAllStringFunc(text, func(whole string) string {
 		parts := providerResponsePattern.FindStringSubmatch(whole)

@@ -398,7 +398,8 @@ func TestDoctor_AdvisesOnAnUntrustedProviderOnce(t *testing.T) {
 	n, _ := startNode(t, env.sectionWith(nil))
 	report := n.doctor.RunChecks(t.Context())
 	token, err := findFailure(report, "token")
-	if strings.Count(fmt.Sprint(report), "set TokenVerifySSL") != 1 || err != nil || !strings.Contains(token.Fix, "provider certificate") {
+	shown, _ := json.Marshal(report)
+	if strings.Count(string(shown), "set TokenVerifySSL") != 1 || err != nil || !strings.Contains(token.Fix, "provider certificate") {
 		t.Errorf("%+v", report)
 	}
 }

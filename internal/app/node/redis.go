@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"orthanc-oauth/backend/redis"
@@ -81,16 +80,11 @@ func (b *redisBackend) status() admin.BackendStatus {
 
 // unusableRedisFinding reports that Redis fails. Most reasons are codes, such as "tls" or "oom", so the
 // cause is taken from the advice instead.
-func unusableRedisFinding(reason, advice string) doctor.Finding {
-	cause := reason
-	isPlainWord := reason == "unreachable" || reason == "timeout"
-	separator := ": "
-	if reason == "tls" && advice != redis.Hint(reason) {
-		separator = "; " // This advice can quote an error, which has colons of its own.
-	}
-	if before, after, isSplit := strings.Cut(advice, separator); isSplit && !isPlainWord {
-		cause = before
-		advice = after
+func unusableRedisFinding(reason string, b *redis.Redis) doctor.Finding {
+	cause, advice := b.Explain(reason)
+	if isPlainWord := reason == "unreachable" || reason == "timeout"; isPlainWord {
+		cause = reason
+		advice = b.Advice(reason)
 	}
 	return doctor.Finding{Name: "redis", State: doctor.StateFailed, Observed: "Redis cannot be used, so this instance requests its own tokens: " + cause, Fix: advice}
 }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"encoding/base64"
 	"fmt"
 	"maps"
@@ -253,14 +254,17 @@ func TestRedisOptions_OnlyConfiguredTimeoutsArePassedOn(t *testing.T) {
 
 func TestDoctor_NamesTheCauseOfARedisFailureInWords(t *testing.T) {
 	t.Parallel()
+	b, err := redis.New(redis.Config{Options: redis.Options{Addrs: []string{"127.0.0.1:1"}, Dial: func(context.Context, string, string) (net.Conn, error) {
+		return nil, net.ErrClosed
+	}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = b.Close(context.Background()) })
 	for _, reason := range redis.Reasons() {
 		isPlainWord := reason == "unreachable" || reason == "timeout"
-		if f := unusableRedisFinding(reason, redis.Hint(reason)); strings.HasSuffix(f.Observed, ": "+reason) != isPlainWord || f.Fix == "" {
+		if f := unusableRedisFinding(reason, b); strings.HasSuffix(f.Observed, ": "+reason) != isPlainWord || f.Fix == "" {
 			t.Errorf("%s: %+v", reason, f)
 		}
-	}
-	f := unusableRedisFinding("tls", "cannot read Redis.CAFile: no such file; correct the file")
-	if !strings.HasSuffix(f.Observed, "tokens: cannot read Redis.CAFile: no such file") || f.Fix != "correct the file" {
-		t.Errorf("%+v", f)
 	}
 }

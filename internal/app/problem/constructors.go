@@ -35,7 +35,7 @@ func FromTokenError(server string, err error) *Problem {
 		*p = *given // Copy it, because all callers of a singleflight call share the error.
 	} else if e, ok := errors.AsType[*tokens.Error](err); ok {
 		*p = Problem{Code: string(e.Code), RetryAfter: e.RetryAfter, Err: e.Err, RemoteError: e.Words}
-		p.ApplyHint(e.Hint)
+		p.Explain(e.Explanation)
 	} else {
 		*p = Problem{Code: CodeAcquisition, Err: err}
 	}
@@ -53,6 +53,6 @@ func FromTokenStatus(status tokens.SourceStatus) *Problem {
 		return nil
 	}
 	p := &Problem{Code: string(status.LastError), Side: SideToken}
-	p.ApplyHint(status.Hint)
+	p.Explain(status.Explanation)
 	return p
 }

@@ -3,19 +3,20 @@ package problem
 import (
 	"testing"
 
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/tokens"
 	"orthanc-oauth/tokens/provider"
 )
 
 func TestTokenProblems_AlwaysHaveAdvice(t *testing.T) {
 	for code := range codeInfos {
-		for _, hint := range []string{"", "a cause without advice"} {
+		for _, cause := range []string{"", "a cause without advice"} {
 			for _, p := range []*Problem{
-				FromTokenError("pacs", &tokens.Error{Code: provider.Code(code), Hint: hint}),
-				FromTokenStatus(tokens.SourceStatus{LastError: provider.Code(code), Hint: hint}),
+				FromTokenError("pacs", &tokens.Error{Code: provider.Code(code), Explanation: hint.New(cause, "")}),
+				FromTokenStatus(tokens.SourceStatus{LastError: provider.Code(code), Explanation: hint.New(cause, "")}),
 			} {
-				if p.AdviceLine() == "" || p.Cause != hint {
-					t.Errorf("%s with the hint %q: cause %q, advice %q", code, hint, p.Cause, p.AdviceLine())
+				if p.AdviceLine() == "" || p.Cause != cause {
+					t.Errorf("%s with the hint %q: cause %q, advice %q", code, cause, p.Cause, p.AdviceLine())
 				}
 			}
 		}

@@ -132,7 +132,7 @@ var (
 
 // tlsHint returns advice for a failed TLS connection to an archive.
 func tlsHint(err error) string {
-	if hint := netutil.TLSHint(err, "server", "Url", "VerifySSL"); hint != "" {
+	if hint := netutil.TLSHint(err, "server", "Url", "VerifySSL").String(); hint != "" {
 		return hint
 	}
 	switch {

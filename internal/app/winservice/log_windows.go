@@ -22,7 +22,8 @@ const (
 	maxCrashFileBytes = 1 << 20 // a larger file is emptied at the next start
 )
 
-// failureMessage marks the log lines that say why the service has ended.
+// failureMessage marks the log lines that say why the service has ended. It is part of the stored log's
+// format and must not change, because the command that reads the log can be of another release.
 const failureMessage = "service failed"
 
 // Log is the place of the service's log files.

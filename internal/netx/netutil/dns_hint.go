@@ -25,7 +25,11 @@ func DNSHint(err error, setting string) (problem, fix string) {
 
 // SlowDNS is the message for a lookup that timed out. The likely cause is a DNS server that is
 // down, because resolvers wait 5 s for each server.
-const SlowDNS = "DNS lookups are slow: one of this machine's DNS servers seems to be down"
+const (
+	SlowDNS       = SlowDNSCause + ": " + SlowDNSDetail
+	SlowDNSCause  = "DNS lookups are slow"
+	SlowDNSDetail = "one of this machine's DNS servers seems to be down"
+)
 
 // hostNameChars are the characters of DNS names. None of them is special to a shell.
 const hostNameChars = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_."

@@ -12,23 +12,17 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// A command recognizes these phrases in the responses of older and newer instances, also to remove a
-// provider's free text from a support bundle.
+// A command recognizes these phrases in the responses of older and newer instances.
 func TestPhrases_ThatCrossVersionsNeverChange(t *testing.T) {
 	for got, released := range map[string]string{
-		TokenRequestError:   "token endpoint",
-		StatusFollows:       ": status ",
-		RedirectNotFollowed: "redirect, which is not followed",
-		NotJSON:             "body is not a JSON object",
-		NoAccessToken:       "no access_token",
-		DetailsFollow:       ". Details: ",
-		Shared:              "shared",
-		NoActionNeeded:      "no action is needed",
-		NoneWaitingFor:      "No study is waiting for ",
-		Verify:              " verify ",
-		IsOffline:           "is offline",
-		AreOffline:          "are offline",
-		HasBeenOffline:      "has been offline",
+		DetailsFollow:  ". Details: ",
+		Shared:         "shared",
+		NoActionNeeded: "no action is needed",
+		NoneWaitingFor: "No study is waiting for ",
+		Verify:         " verify ",
+		IsOffline:      "is offline",
+		AreOffline:     "are offline",
+		HasBeenOffline: "has been offline",
 	} {
 		if got != released {
 			t.Errorf("got %q, but released versions use %q", got, released)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/netx/netutil"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/textfile"
 	"orthanc-oauth/tokens/provider"
 )
@@ -53,10 +54,10 @@ func newContainerSource(cfg Config, address, principal string) (*Source, error) 
 		}
 		a, err := e.Ask(ctx, r)
 		if e, ok := errors.AsType[*provider.Error](err); ok && e.Way() {
-			return provider.Response{}, withDefaultHint(err, "this container's credential agent does not respond; in EKS, install the add-on eks-pod-identity-agent, and allow the pod to connect to it")
+			return provider.Response{}, withDefaultHint(err, "this container's credential agent does not respond", "in EKS, install the add-on eks-pod-identity-agent, and allow the pod to connect to it")
 		}
 		if err != nil {
-			return provider.Response{}, withDefaultHint(err, "this container's credential agent refused the request; check the role of the ECS task, or the pod identity association of the service account")
+			return provider.Response{}, withDefaultHint(err, "this container's credential agent refused the request", "check the role of the ECS task, or the pod identity association of the service account")
 		}
 		granted, d, err := parseSessionResponse(a, 0)
 		if err == nil && (!d.matchesRole(cfg.RoleARN) || principal != "" && d.RoleArn == "") {
@@ -70,11 +71,11 @@ func newContainerSource(cfg Config, address, principal string) (*Source, error) 
 func (c Config) readTokenFile(name, setting string) (string, error) {
 	content, err := c.ReadFile(name, maxFileSize)
 	if err != nil {
-		return "", configError("the file named in "+setting+" cannot be read; check that it is mounted, and that this process may read it", fmt.Errorf("%s: %w", setting, err))
+		return "", configError("the file named in "+setting+" cannot be read", "check that it is mounted, and that this process may read it", fmt.Errorf("%s: %w", setting, err))
 	}
 	token := strings.TrimSpace(string(textfile.Decode(content)))
 	if token == "" || strings.ContainsFunc(token, isNotVisibleASCII) {
-		return "", configError("the file named in "+setting+" contains no token; check the program that writes the file", fmt.Errorf("%s: the file contains no token", setting))
+		return "", configError("the file named in "+setting+" contains no token", "check the program that writes the file", fmt.Errorf("%s: the file contains no token", setting))
 	}
 	return token, nil
 }
@@ -141,7 +142,7 @@ func (m *instanceMetadata) requestSession(ctx context.Context) (provider.Answer,
 	imdsToken := strings.TrimSpace(string(token))
 	roles, err := m.getIAMMetadata(ctx, "security-credentials/", imdsToken)
 	if err != nil {
-		return provider.Answer{}, withDefaultHint(err, "this EC2 instance has no role; attach an instance profile")
+		return provider.Answer{}, withDefaultHint(err, "this EC2 instance has no role", "attach an instance profile")
 	}
 	name, _, _ := strings.Cut(strings.TrimSpace(string(roles.Body)), "\n")
 	if want := m.cfg.RoleARN; want != "" {
@@ -156,7 +157,7 @@ func (m *instanceMetadata) requestSession(ctx context.Context) (provider.Answer,
 		}
 	}
 	a, err := m.getIAMMetadata(ctx, "security-credentials/"+url.PathEscape(name), imdsToken)
-	return a, withDefaultHint(err, "AWS issues no credentials for this EC2 instance's role; check the role's trust policy")
+	return a, withDefaultHint(err, "AWS issues no credentials for this EC2 instance's role", "check the role's trust policy")
 }
 
 // getIAMMetadata requests a path below /latest/meta-data/iam/.
@@ -175,15 +176,15 @@ func (m *instanceMetadata) getIAMMetadata(ctx context.Context, path, imdsToken s
 // limit would give every pod the role of its node.
 func explainIMDSTokenError(err error) error {
 	if e, ok := errors.AsType[*provider.Error](err); ok && e.Status == 0 && e.Reach == provider.Unanswered {
-		e.Hint = "the EC2 metadata service does not respond; in EKS, give the pod's service account a role and restart the pod. In other containers, set the hop limit in the EC2 instance's metadata options to 2"
+		e.SetHint(hint.New("the EC2 metadata service does not respond", "in EKS, give the pod's service account a role and restart the pod. In other containers, set the hop limit in the EC2 instance's metadata options to 2"))
 	}
-	return withDefaultHint(err, "the EC2 metadata service returned no token; check that this machine is an EC2 instance and that its metadata service is enabled")
+	return withDefaultHint(err, "the EC2 metadata service returned no token", "check that this machine is an EC2 instance and that its metadata service is enabled")
 }
 
 // withDefaultHint adds advice for the operator to a *provider.Error that has none yet.
-func withDefaultHint(err error, hint string) error {
+func withDefaultHint(err error, cause, fix string) error {
 	if e, ok := errors.AsType[*provider.Error](err); ok {
-		e.Hint = cmp.Or(e.Hint, hint)
+		e.SetHint(cmp.Or(e.Explain(), hint.New(cause, fix)))
 	}
 	return err
 }

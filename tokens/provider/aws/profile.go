@@ -46,7 +46,7 @@ func newProfileSource(cfg Config) (*Source, error) {
 			}
 			problems = append(problems, fmt.Sprintf("%s: %v", name, err))
 		}
-		return provider.Response{}, configError("no access keys were found for the AWS profile; correct Profile, or make the AWS credentials file readable for this process", fmt.Errorf("profile %q: %s", cfg.Profile, strings.Join(problems, "; ")))
+		return provider.Response{}, configError("no access keys were found for the AWS profile", "correct Profile, or make the AWS credentials file readable for this process", fmt.Errorf("profile %q: %s", cfg.Profile, strings.Join(problems, "; ")))
 	}}, nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/tokens/provider"
 )
 
@@ -34,7 +35,7 @@ func (d sessionDocument) matchesRole(role string) bool {
 }
 
 func wrongRoleError() error {
-	return configError("RoleArn is not this machine's role; correct RoleArn, or remove it. Without RoleArn, instances do not share their AWS credentials", errors.New("RoleArn differs from this machine's role"))
+	return configError("RoleArn is not this machine's role", "correct RoleArn, or remove it. Without RoleArn, instances do not share their AWS credentials", errors.New("RoleArn differs from this machine's role"))
 }
 
 var (
@@ -61,10 +62,9 @@ func parseSessionResponse(a provider.Answer, minLifetime time.Duration) (r provi
 		r = sessionResponse(s, lifetime, false)
 	}
 	if err != nil {
-		return r, d, &provider.Error{
+		return r, d, (&provider.Error{
 			Code: provider.CodeResponse, Reach: provider.Unanswered, RetryAfter: 5 * time.Second, Err: err,
-			Hint: "AWS returned no usable credentials; check that the role exists and trusts this service",
-		}
+		}).WithHint(hint.New("AWS returned no usable credentials", "check that the role exists and trusts this service"))
 	}
 	r.Sent = a.Sent
 	return r, d, nil

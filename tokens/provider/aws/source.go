@@ -6,6 +6,7 @@ import (
 	"os"
 	"time"
 
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/tokens/provider"
 )
 
@@ -46,8 +47,8 @@ func (s *Source) String() string { return "AWS sessions by " + s.kind }
 
 // configError returns the error for a local configuration problem. It binds only this instance,
 // because another instance may be configured correctly.
-func configError(hint string, err error) *provider.Error {
-	return &provider.Error{Code: provider.CodeConfigInvalid, Reach: provider.Unreachable, RetryAfter: configErrorRetryAfter, Hint: hint, Err: err}
+func configError(cause, fix string, err error) *provider.Error {
+	return (&provider.Error{Code: provider.CodeConfigInvalid, Reach: provider.Unreachable, RetryAfter: configErrorRetryAfter, Err: err}).WithHint(hint.New(cause, fix))
 }
 
 // configErrorRetryAfter is the backoff after a failure that only a configuration change can fix.

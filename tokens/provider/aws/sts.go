@@ -10,7 +10,7 @@ import (
 	"regexp"
 	"strings"
 
-	"orthanc-oauth/internal/util/phrase"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/tokens/provider"
 )
 
@@ -87,27 +87,28 @@ func explainSTSError(err error) error {
 	known, isKnown := map[string]struct {
 		code      provider.Code
 		retryable bool
-		hint      string
+		hint      hint.Hint
 	}{
-		"AccessDenied":          {provider.CodeScope, false, "the trust policy of RoleArn does not allow this identity; compare the policy's provider, aud and sub with the claims of the token"},
-		"InvalidIdentityToken":  {provider.CodeCredentials, true, "AWS does not accept the token in WebIdentityTokenFile; add the service that issued the token under IAM > Identity providers, and allow the token's audience there"},
-		"IDPRejectedClaim":      {provider.CodeCredentials, false, "the token in WebIdentityTokenFile was rejected by the service that issued it; check that the program that writes the file renews the token"},
-		"ExpiredToken":          {provider.CodeCredentials, false, "the token in WebIdentityTokenFile has expired; check that the program that writes the file renews the token"},
-		"IDPCommunicationError": {provider.CodeUnavailable, true, "AWS cannot reach the service that issued the token in WebIdentityTokenFile; make that service's public keys reachable from the internet"},
-		"Throttling":            {provider.CodeUnavailable, false, "AWS STS is throttling this account's requests; " + phrase.RetryingAutomatically},
-		"ValidationError":       {provider.CodeCredentials, false, "AWS STS reports that RoleArn or the token in WebIdentityTokenFile is invalid; correct the value named in its error message"},
-		"RegionDisabled":        {provider.CodeScope, false, "AWS STS is disabled for Region in this account; enable it under IAM > Account settings"},
+		"AccessDenied":          {provider.CodeScope, false, hint.New("the trust policy of RoleArn does not allow this identity", "compare the policy's provider, aud and sub with the claims of the token")},
+		"InvalidIdentityToken":  {provider.CodeCredentials, true, hint.New("AWS does not accept the token in WebIdentityTokenFile", "add the service that issued the token under IAM > Identity providers, and allow the token's audience there")},
+		"IDPRejectedClaim":      {provider.CodeCredentials, false, hint.New("the token in WebIdentityTokenFile was rejected by the service that issued it", "check that the program that writes the file renews the token")},
+		"ExpiredToken":          {provider.CodeCredentials, false, hint.New("the token in WebIdentityTokenFile has expired", "check that the program that writes the file renews the token")},
+		"IDPCommunicationError": {provider.CodeUnavailable, true, hint.New("AWS cannot reach the service that issued the token in WebIdentityTokenFile", "make that service's public keys reachable from the internet")},
+		"Throttling":            {provider.CodeUnavailable, false, hint.New("AWS STS is throttling this account's requests", hint.Retry)},
+		"ValidationError":       {provider.CodeCredentials, false, hint.New("AWS STS reports that RoleArn or the token in WebIdentityTokenFile is invalid", "correct the value named in its error message")},
+		"RegionDisabled":        {provider.CodeScope, false, hint.New("AWS STS is disabled for Region in this account", "enable it under IAM > Account settings")},
 	}[strings.TrimSuffix(e.Words.Code, "Exception")]
 	switch {
 	case isKnown:
-		e.Code, e.Hint, e.Reach, e.Retryable = known.code, known.hint, provider.Answered, known.retryable
+		e.Code, e.Reach, e.Retryable = known.code, provider.Answered, known.retryable
+		e.SetHint(known.hint)
 		if e.RetryAfter = max(e.RetryAfter, configErrorRetryAfter); known.retryable && known.code == provider.CodeUnavailable {
 			e.RetryAfter = 0
 		}
 	case e.Words.Code != "" && e.Status < 500:
-		e.Hint = "AWS STS refused the request for credentials; see its error message for the reason"
-	case e.Hint == "" || strings.Contains(e.Hint, phrase.EndpointSetting): // an AWS configuration has no such setting
-		e.Hint = "AWS STS does not respond at this address; check Region, DNS, firewalls and HttpProxy"
+		e.SetHint(hint.New("AWS STS refused the request for credentials", "see its error message for the reason"))
+	case e.Hint == "" || e.Explain().Has(hint.Endpoint): // an AWS configuration has no such setting
+		e.SetHint(hint.New("AWS STS does not respond at this address", "check Region, DNS, firewalls and HttpProxy"))
 	}
 	return e
 }

@@ -11,6 +11,7 @@ import (
 	"runtime"
 	"strings"
 
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/tokens/provider"
 )
 
@@ -28,7 +29,7 @@ type identityService struct {
 	version         string          // the api-version parameter
 	resourceIDParam string          // query parameter for the resource ID of an identity
 	secret          provider.Secret // proves that this process belongs to the app
-	unreachableHint string          // advice for the operator if the service is unreachable
+	unreachableHint hint.Hint       // advice for the operator if the service is unreachable
 	keyDir          string          // directory of Arc's key files, with a trailing separator
 }
 
@@ -42,7 +43,7 @@ func detectService(getenv func(string) string) (identityService, error) {
 	case endpoint != "" && secret != "":
 		return identityService{
 			kind: appService, address: endpoint, version: "2019-08-01", resourceIDParam: "mi_res_id", secret: provider.NewSecret(secret),
-			unreachableHint: "the service at IDENTITY_ENDPOINT does not respond; it needs a few seconds after a start, and may be unavailable in an init container. If the error persists, restart the app to refresh its environment variables",
+			unreachableHint: hint.New("the service at IDENTITY_ENDPOINT does not respond", "it needs a few seconds after a start, and may be unavailable in an init container. If the error persists, restart the app to refresh its environment variables"),
 		}, nil
 	case endpoint == "" && getenv("MSI_ENDPOINT") != "":
 		return identityService{}, errors.New("managed identity: MSI_ENDPOINT without IDENTITY_ENDPOINT means Azure ML or Cloud Shell, which are not supported; use a client secret or a certificate instead of ManagedIdentity")
@@ -52,12 +53,12 @@ func detectService(getenv func(string) string) (identityService, error) {
 		}
 		return identityService{
 			kind: arc, address: endpoint, version: "2020-06-01", resourceIDParam: "msi_res_id", keyDir: arcKeyDir(getenv),
-			unreachableHint: "the Azure Arc agent does not respond; run azcmagent show to check it. A container must use the host's network",
+			unreachableHint: hint.New("the Azure Arc agent does not respond", "run azcmagent show to check it. A container must use the host's network"),
 		}, nil
 	}
 	return identityService{
 		kind: imds, address: "http://169.254.169.254/metadata/identity/oauth2/token", version: "2018-02-01", resourceIDParam: "msi_res_id",
-		unreachableHint: "cannot reach Azure's managed identity service at 169.254.169.254; on an Azure machine, check the firewall and the container's network. Outside Azure, use a certificate or a client secret",
+		unreachableHint: hint.New("cannot reach Azure's managed identity service at 169.254.169.254", "on an Azure machine, check the firewall and the container's network. Outside Azure, use a certificate or a client secret"),
 	}, nil
 }
 
@@ -95,11 +96,11 @@ const maxArcKeySize = 4 << 10
 func (m *ManagedIdentity) answerArcChallenge(ctx context.Context, request provider.Request, challenge string) (provider.Response, error) {
 	name, err := m.service.parseArcChallenge(challenge)
 	if err != nil {
-		return provider.Response{}, localCredentialError(err, "the response did not come from "+arc+"; run azcmagent show, and check that no other program uses the agent's port")
+		return provider.Response{}, localCredentialError(err, "the response did not come from "+arc+"", "run azcmagent show, and check that no other program uses the agent's port")
 	}
 	key, err := m.readFile(name, maxArcKeySize)
 	if err != nil {
-		return provider.Response{}, localCredentialError(err, "the Azure Arc agent's key file cannot be read; "+arcGroupHint())
+		return provider.Response{}, localCredentialError(err, "the Azure Arc agent's key file cannot be read", arcGroupHint())
 	}
 	request.Header.Set("Authorization", "Basic "+string(key))
 	request.Secrets = []string{string(key)}
@@ -129,8 +130,8 @@ func (m *ManagedIdentity) verifyArcIdentity(body []byte) error {
 
 // localCredentialError returns a credential error that applies only to this machine. No token has been
 // requested, so the same error on a second machine is no sign of an outage.
-func localCredentialError(err error, hint string) *provider.Error {
-	return &provider.Error{Code: provider.CodeCredentials, Reach: provider.Unreachable, Err: err, Hint: hint}
+func localCredentialError(err error, cause, fix string) *provider.Error {
+	return (&provider.Error{Code: provider.CodeCredentials, Reach: provider.Unreachable, Err: err}).WithHint(hint.New(cause, fix))
 }
 
 // parseArcChallenge returns the name of the key file in a challenge. It accepts only files in the

@@ -14,7 +14,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	"github.com/go-jose/go-jose/v4/jwt"
 
-	"orthanc-oauth/internal/util/phrase"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/tokens/provider"
 )
 
@@ -75,10 +75,9 @@ func newServiceAccountProvider(cfg Config, f credentialFile) (*Provider, error) 
 			"iat": now.Unix(), "exp": now.Add(assertionLifetime).Unix(),
 		}).Serialize()
 		if err != nil {
-			return provider.Response{}, &provider.Error{
+			return provider.Response{}, (&provider.Error{
 				Code: provider.CodeInternal, Reach: provider.Unreachable, Err: errors.New("cannot sign with the private key in the Google service account's key file"),
-				Hint: "the key in ServiceAccountFile cannot be used; " + adviceNewKeyFile,
-			}
+			}).WithHint(hint.New("the key in ServiceAccountFile cannot be used", adviceNewKeyFile))
 		}
 		return e.Fetch(ctx, provider.Request{
 			Form:    url.Values{"grant_type": {"urn:ietf:params:oauth:grant-type:jwt-bearer"}, "assertion": {assertion}},
@@ -99,9 +98,9 @@ func newServiceAccountProvider(cfg Config, f credentialFile) (*Provider, error) 
 		return r, err
 	}
 	return &Provider{fetch: fetch, probe: e.Probe, principal: f.Email, hints: hintTable{
-		"invalid_grant":  phrase.GoogleHint + "the service account or its key was deleted or disabled, or this machine's clock is wrong; check the clock, or create a new key file",
-		"invalid_client": phrase.GoogleHint + "the service account does not exist; create a new key file",
-		"invalid_scope":  phrase.GoogleHint + "the scope is invalid; check Scope, or remove it for the Cloud Healthcare API",
+		"invalid_grant":  hint.New("Google: the service account or its key was deleted or disabled, or this machine's clock is wrong", "check the clock, or create a new key file"),
+		"invalid_client": hint.New("Google: the service account does not exist", "create a new key file"),
+		"invalid_scope":  hint.New("Google: the scope is invalid", "check Scope, or remove it for the Cloud Healthcare API"),
 	}}, nil
 }
 
@@ -148,8 +147,8 @@ func newAuthorizedUserProvider(cfg Config, f credentialFile) (*Provider, error) 
 		probe:     e.Probe,
 		principal: qualifiedPrincipal(f.ClientID, f.RefreshToken), // all gcloud users share one client ID
 		hints: hintTable{
-			"invalid_grant":  phrase.GoogleHint + "the refresh token was revoked or has expired (it lasts one week while the consent screen is in testing); sign in again with gcloud auth application-default login, or use a service account",
-			"invalid_client": phrase.GoogleHint + "the authorized user's client_secret does not match its client_id; sign in again with gcloud auth application-default login",
+			"invalid_grant":  hint.New("Google: the refresh token was revoked or has expired (it lasts one week while the consent screen is in testing)", "sign in again with gcloud auth application-default login, or use a service account"),
+			"invalid_client": hint.New("Google: the authorized user's client_secret does not match its client_id", "sign in again with gcloud auth application-default login"),
 		},
 	}, nil
 }

@@ -28,7 +28,7 @@ import (
 	"strings"
 	"time"
 
-	"orthanc-oauth/internal/util/phrase"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/textfile"
 	"orthanc-oauth/tokens/provider"
 )
@@ -66,7 +66,7 @@ type Provider struct {
 
 // hintTable maps the OAuth error code of a refusal to advice for the operator. The key "" is for
 // refusals without a code.
-type hintTable map[string]string
+type hintTable map[string]hint.Hint
 
 // hintKeyUnreachable is the key in a hintTable for a service that cannot be connected to.
 const hintKeyUnreachable = "unreached"
@@ -157,15 +157,15 @@ func (p *Provider) addHint(err error) error {
 	if !ok {
 		return err
 	}
-	e.Hint = strings.ReplaceAll(e.Hint, phrase.EndpointSetting, "token_uri in the credential file")
+	general := e.Explain()
 	code := e.OAuthError
 	if e.Reach == provider.Unreachable {
 		code = hintKeyUnreachable
 	}
-	if hint := p.hints[code]; hint != "" && (e.Hint == "" || e.OAuthError != "" && !strings.HasPrefix(e.Hint, phrase.GoogleHint)) {
-		e.Hint = hint
+	if own, ok := p.hints[code]; ok && (e.Hint == "" || e.OAuthError != "" && !general.IsForGoogle) {
+		return e.WithHint(own)
 	}
-	return e
+	return e.WithHint(general.With(hint.Endpoint, "token_uri in the credential file"))
 }
 
 // newMetadataProvider returns a Provider for the metadata server of Compute Engine, GKE and Cloud
@@ -187,8 +187,8 @@ func newMetadataProvider(cfg Config) (*Provider, error) {
 		principal:    cfg.Account,
 		repeatWindow: 225 * time.Second, // the same as x/oauth2/google; the server issues a new token only in the last 4 min
 		hints: hintTable{
-			"":                 "this machine has no service account, has a different one, or is not in Google Cloud; attach the service account, or set ServiceAccountFile or ExternalAccountFile",
-			hintKeyUnreachable: "Google's metadata server does not respond; in GKE, wait a few seconds after the pod starts, and check that the NetworkPolicy allows the connection. Outside Google Cloud, set ServiceAccountFile or ExternalAccountFile",
+			"":                 hint.New("this machine has no service account, has a different one, or is not in Google Cloud", "attach the service account, or set ServiceAccountFile or ExternalAccountFile"),
+			hintKeyUnreachable: hint.New("Google's metadata server does not respond", "in GKE, wait a few seconds after the pod starts, and check that the NetworkPolicy allows the connection. Outside Google Cloud, set ServiceAccountFile or ExternalAccountFile"),
 		},
 	}, nil
 }

@@ -10,7 +10,7 @@ import (
 	"path"
 	"strings"
 
-	"orthanc-oauth/internal/util/phrase"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/tokens/provider"
 )
 
@@ -52,8 +52,10 @@ func newImpersonatingProvider(cfg Config, target impersonationConfig, caller *Pr
 		r.Requests = requests
 		if e, ok := errors.AsType[*provider.Error](err); ok {
 			e.Requests = requests
-			if (e.Status == http.StatusForbidden || e.Status == http.StatusNotFound) && !strings.HasPrefix(e.Hint, phrase.GoogleHint) {
-				e.Hint = phrase.GoogleHint + "this identity may not impersonate the service account; grant it roles/iam.workloadIdentityUser on that service account, or roles/iam.serviceAccountTokenCreator if it is a user or another service account"
+			if (e.Status == http.StatusForbidden || e.Status == http.StatusNotFound) && !e.Explain().IsForGoogle {
+				h := hint.New("Google: this identity may not impersonate the service account", "grant it roles/iam.workloadIdentityUser on that service account, or roles/iam.serviceAccountTokenCreator if it is a user or another service account")
+				h.IsForGoogle = true
+				e.SetHint(h)
 			}
 		}
 		return r, err

@@ -22,7 +22,7 @@ import (
 	"orthanc-oauth/internal/app/node"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/setup"
-	"orthanc-oauth/internal/util/phrase"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/sanitize"
 	"orthanc-oauth/tokens/provider"
 )
@@ -52,6 +52,8 @@ type TestFailure struct {
 	Reason      string          `json:"why"`
 	RemoteError *provider.Words `json:"words,omitempty"` // the provider's or archive's own error text
 	Advice      []string        `json:"do,omitempty"`
+
+	hintCode string
 }
 
 func (d *configDraft) newReport() *Report {
@@ -157,17 +159,18 @@ func (r *Report) testArchive(ctx context.Context, conf *config.Config) error {
 // TokenFailure explains the error of a single token request.
 func TokenFailure(server string, err error) *TestFailure {
 	t := problem.FromTokenError(server, err)
-	failure := &TestFailure{Stage: "token", Code: t.Code, Reason: t.SafeMessage(), Advice: t.CallerAdvice()}
 	// The texts are written for an instance, which retries. A command exits after one attempt.
+	t.Explain(t.Explanation.With(hint.Retry, "try again in a minute"))
+	failure := &TestFailure{Stage: "token", Code: t.Code, Reason: t.SafeMessage(), Advice: t.CallerAdvice(), hintCode: t.Explanation.Code}
 	cause := t.Err
 	if refusal, ok := errors.AsType[*backend.Refusal](cause); ok && refusal.Err != nil {
 		cause = refusal.Err
 	}
-	if cause != nil { // the rest of the text only repeats the server's name and the meaning of the code
-		failure.Reason = "the token request failed: " + strings.TrimPrefix(cause.Error(), phrase.TokenRequestError+": ")
-	}
-	for i, advice := range failure.Advice {
-		failure.Advice[i] = strings.Replace(advice, phrase.RetryingAutomatically, "try again in a minute", 1)
+	const subject = "the token request failed" // The rest of t's text only repeats the server's name and the meaning of the code.
+	if e, ok := cause.(*provider.Error); ok {  //nolint:errorlint // The text of a wrapper must not be lost.
+		failure.Reason = e.Describe(subject)
+	} else if cause != nil {
+		failure.Reason = subject + ": " + cause.Error()
 	}
 	if !t.RemoteError.IsZero() {
 		failure.RemoteError = &t.RemoteError
@@ -188,7 +191,7 @@ func (f *TestFailure) adviseCAFileFlag() {
 // adviseRealmURLFlag adds the flags that correct AssertionAudience. Editing that setting would not help,
 // because the command for the next attempt derives it from --realm-url again.
 func (f *TestFailure) adviseRealmURLFlag() {
-	if strings.Contains(strings.Join(f.Advice, "\n"), phrase.WrongRealmAudience) {
+	if f.hintCode == provider.ClueRealmAudience {
 		f.Advice = append(f.Advice, "with init, pass that issuer as --realm-url. To keep using an internal name, also pass the present TokenEndpoint as --token-endpoint")
 	}
 }

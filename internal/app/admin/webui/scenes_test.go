@@ -19,6 +19,7 @@ import (
 	"orthanc-oauth/internal/app/proxy"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/tokens"
 )
 
@@ -180,8 +181,9 @@ func failingScene() *nodeScene {
 	azure, night := &s.servers[0], &s.servers[1]
 	azure.TokenValid, azure.HasCachedToken, azure.ExpiresIn, azure.LastErrorCode = false, false, 0, "AUTH-001"
 	azure.LastError = "invalid_client: AADSTS7000222: The provided client secret keys for app '5a1c' are expired. Trace ID: 6f1e"
-	azure.Hint = "Entra ID: the client secret has expired; create a new secret in Entra ID and save it in /etc/orthanc/azure.secret"
-	azure.TokenProblem = problem.FromTokenStatus(tokens.SourceStatus{LastError: "AUTH-001", Hint: azure.Hint})
+	expired := hint.New("Entra ID: the client secret has expired", "create a new secret in Entra ID and save it in /etc/orthanc/azure.secret")
+	azure.Hint = expired.String()
+	azure.TokenProblem = problem.FromTokenStatus(tokens.SourceStatus{LastError: "AUTH-001", Explanation: expired})
 	azure.LastSent, azure.LastDay.Failed[23] = ago(26*time.Minute), 8
 	night.Archive = transfers.ArchiveStatus{
 		State: transfers.ArchiveUnreachable, ErrorCode: "NET-002", Failures: 4,
