@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 )
 
 // This file tests the setting Forward.
@@ -56,7 +57,7 @@ func (l *forwardLab) reload(forwarding ...string) {
 	l.mustCall(l.t, http.MethodPost, "/dicomweb-oauth/reload", "")
 }
 
-func (l *forwardLab) forwardStatus(server string) *admin.ForwardStatus {
+func (l *forwardLab) forwardStatus(server string) *diagnosis.ForwardStatus {
 	l.t.Helper()
 	var response struct{ Data admin.UnsentList }
 	if err := l.Get(l.t.Context(), "/dicomweb-oauth/unsent", &response); err != nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/droprecord"
 	"orthanc-oauth/internal/app/proxylist"
 )
@@ -28,8 +29,8 @@ func TestLibraryList_KeepsFailedUploadsUntilTheyArriveOrAreDropped(t *testing.T)
 	l.archive.accept(true)
 	l.send("pacs", retried)
 	l.awaitUnsent(1)
-	var status struct{ Data admin.Status }
-	if err := l.Get(t.Context(), adminRoot+"status", &status); err != nil || status.Data.Status != admin.Degraded {
+	var status struct{ Data diagnosis.Status }
+	if err := l.Get(t.Context(), adminRoot+"status", &status); err != nil || status.Data.Status != diagnosis.Degraded {
 		t.Errorf("with an unsent study, the status is %+v, %v", status.Data, err)
 	}
 	l.drop(admin.UnsentSelection{Study: withheld})

@@ -17,6 +17,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/proctest"
@@ -259,7 +260,7 @@ func testUploadLimit(l resendLab) {
 	l.awaitSettled(4)
 	l.post(adminRoot + "resend")
 	eventually(l.t, func() error {
-		var status struct{ Data admin.Status }
+		var status struct{ Data diagnosis.Status }
 		if err := l.Get(l.t.Context(), adminRoot+"status", &status); err != nil {
 			return err
 		}

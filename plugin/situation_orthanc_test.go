@@ -8,21 +8,21 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 )
 
 // This file tests what the status says about a server with Forward.
 
-func (l *forwardLab) readStatus() admin.Status {
+func (l *forwardLab) readStatus() diagnosis.Status {
 	l.t.Helper()
-	var response struct{ Data admin.Status }
+	var response struct{ Data diagnosis.Status }
 	if err := l.Get(l.t.Context(), "/dicomweb-oauth/status?quiet", &response); err != nil {
 		l.t.Fatal(err)
 	}
 	return response.Data
 }
 
-func (l *forwardLab) awaitNotice(want string) (status admin.Status) {
+func (l *forwardLab) awaitNotice(want string) (status diagnosis.Status) {
 	l.t.Helper()
 	eventually(l.t, func() error {
 		if status = l.readStatus(); !strings.Contains(fmt.Sprint(status.Situation), want) {
@@ -52,7 +52,7 @@ func (l *forwardLab) testSituationInAnOutage(httpStatus int) {
 	study := l.importStudy("1.1", "1.2")
 	eventually(l.t, l.unsentCountIs(l.t, 1))
 	status := l.awaitNotice("1 study (2 images) is waiting, and will be sent automatically")
-	if status.Status != admin.Degraded {
+	if status.Status != diagnosis.Degraded {
 		l.t.Errorf("the status is %+v", status)
 	}
 	for _, route := range []string{"status", "servers", "failures", "doctor"} {
@@ -81,7 +81,7 @@ func (l *forwardLab) testSituationInAnOutage(httpStatus int) {
 
 	release()
 	l.mustCall(l.t, http.MethodPost, "/dicomweb-oauth/resend", "")
-	if status := l.awaitNotice("No study is waiting for pacs; the last upload was"); status.Status != admin.Healthy {
+	if status := l.awaitNotice("No study is waiting for pacs; the last upload was"); status.Status != diagnosis.Healthy {
 		l.t.Errorf("after the outage, the status is %+v", status)
 	}
 }
@@ -92,7 +92,7 @@ func (l *forwardLab) testSituationWithADeletingScript() {
 	l.start()
 	l.importStudy("1.1")
 	l.importStudy("2.1")
-	if status := l.awaitNotice("2 new images were deleted before being forwarded to pacs. No image has been forwarded"); status.Status != admin.Healthy {
+	if status := l.awaitNotice("2 new images were deleted before being forwarded to pacs. No image has been forwarded"); status.Status != diagnosis.Healthy {
 		l.t.Errorf("the status is %+v", status)
 	}
 	for route, want := range map[string]string{"metrics": `orthanc_oauth_forward_deleted_instances_total{server="pacs"} 2`, "doctor": "No image has been forwarded"} {

@@ -10,11 +10,12 @@ import (
 	"strings"
 
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 )
 
 // This file holds the cases of routeCases for the routes below unsent.
 
-func (l resendLab) listUnsent(query string) []admin.UnsentStudy {
+func (l resendLab) listUnsent(query string) []diagnosis.UnsentStudy {
 	l.t.Helper()
 	var list struct{ Data admin.UnsentList }
 	if err := l.Get(l.t.Context(), adminRoot+"unsent?"+query, &list); err != nil {

@@ -23,7 +23,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 	"golang.org/x/sync/errgroup"
 
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/proctest"
 	"orthanc-oauth/internal/testkit/waitfor"
@@ -287,8 +287,8 @@ func (f *faultFleet) allowOneToken() error {
 	return nil
 }
 
-func (s *faultSidecar) readCluster(ctx context.Context) (admin.ClusterStatus, error) {
-	var response struct{ Data admin.ClusterStatus }
+func (s *faultSidecar) readCluster(ctx context.Context) (diagnosis.ClusterStatus, error) {
+	var response struct{ Data diagnosis.ClusterStatus }
 	err := s.Get(ctx, "/dicomweb-oauth/cluster", &response)
 	return response.Data, err
 }

@@ -18,6 +18,7 @@ import (
 	"orthanc-oauth/chaos/stow"
 	"orthanc-oauth/chaos/testsite"
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/testkit/proctest"
 	"orthanc-oauth/internal/testkit/testenv"
 )
@@ -44,7 +45,7 @@ func (s *site) newReceiver(name string, senders *modalities) *member {
 }
 
 // queue returns the state of forwarding to a server.
-func (m *member) queue(server string) (*admin.ForwardStatus, error) {
+func (m *member) queue(server string) (*diagnosis.ForwardStatus, error) {
 	var response struct{ Data admin.UnsentList }
 	err := m.Get(m.site.T.Context(), "/dicomweb-oauth/unsent?limit=0", &response)
 	return response.Data.Forward[server], err

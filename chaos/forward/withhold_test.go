@@ -15,6 +15,7 @@ import (
 	"orthanc-oauth/chaos/stow"
 	"orthanc-oauth/chaos/testsite"
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/resend/orthanc"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/proctest"
@@ -127,7 +128,7 @@ func (w *withholding) listImage(image idptest.Instance) string {
 	testsite.Await(w.T, time.Minute, func() error {
 		for _, m := range w.members { // If searches are slow, one Orthanc may take minutes to see the other's entry.
 			list, err := m.Unsent()
-			if err != nil || slices.ContainsFunc(list.Studies, func(s admin.UnsentStudy) bool { return s.Study == study }) {
+			if err != nil || slices.ContainsFunc(list.Studies, func(s diagnosis.UnsentStudy) bool { return s.Study == study }) {
 				return err
 			}
 		}

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"orthanc-oauth/chaos/stow"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 )
 
 // study is the test's record of a study.
@@ -128,7 +128,7 @@ func (j *judge) missing() map[transfer][]string {
 
 // checkListed returns an error for each transfer that misses more instances than the members' lists
 // show. The lists have only counts, so checkDelivered completes the proof.
-func (j *judge) checkListed(lists [][]admin.UnsentStudy) error {
+func (j *judge) checkListed(lists [][]diagnosis.UnsentStudy) error {
 	var violations []error
 	withoutStudy := map[string][]error{} // by server, one for each instance
 	for key, uids := range j.missing() {
@@ -154,7 +154,7 @@ func (j *judge) checkListed(lists [][]admin.UnsentStudy) error {
 
 // countListed counts the listed instances of a transfer. Members may show the same waiting and held
 // instances, so the longest list counts. Each member lists its own losses, so those add up.
-func countListed(lists [][]admin.UnsentStudy, key transfer) int {
+func countListed(lists [][]diagnosis.UnsentStudy, key transfer) int {
 	var sendable, lost int
 	for _, list := range lists {
 		count := 0

@@ -15,7 +15,7 @@ import (
 
 	"orthanc-oauth/chaos/stow"
 	"orthanc-oauth/chaos/testsite"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 )
 
 var (
@@ -186,7 +186,7 @@ func (r *run) sleepUpTo(limit time.Duration) {
 	time.Sleep(time.Duration(r.random.Int64N(int64(limit))))
 }
 
-func (r *run) lists() (lists [][]admin.UnsentStudy) {
+func (r *run) lists() (lists [][]diagnosis.UnsentStudy) {
 	for _, m := range r.members {
 		lists = append(lists, m.listUnsent())
 	}
@@ -243,11 +243,11 @@ func (r *run) resendWaiting() {
 	testsite.Await(r.T, idleTimeout, func() error {
 		for _, m := range r.members {
 			list := m.listUnsent()
-			index := slices.IndexFunc(list, func(e admin.UnsentStudy) bool { return e.State == "waiting" || e.Hold == "refused" })
+			index := slices.IndexFunc(list, func(e diagnosis.UnsentStudy) bool { return e.State == "waiting" || e.Hold == "refused" })
 			if index < 0 {
 				continue
 			}
-			if !slices.ContainsFunc(list, func(e admin.UnsentStudy) bool { return e.Sending }) {
+			if !slices.ContainsFunc(list, func(e diagnosis.UnsentStudy) bool { return e.Sending }) {
 				m.Resend()
 			}
 			return fmt.Errorf("%s still lists %+v", m.Name, list[index])

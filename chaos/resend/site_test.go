@@ -17,7 +17,7 @@ import (
 
 	"orthanc-oauth/chaos/stow"
 	"orthanc-oauth/chaos/testsite"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/proctest"
 )
@@ -156,7 +156,7 @@ func (m *member) openJobs() (open []jobStatus) {
 	return open
 }
 
-func (m *member) listUnsent() []admin.UnsentStudy {
+func (m *member) listUnsent() []diagnosis.UnsentStudy {
 	m.t.Helper()
 	list, err := m.Unsent()
 	must(m.t, err)

@@ -10,7 +10,7 @@ import (
 
 	"orthanc-oauth/chaos/stow"
 	"orthanc-oauth/chaos/testsite"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/testkit/idptest"
 )
 
@@ -110,7 +110,7 @@ func (p *play) failSlowly(e Event) {
 // isWaiting reports whether a study is listed, and nothing is being sent.
 func (p *play) isWaiting() bool {
 	list := p.readList(p.orthancs[0])
-	isSending := slices.ContainsFunc(list.Studies, func(study admin.UnsentStudy) bool { return study.Sending })
+	isSending := slices.ContainsFunc(list.Studies, func(study diagnosis.UnsentStudy) bool { return study.Sending })
 	return list.Total > 0 && !isSending && p.orthancs[0].CheckIdle() == nil
 }
 

@@ -23,6 +23,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/report"
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/testkit/freeport"
 	"orthanc-oauth/internal/testkit/logtest"
 )
@@ -269,7 +270,7 @@ func TestInstanceClient_NamesTheProxyThatItUsed(t *testing.T) {
 // Orthanc's port.
 func TestClient_SuggestsOrthancsPort(t *testing.T) {
 	t.Parallel()
-	webServer, instance := startFakeServer(t, http.NotFound), startFilledInstance(t, admin.Healthy).URL
+	webServer, instance := startFakeServer(t, http.NotFound), startFilledInstance(t, diagnosis.Healthy).URL
 	for _, tt := range []struct {
 		address, listener string
 		wantHint          bool

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/proxy"
 )
 
@@ -69,12 +70,12 @@ func TestTest_SaysThatSystemdGivesTheServiceACopyOfTheSecret(t *testing.T) {
 func TestTest_SaysAtATerminalThatOnlyAnUploadClearsTheError(t *testing.T) {
 	t.Parallel()
 	s := httptest.NewServer(admin.New(admin.Config{
-		Test: func(_ context.Context, name string) (admin.TestResult, error) {
-			return admin.TestResult{Server: name, Status: "success"}, nil
+		Test: func(_ context.Context, name string) (diagnosis.TestResult, error) {
+			return diagnosis.TestResult{Server: name, Status: "success"}, nil
 		},
 		Probe: func(context.Context, string) proxy.ProbeResult { return proxy.ProbeResult{Accepted: true} },
-		Servers: func(context.Context) []admin.ServerStatus {
-			return []admin.ServerStatus{{Name: "pacs", Problem: &admin.ServerProblem{Cause: outageCause, Advice: "retry later"}}}
+		Servers: func(context.Context) []diagnosis.ServerStatus {
+			return []diagnosis.ServerStatus{{Name: "pacs", Problem: &diagnosis.ServerProblem{Cause: outageCause, Advice: "retry later"}}}
 		},
 	}))
 	defer s.Close()
@@ -90,13 +91,13 @@ func TestTest_SaysAtATerminalThatOnlyAnUploadClearsTheError(t *testing.T) {
 func TestTest_SaysAtATerminalThatAFailedQueryProvesNothing(t *testing.T) {
 	t.Parallel()
 	s := httptest.NewServer(admin.New(admin.Config{
-		Test: func(_ context.Context, name string) (admin.TestResult, error) {
-			return admin.TestResult{Server: name, Status: "success"}, nil
+		Test: func(_ context.Context, name string) (diagnosis.TestResult, error) {
+			return diagnosis.TestResult{Server: name, Status: "success"}, nil
 		},
 		Probe: func(context.Context, string) proxy.ProbeResult {
 			return proxy.ProbeResult{Accepted: true, HTTPStatus: 405, Message: "returned 405"}
 		},
-		Servers: func(context.Context) []admin.ServerStatus { return nil },
+		Servers: func(context.Context) []diagnosis.ServerStatus { return nil },
 	}))
 	defer s.Close()
 	wantTexts(t, runAtWidth(t, 200, "test", "pacs", s.URL), exitOK, "not proven", "token received; the archive returned 405", "only an upload can show")

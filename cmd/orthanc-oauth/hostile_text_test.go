@@ -17,7 +17,7 @@ import (
 	"unicode/utf8"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/machine"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/reply"
 	"orthanc-oauth/internal/app/setup"
 	"orthanc-oauth/internal/testkit/logtest"
@@ -74,7 +74,7 @@ func wantValuePreserved(t *testing.T, where, text string) {
 // Malicious text from an instance stays harmless in every route and every command.
 func TestHostileText_OfAnInstanceStaysText(t *testing.T) {
 	t.Parallel()
-	instance := startInstanceWithText(t, admin.Healthy, maliciousText).URL
+	instance := startInstanceWithText(t, diagnosis.Healthy, maliciousText).URL
 	for _, route := range adminRoutes {
 		_, _, res, body := requestRoute(t, instance, route)
 		if wantPlainText(t, route, responseText(t, route, body)); strings.HasSuffix(res.Header.Get("Content-Type"), "json") && strings.Contains(string(body), "onerror") {

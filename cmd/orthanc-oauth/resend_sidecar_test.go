@@ -17,6 +17,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/testkit/fleettest"
 	"orthanc-oauth/internal/testkit/proctest"
 	"orthanc-oauth/internal/testkit/waitfor"
@@ -126,7 +127,7 @@ func (l *sidecarLab) wantList(entries ...string) {
 	slices.Sort(entries)
 	waitfor.Success(l.t, waitfor.HangTimeout, func() error {
 		var list struct{ Data admin.UnsentList }
-		var status struct{ Data admin.Status }
+		var status struct{ Data diagnosis.Status }
 		l.must(l.sidecar.Get(l.t.Context(), "/dicomweb-oauth/unsent", &list))
 		l.must(l.sidecar.Get(l.t.Context(), "/dicomweb-oauth/status", &status))
 		var got []string
@@ -134,7 +135,7 @@ func (l *sidecarLab) wantList(entries ...string) {
 			got = append(got, strings.TrimSpace(fmt.Sprint(s.Study, " ", s.Instances, " ", s.Hold)))
 		}
 		slices.Sort(got)
-		if !slices.Equal(got, entries) || len(got) > 0 && status.Data.Status == admin.Healthy {
+		if !slices.Equal(got, entries) || len(got) > 0 && status.Data.Status == diagnosis.Healthy {
 			return fmt.Errorf("the list is %q, want %q; the status is %s", got, entries, status.Data.Status)
 		}
 		return nil

@@ -16,6 +16,7 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/transfers"
@@ -48,19 +49,19 @@ func startInstanceInAnOutage(t *testing.T) string {
 			Cause: outageCause, Advice: outageAdvice, ArchiveText: strings.Repeat(`{"error":"down"}`, 12),
 		})
 	}
-	problem := &admin.ServerProblem{Cause: outageCause, Advice: outageAdvice}
+	problem := &diagnosis.ServerProblem{Cause: outageCause, Advice: outageAdvice}
 	s := httptest.NewServer(admin.New(admin.Config{
 		Backlog: backlog,
-		Status: func(context.Context) admin.Status {
-			return admin.Status{Status: admin.Degraded, Instance: "orthanc-1", Reasons: []string{problem.String()}, Backlog: admin.StatusOfBacklog(backlog, backlog.Summary())}
+		Status: func(context.Context) diagnosis.Status {
+			return diagnosis.Status{Status: diagnosis.Degraded, Instance: "orthanc-1", Reasons: []string{problem.String()}, Backlog: diagnosis.StatusOfBacklog(backlog, backlog.Summary())}
 		},
-		Servers: func(context.Context) []admin.ServerStatus {
+		Servers: func(context.Context) []diagnosis.ServerStatus {
 			const url = "https://workspace-radiology.dicom.azurehealthcareapis.com/v2/"
-			return []admin.ServerStatus{{Name: "pacs", URL: url, Problem: problem}, {Name: "second-opinion", URL: url, Problem: problem}}
+			return []diagnosis.ServerStatus{{Name: "pacs", URL: url, Problem: problem}, {Name: "second-opinion", URL: url, Problem: problem}}
 		},
-		Cluster: func(context.Context) admin.ClusterStatus {
-			return admin.ClusterStatus{Enabled: true, LastJoinError: outageCause, Members: []admin.MemberStatus{
-				{Name: "orthanc-1.radiology.example.com", Address: "192.0.2.100:7946", Version: "1.2.0", Sending: admin.SendingAtRisk, KeyFingerprints: []string{"5f0c3a1e", "90b1d2c4"}},
+		Cluster: func(context.Context) diagnosis.ClusterStatus {
+			return diagnosis.ClusterStatus{Enabled: true, LastJoinError: outageCause, Members: []diagnosis.MemberStatus{
+				{Name: "orthanc-1.radiology.example.com", Address: "192.0.2.100:7946", Version: "1.2.0", Sending: diagnosis.SendingAtRisk, KeyFingerprints: []string{"5f0c3a1e", "90b1d2c4"}},
 			}}
 		},
 		Failures: func(string) (admin.Failures, error) { return failures, nil },
@@ -143,7 +144,7 @@ func TestScreens_SayWhatTheyLeaveOut(t *testing.T) {
 
 func TestScreens_PrintNoControlCharacters(t *testing.T) {
 	t.Parallel()
-	instance := startInstanceWithText(t, admin.Degraded, maliciousText).URL
+	instance := startInstanceWithText(t, diagnosis.Degraded, maliciousText).URL
 	for _, command := range instanceCommands {
 		wantNoControlCharacters(t, runAtWidth(t, 80, append(append([]string{}, command...), instance, instance)...).out)
 	}
@@ -183,17 +184,17 @@ func TestScreens_ShowWhatDiffersBetweenRows(t *testing.T) {
 		return transfers.Failure{Time: time.Now(), Server: "pacs", Operation: "STOW", Side: "archive", Cause: "the archive rejects the images", ArchiveText: text}
 	}
 	s := httptest.NewServer(admin.New(admin.Config{
-		Servers: func(context.Context) []admin.ServerStatus {
-			return []admin.ServerStatus{{Name: "pacs", LastFailedUpload: new(rejection(""))}}
+		Servers: func(context.Context) []diagnosis.ServerStatus {
+			return []diagnosis.ServerStatus{{Name: "pacs", LastFailedUpload: new(rejection(""))}}
 		},
 		Failures: func(string) (admin.Failures, error) {
 			return admin.Failures{Failures: []transfers.Failure{rejection("first"), rejection("second"), rejection("third"), rejection("fourth")}}, nil
 		},
-		Cluster: func(context.Context) admin.ClusterStatus {
-			member := func(version string) admin.MemberStatus {
-				return admin.MemberStatus{Name: "orthanc-1.radiology.hospital.example.com", Address: "192.0.2.100:7946", Version: version, KeyFingerprints: []string{"5f0c3a1e"}}
+		Cluster: func(context.Context) diagnosis.ClusterStatus {
+			member := func(version string) diagnosis.MemberStatus {
+				return diagnosis.MemberStatus{Name: "orthanc-1.radiology.hospital.example.com", Address: "192.0.2.100:7946", Version: version, KeyFingerprints: []string{"5f0c3a1e"}}
 			}
-			return admin.ClusterStatus{Enabled: true, Joined: true, Members: []admin.MemberStatus{member("1.1.0"), member("1.2.0")}}
+			return diagnosis.ClusterStatus{Enabled: true, Joined: true, Members: []diagnosis.MemberStatus{member("1.1.0"), member("1.2.0")}}
 		},
 	}))
 	t.Cleanup(s.Close)
@@ -209,10 +210,10 @@ func TestScreens_CountNoMembersWithRedis(t *testing.T) {
 	t.Parallel()
 	for backend, showsMembers := range map[string]bool{"redis": false, "gossip": true} {
 		s := httptest.NewServer(admin.New(admin.Config{
-			Status: func(context.Context) admin.Status {
-				return admin.Status{Status: admin.Healthy, Backend: admin.BackendStatus{Name: backend, State: "ok"}, Members: 1, Notes: []string{"a note for the operator"}}
+			Status: func(context.Context) diagnosis.Status {
+				return diagnosis.Status{Status: diagnosis.Healthy, Backend: diagnosis.BackendStatus{Name: backend, State: "ok"}, Members: 1, Notes: []string{"a note for the operator"}}
 			},
-			Servers: func(context.Context) []admin.ServerStatus { return nil },
+			Servers: func(context.Context) []diagnosis.ServerStatus { return nil },
 		}))
 		t.Cleanup(s.Close)
 		for width, want := range map[int]bool{80: showsMembers, 0: true} {

@@ -8,7 +8,7 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/report"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 )
 
 func newServersCommand() *cobra.Command {
@@ -30,7 +30,7 @@ successful transfer, including queries.`,
 	}, apiclient.DefaultTimeout, `0 if every instance responds, otherwise 1. With --fail, also 1 for "cannot send" and "queries fail".`,
 		func(ctx context.Context, c *apiclient.Client, url string) report.ServersResult {
 			s := report.FetchServers(ctx, c, url)
-			s.Failed = fail && slices.ContainsFunc(s.Servers, func(s admin.ServerStatus) bool { return s.Problem != nil && !s.Problem.StillWorks })
+			s.Failed = fail && slices.ContainsFunc(s.Servers, func(s diagnosis.ServerStatus) bool { return s.Problem != nil && !s.Problem.StillWorks })
 			return s
 		}, report.PrintServers)
 	cmd.Flags().BoolVar(&fail, "fail", false, "exit with code 1 if uploads to any server fail")

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/forward"
 	"orthanc-oauth/internal/app/proxy"
 	"orthanc-oauth/internal/app/resend"
@@ -15,7 +16,7 @@ import (
 
 // startForwardingInstance starts the admin routes of an instance whose server "pacs" has Forward and one
 // listed study.
-func startForwardingInstance(t *testing.T, problem *admin.ServerProblem, unsent resend.ServerSummary, entry resend.Entry) string {
+func startForwardingInstance(t *testing.T, problem *diagnosis.ServerProblem, unsent resend.ServerSummary, entry resend.Entry) string {
 	t.Helper()
 	unsent.IsAutomatic = true
 	entry.Server = "pacs"
@@ -24,20 +25,22 @@ func startForwardingInstance(t *testing.T, problem *admin.ServerProblem, unsent 
 		entries:  []resend.Entry{entry},
 		progress: []resend.Progress{{Requested: 6, Confirmed: 6}},
 	}
-	servers := func() []admin.ServerStatus {
-		queue := admin.StatusOfForwarding(forward.Status{IsWorking: true, DueAt: unsent.Waiting.OldestAt})
-		return []admin.ServerStatus{{Name: "pacs", Problem: problem, Forward: queue}}
+	servers := func() []diagnosis.ServerStatus {
+		queue := diagnosis.StatusOfForwarding(forward.Status{IsWorking: true, DueAt: unsent.Waiting.OldestAt})
+		return []diagnosis.ServerStatus{{Name: "pacs", Problem: problem, Forward: queue}}
 	}
 	s := httptest.NewServer(admin.New(admin.Config{
 		Backlog: backlog,
-		Servers: func(context.Context) []admin.ServerStatus { return servers() },
-		Status: func(context.Context) admin.Status {
-			status := admin.Status{Status: admin.Degraded, Instance: "orthanc-1", Situation: admin.Assess(backlog, admin.Fleet{}, servers).Notices}
+		Servers: func(context.Context) []diagnosis.ServerStatus { return servers() },
+		Status: func(context.Context) diagnosis.Status {
+			status := diagnosis.Status{Status: diagnosis.Degraded, Instance: "orthanc-1", Situation: diagnosis.Assess(backlog, diagnosis.Fleet{}, servers).Notices}
 			status.Reasons = status.Situation[0].Reasons
 			status.OtherReasons = status.Reasons
 			return status
 		},
-		Test:  func(context.Context, string) (admin.TestResult, error) { return admin.TestResult{Server: "pacs"}, nil },
+		Test: func(context.Context, string) (diagnosis.TestResult, error) {
+			return diagnosis.TestResult{Server: "pacs"}, nil
+		},
 		Probe: func(context.Context, string) proxy.ProbeResult { return proxy.ProbeResult{Accepted: true} },
 	}))
 	t.Cleanup(s.Close)
@@ -55,7 +58,7 @@ func TestSituation_IsShownOnceAndWithoutOtherAdvice(t *testing.T) {
 	t.Parallel()
 	fullList := overdueStudy
 	fullList.IsListFull = true
-	down := &admin.ServerProblem{Cause: "it is down", Advice: "ask its operator"}
+	down := &diagnosis.ServerProblem{Cause: "it is down", Advice: "ask its operator"}
 	for want, instance := range map[string]string{
 		"It is down. 1 study (3 images) is waiting, and will be sent automatically": startForwardingInstance(t, down, overdueStudy, queuedEntry),
 		"Catching up: 1 study (3 images) is left for pacs":                          startForwardingInstance(t, nil, overdueStudy, queuedEntry),
@@ -89,7 +92,7 @@ func TestSituation_StatusNamesACommandThatListsTheStudies(t *testing.T) {
 
 func TestSituation_TestAsksForNoResendIfThatIsAutomatic(t *testing.T) {
 	t.Parallel()
-	instance := startForwardingInstance(t, &admin.ServerProblem{Cause: "it is down"}, overdueStudy, queuedEntry)
+	instance := startForwardingInstance(t, &diagnosis.ServerProblem{Cause: "it is down"}, overdueStudy, queuedEntry)
 	if out := unwrapped(runAtWidth(t, 80, "test", "pacs", instance).out); !strings.Contains(out, "sent automatically") || strings.Contains(out, "resend") {
 		t.Error(out)
 	}
@@ -97,7 +100,7 @@ func TestSituation_TestAsksForNoResendIfThatIsAutomatic(t *testing.T) {
 
 func TestSituation_TestMentionsNoWaitingStudiesIfThereAreNone(t *testing.T) {
 	t.Parallel()
-	instance := startForwardingInstance(t, &admin.ServerProblem{Cause: "it is full"}, resend.ServerSummary{}, queuedEntry)
+	instance := startForwardingInstance(t, &diagnosis.ServerProblem{Cause: "it is full"}, resend.ServerSummary{}, queuedEntry)
 	if out := unwrapped(runAtWidth(t, 80, "test", "pacs", instance).out); !strings.Contains(out, "No study is waiting") || strings.Contains(out, "sent automatically") {
 		t.Error(out)
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/testkit/fleettest"
 	"orthanc-oauth/internal/testkit/proctest"
@@ -37,7 +38,7 @@ func TestUnsent_ReadsUIDsAndDetailsFromOrthanc(t *testing.T) {
 	must(t, err)
 	routes := http.NewServeMux()
 	routes.Handle("/", httputil.NewSingleHostReverseProxy(orthancURL))
-	routes.Handle("/dicomweb-oauth/", admin.New(admin.Config{Servers: func(context.Context) []admin.ServerStatus { return nil }, Backlog: backlog}))
+	routes.Handle("/dicomweb-oauth/", admin.New(admin.Config{Servers: func(context.Context) []diagnosis.ServerStatus { return nil }, Backlog: backlog}))
 	instance := startFakeServer(t, routes.ServeHTTP)
 
 	for _, c := range []struct {
@@ -81,7 +82,7 @@ func TestUnsent_ChangesNothingIfOrthancDeniesTheLookup(t *testing.T) {
 	backlog := &scriptedBacklog{entries: []resend.Entry{{Server: "pacs", Study: exampleStudy, State: resend.StateWaiting}}}
 	routes := http.NewServeMux()
 	routes.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }) // as Orthanc's authorization plugin does
-	routes.Handle("/dicomweb-oauth/", admin.New(admin.Config{Servers: func(context.Context) []admin.ServerStatus { return nil }, Backlog: backlog}))
+	routes.Handle("/dicomweb-oauth/", admin.New(admin.Config{Servers: func(context.Context) []diagnosis.ServerStatus { return nil }, Backlog: backlog}))
 	instance := startFakeServer(t, routes.ServeHTTP)
 	if got := runCommand(t, "", "unsent", "drop", "--server", "pacs", "--study", "1.2.3", instance); got.code != exitFailed || len(backlog.actions) > 0 {
 		t.Errorf("%+v after %q", got, backlog.actions)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/resend"
 )
 
@@ -75,9 +76,9 @@ func (b *scriptedBacklog) serve(t *testing.T) string {
 	t.Helper()
 	s := httptest.NewServer(admin.New(admin.Config{
 		Backlog: b,
-		Servers: func(context.Context) []admin.ServerStatus { return nil },
-		Status: func(context.Context) admin.Status {
-			return admin.Status{Backlog: admin.StatusOfBacklog(b, b.Summary())}
+		Servers: func(context.Context) []diagnosis.ServerStatus { return nil },
+		Status: func(context.Context) diagnosis.Status {
+			return diagnosis.Status{Backlog: diagnosis.StatusOfBacklog(b, b.Summary())}
 		},
 	}))
 	t.Cleanup(s.Close)
@@ -152,7 +153,7 @@ func TestResend_DoesNotBlameTheAddressIfOrthancStopsDuringTheWait(t *testing.T) 
 	t.Parallel()
 	backlog := &scriptedBacklog{progress: []resend.Progress{{Requested: 2, Remaining: 2}}}
 	routes := http.NewServeMux()
-	routes.Handle("/", admin.New(admin.Config{Servers: func(context.Context) []admin.ServerStatus { return nil }, Backlog: backlog}))
+	routes.Handle("/", admin.New(admin.Config{Servers: func(context.Context) []diagnosis.ServerStatus { return nil }, Backlog: backlog}))
 	routes.HandleFunc("/dicomweb-oauth/status", func(w http.ResponseWriter, _ *http.Request) {
 		conn, _, _ := http.NewResponseController(w).Hijack()
 		_ = conn.Close()
@@ -272,7 +273,7 @@ func TestUnsent_AcceptsAShortIDOnlyIfOneStudyMatchesOnAllInstances(t *testing.T)
 		for _, study := range studies {
 			backlog.entries = append(backlog.entries, resend.Entry{Server: "pacs", Study: study, State: resend.StateHeld})
 		}
-		return backlog, startFakeServer(t, admin.New(admin.Config{Servers: func(context.Context) []admin.ServerStatus { return nil }, Backlog: backlog}).ServeHTTP)
+		return backlog, startFakeServer(t, admin.New(admin.Config{Servers: func(context.Context) []diagnosis.ServerStatus { return nil }, Backlog: backlog}).ServeHTTP)
 	}
 	backlog, first := start(exampleStudy, single)
 	_, second := start(twin, single)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/proxy"
@@ -55,22 +56,24 @@ func newTestHandler(t *testing.T, change func(*Config)) http.Handler {
 	reg := prometheus.NewRegistry()
 	metrics, err := reply.NewMetrics(reg)
 	must(t, err)
-	act := func(_ context.Context, name string) (TestResult, error) {
+	act := func(_ context.Context, name string) (diagnosis.TestResult, error) {
 		switch name {
 		case "my pacs":
-			return TestResult{Server: name, Status: "success", TokenAcquired: true, HasToken: true, Provider: "generic", ExpiresIn: 3600}, nil
+			return diagnosis.TestResult{Server: name, Status: "success", TokenAcquired: true, HasToken: true, Provider: "generic", ExpiresIn: 3600}, nil
 		case "refused":
-			return TestResult{}, fmt.Errorf("fill: %w", &problem.Problem{Code: "AUTH-001", RetryAfter: 30 * time.Second})
+			return diagnosis.TestResult{}, fmt.Errorf("fill: %w", &problem.Problem{Code: "AUTH-001", RetryAfter: 30 * time.Second})
 		case "panic":
 			panic("planted")
 		}
-		return TestResult{}, ErrUnknownServer
+		return diagnosis.TestResult{}, ErrUnknownServer
 	}
 	cfg := Config{
-		Version:    "1.2.3",
-		Status:     func(context.Context) Status { return Status{Status: Healthy, TokenManagers: 1, ServersConfigured: 1} },
-		Servers:    func(context.Context) []ServerStatus { return nil },
-		Cluster:    func(context.Context) ClusterStatus { return ClusterStatus{} },
+		Version: "1.2.3",
+		Status: func(context.Context) diagnosis.Status {
+			return diagnosis.Status{Status: diagnosis.Healthy, TokenManagers: 1, ServersConfigured: 1}
+		},
+		Servers:    func(context.Context) []diagnosis.ServerStatus { return nil },
+		Cluster:    func(context.Context) diagnosis.ClusterStatus { return diagnosis.ClusterStatus{} },
 		Failures:   fakeFailures,
 		Test:       act,
 		Invalidate: act,
@@ -149,7 +152,9 @@ func TestAdmin_RoutesRespondWithTheEnvelope(t *testing.T) {
 }
 
 func TestAdmin_UnhealthyIs503AndLiveStays200(t *testing.T) {
-	h := newTestHandler(t, func(c *Config) { c.Status = func(context.Context) Status { return Status{Status: Unhealthy} } })
+	h := newTestHandler(t, func(c *Config) {
+		c.Status = func(context.Context) diagnosis.Status { return diagnosis.Status{Status: diagnosis.Unhealthy} }
+	})
 	wantEqual(t, "status", serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/status", "").Code, 503)
 	wantEqual(t, "live", serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/live", "").Code, 200)
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/proxylist"
 	"orthanc-oauth/internal/app/reply"
@@ -49,16 +50,16 @@ func TestAPI_EachFieldIsDocumented(t *testing.T) {
 	for _, data := range []any{
 		reply.Envelope{},
 		reply.ErrorBody{},
-		Status{},
-		ServerStatus{},
-		TestResult{},
+		diagnosis.Status{},
+		diagnosis.ServerStatus{},
+		diagnosis.TestResult{},
 		ReloadResult{},
 		Failures{},
 		UnsentList{},
 		UnsentSelection{},
 		UnsentResult{},
 		ResendResult{},
-		ClusterStatus{},
+		diagnosis.ClusterStatus{},
 		doctor.Report{},
 	} {
 		for _, field := range jsonFieldNames(reflect.TypeOf(data)) {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/resend"
 )
 
@@ -227,18 +228,11 @@ func TestResend_SaysThatItHasLeftADroppedStudy(t *testing.T) {
 	}
 }
 
-func TestAdviceFor_TellsADroppedStudyFromACancelledOne(t *testing.T) {
-	entry := resend.Entry{State: resend.StateHeld, Hold: resend.HoldCancelled}
-	wantEqual(t, "after a cancel", adviceFor(entry, false), adviceByHold[resend.HoldCancelled])
-	entry.WasDropped = true
-	wantEqual(t, "after a drop", adviceFor(entry, false), adviceOnDropped)
-}
-
 func TestResendAndDrop_NameTheQueueOfForward(t *testing.T) {
 	h := newTestHandler(t, func(c *Config) {
 		c.Backlog = &fakeBacklog{act: func(resend.Selection) (resend.Selected, error) { return resend.Selected{}, nil }}
-		c.Servers = func(context.Context) []ServerStatus {
-			return []ServerStatus{{Name: "pacs", Forward: &ForwardStatus{Instances: 8, ArrivingStudies: 2}}, {Name: "other"}}
+		c.Servers = func(context.Context) []diagnosis.ServerStatus {
+			return []diagnosis.ServerStatus{{Name: "pacs", Forward: &diagnosis.ForwardStatus{Instances: 8, ArrivingStudies: 2}}, {Name: "other"}}
 		}
 	})
 	for _, action := range []string{"resend", "drop"} {
@@ -292,7 +286,7 @@ func TestBacklog_NeedsAttentionIfHeldLostOrOverdue(t *testing.T) {
 		{Held: aged(0)}:                   true,
 		{Lost: aged(0)}:                   true,
 	} {
-		wantEqual(t, fmt.Sprint(total), StatusOfBacklog(new(fakeBacklog), resend.Summary{Total: total}).NeedsAttention, want)
+		wantEqual(t, fmt.Sprint(total), diagnosis.StatusOfBacklog(new(fakeBacklog), resend.Summary{Total: total}).NeedsAttention, want)
 	}
 }
 
@@ -333,7 +327,7 @@ func TestBacklog_MentionsALimitationOnlyIfItAffectsTheList(t *testing.T) {
 		h := newTestHandler(t, func(config *Config) {
 			config.Backlog = &fakeBacklog{capabilities: c.capabilities, summary: resend.Summary{Total: c.total}}
 		})
-		limitations := StatusOfBacklog(&fakeBacklog{capabilities: c.capabilities}, resend.Summary{Total: c.total}).Limitations
+		limitations := diagnosis.StatusOfBacklog(&fakeBacklog{capabilities: c.capabilities}, resend.Summary{Total: c.total}).Limitations
 		if (len(limitations) == 0) != (c.want == "") || !strings.Contains(fmt.Sprint(limitations), c.want) {
 			t.Errorf("%s: %v", name, limitations)
 		}

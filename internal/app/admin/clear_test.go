@@ -7,12 +7,15 @@ import (
 	"testing"
 
 	"orthanc-oauth/backend"
+	"orthanc-oauth/internal/app/diagnosis"
 )
 
 // The status may show no problem, for example if the first join ends right after the delete.
 func TestAdmin_ClearNamesThePeersThatHaveNotConfirmed(t *testing.T) {
 	h := newTestHandler(t, func(cfg *Config) {
-		cfg.Status = func(context.Context) Status { return Status{Backend: BackendStatus{State: "ok"}} }
+		cfg.Status = func(context.Context) diagnosis.Status {
+			return diagnosis.Status{Backend: diagnosis.BackendStatus{State: "ok"}}
+		}
 		cfg.ClearCache = func(ctx context.Context) error {
 			backend.DeleteReportFrom(ctx).Add(backend.Unconfirmed{Name: "orthanc-2"}, backend.Unconfirmed{Name: "orthanc-3", LacksKey: true})
 			return nil
@@ -28,8 +31,8 @@ func TestAdmin_ClearNamesThePeersThatHaveNotConfirmed(t *testing.T) {
 
 func TestAdmin_FailedInvalidateKeepsItsNote(t *testing.T) {
 	h := newTestHandler(t, func(cfg *Config) {
-		cfg.Invalidate = func(context.Context, string) (TestResult, error) {
-			return TestResult{Note: "orthanc-2 did not confirm the delete"}, context.DeadlineExceeded
+		cfg.Invalidate = func(context.Context, string) (diagnosis.TestResult, error) {
+			return diagnosis.TestResult{Note: "orthanc-2 did not confirm the delete"}, context.DeadlineExceeded
 		}
 	})
 	w := serveRequest(t, h, http.MethodPost, "/dicomweb-oauth/servers/pacs/invalidate", "")

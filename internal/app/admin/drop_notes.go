@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/resend"
 )
 
@@ -14,10 +15,10 @@ import (
 // noteWhatGetsThrough names the images that may reach an archive although their study has been dropped.
 func (r *UnsentResult) noteWhatGetsThrough(selected resend.Selected) {
 	if selected.Uploading > 0 {
-		r.addNote(Count(selected.Uploading, "study was already being uploaded, so its", "studies were already being uploaded, so their")+" images may still arrive", "check the archive")
+		r.addNote(diagnosis.Count(selected.Uploading, "study was already being uploaded, so its", "studies were already being uploaded, so their")+" images may still arrive", "check the archive")
 	}
 	if selected.SentElsewhere > 0 {
-		r.addNote("another Orthanc has a job for "+Count(selected.SentElsewhere, "study", "studies")+", whose images may still arrive if the upload has begun", "check the archive")
+		r.addNote("another Orthanc has a job for "+diagnosis.Count(selected.SentElsewhere, "study", "studies")+", whose images may still arrive if the upload has begun", "check the archive")
 	}
 	if len(selected.StillQueuedFor) > 0 {
 		r.addNote("Forward will still send images of this study to "+strings.Join(selected.StillQueuedFor, ", ")+", because they are queued but not listed", "to withhold them, delete the study in Orthanc")
@@ -42,14 +43,14 @@ func (r *UnsentResult) noteStillListed(ctx context.Context, backlog Backlog, sel
 	}
 	if len(servers) > 0 {
 		names := strings.Join(slices.Sorted(maps.Keys(servers)), ", ")
-		r.addNote(Count(len(studies), "dropped study is", "dropped studies are")+" still listed for "+names+", and can be sent there",
+		r.addNote(diagnosis.Count(len(studies), "dropped study is", "dropped studies are")+" still listed for "+names+", and can be sent there",
 			"to withhold a study from every server, run orthanc-oauth unsent drop --study STUDY")
 	}
 }
 
 // noteUnrecorded warns that verify does not know of a drop, because Orthanc has no record of it.
 func (r *UnsentResult) noteUnrecorded(selected resend.Selected) {
-	studies := Count(selected.Unrecorded, "study", "studies")
+	studies := diagnosis.Count(selected.Unrecorded, "study", "studies")
 	switch {
 	case selected.Unrecorded == 0:
 	case selected.IsReadOnly:

@@ -9,6 +9,8 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+
+	"orthanc-oauth/internal/app/diagnosis"
 )
 
 // FuzzAdmin sends arbitrary requests to the admin routes. Only an authenticated, same-site POST may
@@ -32,10 +34,13 @@ func FuzzAdmin(f *testing.F) {
 			return // net/http would reject it before the handler runs.
 		}
 		acted := false
-		act := func(context.Context, string) (TestResult, error) { acted = true; return TestResult{}, nil }
+		act := func(context.Context, string) (diagnosis.TestResult, error) {
+			acted = true
+			return diagnosis.TestResult{}, nil
+		}
 		handler := New(Config{
-			Status: func(context.Context) Status { return Status{Status: Healthy} }, Servers: func(context.Context) []ServerStatus { return nil },
-			Cluster: func(context.Context) ClusterStatus { return ClusterStatus{} }, Test: act, Invalidate: act, Failures: fakeFailures,
+			Status: func(context.Context) diagnosis.Status { return diagnosis.Status{Status: diagnosis.Healthy} }, Servers: func(context.Context) []diagnosis.ServerStatus { return nil },
+			Cluster: func(context.Context) diagnosis.ClusterStatus { return diagnosis.ClusterStatus{} }, Test: act, Invalidate: act, Failures: fakeFailures,
 			ClearCache: func(context.Context) error { acted = true; return nil },
 			Auth:       auth,
 		})

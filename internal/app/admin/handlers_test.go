@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/transfers"
 )
@@ -76,7 +77,9 @@ func TestPage_IsFoundBehindAnyPath(t *testing.T) {
 }
 
 func TestStatus_QuietAlwaysResponds200(t *testing.T) {
-	h := newTestHandler(t, func(c *Config) { c.Status = func(context.Context) Status { return Status{Status: Unhealthy} } })
+	h := newTestHandler(t, func(c *Config) {
+		c.Status = func(context.Context) diagnosis.Status { return diagnosis.Status{Status: diagnosis.Unhealthy} }
+	})
 	w := serveRequest(t, h, http.MethodGet, "/dicomweb-oauth/status?quiet", "")
 	wantEqual(t, "quiet", w.Code, 200)
 	wantEqual[any](t, "status", dataOf(t, w)["status"], "unhealthy")

@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"strings"
 
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/netx/httpauth"
 )
@@ -25,7 +26,7 @@ func (a *adminHandler) serveLogin(w http.ResponseWriter, r *http.Request) {
 	}
 	if !a.cfg.Auth.logIn(w, r) {
 		const reason = "this login link has already been used or is more than a minute old"
-		a.denyPage(w, r, loginProblem(reason), Capitalize(reason)+".")
+		a.denyPage(w, r, loginProblem(reason), diagnosis.Capitalize(reason)+".")
 		return
 	}
 	a.cfg.Log.Info("browser logged in with a login link", "event", "session_began", "address", httpauth.Address(r))
@@ -54,5 +55,5 @@ func (a *adminHandler) denyPage(w http.ResponseWriter, r *http.Request, f *probl
 	}
 	a.denials.Record(a.cfg.Log, r, f.SafeMessage())
 	w.Header().Set("Cache-Control", "no-store")
-	http.Error(w, sentence+"\n\n"+Capitalize(loginAdvice), f.StatusCode())
+	http.Error(w, sentence+"\n\n"+diagnosis.Capitalize(loginAdvice), f.StatusCode())
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/resend"
 )
@@ -31,7 +32,10 @@ func TestWaitingCallers_AreBoundedAcrossRoutes(t *testing.T) {
 			h := newTestHandler(t, func(c *Config) {
 				c.MaxWaiters = maxWaiters
 				c.Doctor = func(context.Context) (doctor.Report, error) { wait(); return doctor.Report{}, nil }
-				c.Test = func(context.Context, string) (TestResult, error) { wait(); return TestResult{}, nil }
+				c.Test = func(context.Context, string) (diagnosis.TestResult, error) {
+					wait()
+					return diagnosis.TestResult{}, nil
+				}
 				c.Invalidate = c.Test
 				c.ClearCache = func(context.Context) error { wait(); return nil }
 				c.Reload = func(context.Context) (ReloadResult, error) { wait(); return ReloadResult{}, nil }

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/problem"
 )
@@ -62,7 +62,7 @@ func TestSpool_AMissingFolderIsReportedAsAFaultOfTheInstance(t *testing.T) {
 	if f := server.LastFailedUpload; f == nil || f.Side != problem.SideInstance || f.RemoteStatus != 0 || uploads.Load() != 0 {
 		t.Errorf("the failure is %+v, after %d uploads", f, uploads.Load())
 	}
-	if status := n.status(t.Context()); status.Sending.State != admin.SendingStopped {
+	if status := n.status(t.Context()); status.Sending.State != diagnosis.SendingStopped {
 		t.Errorf("the status says %+v", status.Sending)
 	}
 
@@ -70,7 +70,7 @@ func TestSpool_AMissingFolderIsReportedAsAFaultOfTheInstance(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.sendStudies(1)
-	if status := n.status(t.Context()); status.Sending.State != admin.SendingOK || spoolFinding(t, n).State != doctor.StateOK {
+	if status := n.status(t.Context()); status.Sending.State != diagnosis.SendingOK || spoolFinding(t, n).State != doctor.StateOK {
 		t.Errorf("with the folder, the status says %+v, and the doctor %+v", status.Sending, spoolFinding(t, n))
 	}
 }

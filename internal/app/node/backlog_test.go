@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/orthanc"
@@ -47,7 +48,7 @@ func TestBacklog_DegradesOnlyIfAnOperatorIsNeeded(t *testing.T) {
 			t.Errorf("want %q as %s, got %+v", want, c.state, findings)
 		}
 		status := n.statusOf(assessment)
-		isDegraded := status.Status == admin.Degraded && len(status.Reasons) == 1
+		isDegraded := status.Status == diagnosis.Degraded && len(status.Reasons) == 1
 		if isDegraded != (c.state == doctor.StateFailed) || len(status.OtherReasons) > 0 {
 			t.Errorf("%s: the status is %+v", want, status)
 		}
@@ -64,10 +65,10 @@ func (b fixedBacklog) Summary() resend.Summary         { return b.summary }
 func (fixedBacklog) Capabilities() resend.Capabilities { return resend.Capabilities{} }
 
 // assessWith returns the situation of a server "pacs" whose uploads work, and of an idle one.
-func assessWith(unsent resend.ServerSummary, queue *admin.ForwardStatus) admin.Assessment {
+func assessWith(unsent resend.ServerSummary, queue *diagnosis.ForwardStatus) diagnosis.Assessment {
 	backlog := fixedBacklog{summary: resend.Summary{Servers: map[string]resend.ServerSummary{"pacs": unsent, "idle": {}}}}
-	return admin.Assess(backlog, admin.Fleet{}, func() []admin.ServerStatus {
-		return []admin.ServerStatus{{Name: "idle"}, {Name: "pacs", Forward: queue}}
+	return diagnosis.Assess(backlog, diagnosis.Fleet{}, func() []diagnosis.ServerStatus {
+		return []diagnosis.ServerStatus{{Name: "idle"}, {Name: "pacs", Forward: queue}}
 	})
 }
 
@@ -99,7 +100,7 @@ func TestBacklog_SaysThatResendingIsNotWorking(t *testing.T) {
 	}
 	const want = "resending is not working: the plugin cannot read Orthanc's version: "
 	status := n.status(t.Context())
-	if status.Status != admin.Degraded || !strings.Contains(fmt.Sprint(status.OtherReasons), want) || !status.Backlog.NeedsAttention {
+	if status.Status != diagnosis.Degraded || !strings.Contains(fmt.Sprint(status.OtherReasons), want) || !status.Backlog.NeedsAttention {
 		t.Errorf("status: %+v", status)
 	}
 	if findings := n.checkBacklog(n.assess(t.Context())); len(findings) != 1 || findings[0].State != doctor.StateFailed || !strings.HasPrefix(findings[0].Observed, want) {
@@ -118,15 +119,15 @@ func TestStatus_IsDegradedWhileOrthancCannotReadTheArchivesResponse(t *testing.T
 	t.Parallel()
 	n, _ := startNode(t, newTestEnv(t).configSection(secretFile(t, oldSecret), nil))
 	n.proxy.RecordJobFailure(upload.JobFailure{Job: "1", Server: "pacs", Cause: "the study was deleted"})
-	if status := n.status(t.Context()); status.Status != admin.Healthy {
+	if status := n.status(t.Context()); status.Status != diagnosis.Healthy {
 		t.Errorf("a job that failed for a reason of its own: %+v", status)
 	}
 	n.proxy.RecordJobFailure(upload.JobFailure{Job: "2", Server: "pacs", CauseKind: upload.KindUnreadableResponse, Cause: "unreadable", Advice: "ask the operator"})
-	if status := n.status(t.Context()); status.Status != admin.Degraded || !strings.Contains(fmt.Sprint(status.Reasons), "unreadable; ask the operator") {
+	if status := n.status(t.Context()); status.Status != diagnosis.Degraded || !strings.Contains(fmt.Sprint(status.Reasons), "unreadable; ask the operator") {
 		t.Errorf("an unreadable response: %+v", status)
 	}
 	n.Data().ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/pacs/studies", strings.NewReader("a study")))
-	if status := n.status(t.Context()); status.Status != admin.Healthy {
+	if status := n.status(t.Context()); status.Status != diagnosis.Healthy {
 		t.Errorf("after the next upload: %+v", status)
 	}
 }

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 )
 
@@ -21,7 +21,7 @@ func (s *serverState) loadExpiries(conf *config.Config) {
 }
 
 // expiryStatus describes the credentials whose expiry is known, the earliest first.
-func (s *serverState) expiryStatus() (all []admin.CredentialExpiry) {
+func (s *serverState) expiryStatus() (all []diagnosis.CredentialExpiry) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, e := range s.expiries {
@@ -31,7 +31,7 @@ func (s *serverState) expiryStatus() (all []admin.CredentialExpiry) {
 }
 
 // expiredClientCertificate returns the server's client certificate if that has expired.
-func (s *serverState) expiredClientCertificate() (certificate admin.CredentialExpiry, hasExpired bool) {
+func (s *serverState) expiredClientCertificate() (certificate diagnosis.CredentialExpiry, hasExpired bool) {
 	for _, e := range s.expiryStatus() {
 		if e.Kind == string(config.ClientCertificateCredential) && e.Expires.Before(time.Now()) {
 			return e, true
@@ -40,13 +40,13 @@ func (s *serverState) expiredClientCertificate() (certificate admin.CredentialEx
 	return certificate, false
 }
 
-func describeExpiry(server string, e config.CredentialExpiry, now time.Time) admin.CredentialExpiry {
+func describeExpiry(server string, e config.CredentialExpiry, now time.Time) diagnosis.CredentialExpiry {
 	left, date := e.Time.Sub(now), e.Time.UTC().Format(time.DateOnly)
-	status := admin.CredentialExpiry{
+	status := diagnosis.CredentialExpiry{
 		Server: server, Kind: string(e.Kind), Expires: e.Time.UTC(),
 		DaysLeft: int(left / (24 * time.Hour)), Soon: e.IsDue(now),
 	}
-	when := "expires in " + admin.Count(status.DaysLeft, "day", "days") + ", on " + date
+	when := "expires in " + diagnosis.Count(status.DaysLeft, "day", "days") + ", on " + date
 	switch {
 	case left <= 0:
 		when = "expired on " + date

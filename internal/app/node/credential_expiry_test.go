@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 )
 
@@ -28,7 +28,7 @@ func TestCredentialExpiry_IsReportedButNeverChangesTheHealth(t *testing.T) {
 		n.mustReload(t)
 
 		status := n.status(t.Context())
-		if status.Status != admin.Healthy || (len(status.ExpiringCredentials) == 1) != (want == doctor.StateNote) {
+		if status.Status != diagnosis.Healthy || (len(status.ExpiringCredentials) == 1) != (want == doctor.StateNote) {
 			t.Errorf("%d days: the status is %+v", days, status)
 		}
 		if n.currentState().conf.Fingerprint() != fingerprint || !strings.Contains(n.metricsText(t), gauge) {

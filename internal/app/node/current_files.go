@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/problem"
 )
@@ -108,7 +108,7 @@ func (n *Node) compareConfigFiles() doctor.Finding {
 		return failed(notInUse+strings.Join(change.Restart, ", "), "restart Orthanc (or the sidecar), or undo the changes")
 	case !change.IsZero():
 		servers := slices.Concat(change.Added, change.Changed, change.Removed)
-		return failed(notInUse+"server "+admin.AbbreviateNames(servers), "run orthanc-oauth reload")
+		return failed(notInUse+"server "+diagnosis.AbbreviateNames(servers), "run orthanc-oauth reload")
 	case conf.Resend != inUse.Resend:
 		return failed(notInUse+"Resend", "run orthanc-oauth reload")
 	}
@@ -116,12 +116,12 @@ func (n *Node) compareConfigFiles() doctor.Finding {
 }
 
 // tokenAction obtains a token for the server with the given name.
-type tokenAction = func(ctx context.Context, name string) (admin.TestResult, error)
+type tokenAction = func(ctx context.Context, name string) (diagnosis.TestResult, error)
 
 // withCurrentFiles returns an action that first applies changed files, so that its token comes from
 // the new secret. An unusable file does not stop the action, which may be urgent.
 func (n *Node) withCurrentFiles(action tokenAction) tokenAction {
-	return func(ctx context.Context, name string) (admin.TestResult, error) {
+	return func(ctx context.Context, name string) (diagnosis.TestResult, error) {
 		_ = n.watcher.pollNow(ctx, nil) // The status reports an unusable file.
 		return action(ctx, name)
 	}

@@ -8,24 +8,24 @@ import (
 	"testing"
 
 	"orthanc-oauth/cluster"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/transfers"
 )
 
 func TestCapabilityFindings_AnOldPluginIsMinorUntilResendingIsNeeded(t *testing.T) {
-	totals := func(total resend.ServerSummary) admin.Assessment {
-		return admin.Assessment{Backlog: resend.Summary{Total: total}}
+	totals := func(total resend.ServerSummary) diagnosis.Assessment {
+		return diagnosis.Assessment{Backlog: resend.Summary{Total: total}}
 	}
 	for name, c := range map[string]struct {
 		resends, forwards, isMinor bool
-		assessment                 admin.Assessment
+		assessment                 diagnosis.Assessment
 	}{
 		"nothing has failed": {isMinor: true},
-		"a query has failed": {isMinor: true, assessment: admin.Assessment{Servers: []admin.ServerStatus{{LastFailure: new(transfers.Failure)}}}},
+		"a query has failed": {isMinor: true, assessment: diagnosis.Assessment{Servers: []diagnosis.ServerStatus{{LastFailure: new(transfers.Failure)}}}},
 		"Resend":             {resends: true},
 		"Forward":            {forwards: true},
-		"a failed upload":    {assessment: admin.Assessment{Servers: []admin.ServerStatus{{LastFailedUpload: new(transfers.Failure)}}}},
+		"a failed upload":    {assessment: diagnosis.Assessment{Servers: []diagnosis.ServerStatus{{LastFailedUpload: new(transfers.Failure)}}}},
 		"a failed job":       {assessment: totals(resend.ServerSummary{Waiting: resend.Counts{Studies: 1}})},
 		"lost at a restart":  {assessment: totals(resend.ServerSummary{Lost: resend.Counts{Studies: 1}})},
 	} {

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/cluster"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/testkit/redistest"
 )
@@ -113,7 +113,7 @@ func TestCompletePeerFinding_OnlyNotesAFailureInTheOtherIPFamily(t *testing.T) {
 	t.Parallel()
 	for isRedundant, want := range map[bool]doctor.State{true: doctor.StateNote, false: doctor.StateFailed} {
 		probe := &cluster.Look{Peer: "fleet", Addr: netip.MustParseAddrPort("[fd00::1]:7946"), Err: errors.New("no route"), Redundant: isRedundant}
-		if got := completePeerFinding(peerFinding(probe, true), probe, admin.ClusterStatus{}); got.State != want {
+		if got := completePeerFinding(peerFinding(probe, true), probe, diagnosis.ClusterStatus{}); got.State != want {
 			t.Errorf("redundant: %v, finding: %+v", isRedundant, got)
 		}
 	}
@@ -130,7 +130,7 @@ func TestLastOfTwoInstances_ReportsItsPeerOnce(t *testing.T) {
 	closeNode(t, peer)
 	eventually(t, func() error {
 		status := n.status(t.Context())
-		if status.Status != admin.Degraded || len(status.Situation) != 1 || !slices.Equal(status.Situation[0].Reasons, status.Reasons) {
+		if status.Status != diagnosis.Degraded || len(status.Situation) != 1 || !slices.Equal(status.Situation[0].Reasons, status.Reasons) {
 			return fmt.Errorf("one notice must stand for the reason: %+v", status)
 		}
 		return nil
@@ -170,7 +170,7 @@ func TestDoctor_CallsAPeerOfflineOnlyWhileItDoesNotRespond(t *testing.T) {
 func TestCompletePeerFinding_KeepsTheUnsentStudiesOfAPeerThatResponds(t *testing.T) {
 	t.Parallel()
 	addr := netip.MustParseAddrPort("10.0.0.2:7946")
-	view := admin.ClusterStatus{Offline: []admin.OfflineMember{{Name: "north", Address: addr.String(), Flags: &admin.MemberFlags{Held: true}}}}
+	view := diagnosis.ClusterStatus{Offline: []diagnosis.OfflineMember{{Name: "north", Address: addr.String(), Flags: &diagnosis.MemberFlags{Held: true}}}}
 	for name, probe := range map[string]*cluster.Look{
 		"another secret": {Addr: addr, Err: errors.New("refused"), OtherKey: true},
 		"a certificate":  {Addr: addr, Err: errors.New("expired"), BadCertificate: true, Advice: "replace it"},

@@ -3,8 +3,8 @@ package node
 import (
 	"slices"
 
-	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/forward"
 	"orthanc-oauth/internal/app/resend"
@@ -14,11 +14,11 @@ import (
 const findingForward = "forward"
 
 // forwardStatus returns the state of each server with Forward, by name.
-func (n *Node) forwardStatus() map[string]*admin.ForwardStatus {
-	all := map[string]*admin.ForwardStatus{}
+func (n *Node) forwardStatus() map[string]*diagnosis.ForwardStatus {
+	all := map[string]*diagnosis.ForwardStatus{}
 	if n.cfg.Forward != nil {
 		for name, status := range n.cfg.Forward.Status() {
-			all[name] = admin.StatusOfForwarding(status)
+			all[name] = diagnosis.StatusOfForwarding(status)
 		}
 		return all
 	}
@@ -26,7 +26,7 @@ func (n *Node) forwardStatus() map[string]*admin.ForwardStatus {
 	for _, s := range conf.Servers {
 		if s.Forward && conf.Sidecar.Listen != "" {
 			problem := resend.Limitation{Text: config.SidecarCannotForward, Advice: config.SidecarForwardAdvice}
-			all[s.Name] = admin.StatusOfForwarding(forward.Status{Problem: problem})
+			all[s.Name] = diagnosis.StatusOfForwarding(forward.Status{Problem: problem})
 		}
 	}
 	return all
@@ -34,19 +34,21 @@ func (n *Node) forwardStatus() map[string]*admin.ForwardStatus {
 
 // isAboutForwarding reports whether a notice describes the queue of a server with Forward, and not the
 // studies that have failed.
-func isAboutForwarding(notice admin.Notice, servers []admin.ServerStatus) bool {
+func isAboutForwarding(notice diagnosis.Notice, servers []diagnosis.ServerStatus) bool {
 	switch notice.Kind {
-	case admin.NoticeForwardOff:
+	case diagnosis.NoticeForwardOff:
 		return true
-	case admin.NoticeHeld, admin.NoticeLost, admin.NoticeKeepsFailing, admin.NoticeRetrying,
-		admin.NoticeListFull, admin.NoticeListIncomplete, admin.NoticeUnfinishedJobs:
+	case diagnosis.NoticeHeld, diagnosis.NoticeLost, diagnosis.NoticeKeepsFailing, diagnosis.NoticeRetrying,
+		diagnosis.NoticeListFull, diagnosis.NoticeListIncomplete, diagnosis.NoticeUnfinishedJobs:
 		return false
 	}
-	return slices.ContainsFunc(servers, func(s admin.ServerStatus) bool { return s.Forward != nil && slices.Contains(notice.Servers, s.Name) })
+	return slices.ContainsFunc(servers, func(s diagnosis.ServerStatus) bool {
+		return s.Forward != nil && slices.Contains(notice.Servers, s.Name)
+	})
 }
 
 // checkForwarding reports the queue of each server with Forward, and where Forward is off.
-func checkForwarding(assessment admin.Assessment) (findings []doctor.Finding) {
+func checkForwarding(assessment diagnosis.Assessment) (findings []doctor.Finding) {
 	for _, notice := range assessment.Notices {
 		if isAboutStudies(notice) && isAboutForwarding(notice, assessment.Servers) {
 			findings = append(findings, findingOf(findingForward, notice))

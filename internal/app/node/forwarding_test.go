@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/forward"
 	"orthanc-oauth/internal/app/resend"
@@ -19,11 +19,11 @@ func TestForwarding_DegradesOnlyIfAnImageIsOverdue(t *testing.T) {
 	n, _ := startNode(t, newTestEnv(t).configSection(secretFile(t, oldSecret), nil))
 	for overdue, want := range map[time.Duration]doctor.State{0: doctor.StateOK, 5 * time.Minute: doctor.StateNote, 20 * time.Minute: doctor.StateFailed} {
 		dueAt := time.Now().Add(-overdue)
-		queue := admin.StatusOfForwarding(forward.Status{IsWorking: true, Images: 3, OldestAt: time.Now().Add(-time.Hour), DueAt: dueAt})
+		queue := diagnosis.StatusOfForwarding(forward.Status{IsWorking: true, Images: 3, OldestAt: time.Now().Add(-time.Hour), DueAt: dueAt})
 		assessment := assessWith(resend.ServerSummary{IsAutomatic: true, Unlisted: resend.Counts{Studies: 1, Instances: 3, OldestAt: dueAt}}, queue)
 		status, findings := n.statusOf(assessment), checkForwarding(assessment)
 		isOverdue := want == doctor.StateFailed
-		if (status.Status == admin.Degraded) != isOverdue || (len(status.OtherReasons) == 1) != isOverdue || (queue.Problem != "") != isOverdue {
+		if (status.Status == diagnosis.Degraded) != isOverdue || (len(status.OtherReasons) == 1) != isOverdue || (queue.Problem != "") != isOverdue {
 			t.Errorf("overdue by %v: the status is %+v, and the queue %+v", overdue, status, queue)
 		}
 		wantText := map[bool]string{false: "new images are forwarded", true: "forwarding is behind"}[isOverdue]
@@ -41,10 +41,10 @@ func TestForwarding_DeletedImagesAreANoteOnlyIfNoneWasForwarded(t *testing.T) {
 	t.Parallel()
 	n, _ := startNode(t, newTestEnv(t).configSection(secretFile(t, oldSecret), nil))
 	for hasForwarded, want := range map[bool]doctor.State{true: doctor.StateOK, false: doctor.StateNote} {
-		assessment := assessWith(resend.ServerSummary{}, admin.StatusOfForwarding(forward.Status{IsWorking: true, DeletedImages: 72, HasForwarded: hasForwarded}))
+		assessment := assessWith(resend.ServerSummary{}, diagnosis.StatusOfForwarding(forward.Status{IsWorking: true, DeletedImages: 72, HasForwarded: hasForwarded}))
 		findings := checkForwarding(assessment)
 		i := slices.IndexFunc(findings, func(f doctor.Finding) bool { return strings.Contains(f.Observed, "72 new images were deleted") })
-		if status := n.statusOf(assessment); i < 0 || findings[i].State != want || status.Status != admin.Healthy {
+		if status := n.statusOf(assessment); i < 0 || findings[i].State != want || status.Status != diagnosis.Healthy {
 			t.Errorf("forwarded %t: the status is %s, and the doctor says %+v", hasForwarded, status.Status, findings)
 		}
 	}
@@ -58,7 +58,7 @@ func TestForwarding_ASidecarSaysThatItCannot(t *testing.T) {
 	conf.Servers = []config.Server{{Name: "pacs", Forward: true}}
 	state.conf = &conf
 	n.state.Store(&state)
-	if status := n.status(t.Context()); status.Status != admin.Degraded || !strings.Contains(fmt.Sprint(status.OtherReasons), config.SidecarCannotForward) {
+	if status := n.status(t.Context()); status.Status != diagnosis.Degraded || !strings.Contains(fmt.Sprint(status.OtherReasons), config.SidecarCannotForward) {
 		t.Errorf("status: %+v", status)
 	}
 	if findings := checkForwarding(n.assess(t.Context())); len(findings) != 1 || findings[0].State != doctor.StateFailed {

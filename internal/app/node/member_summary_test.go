@@ -11,8 +11,8 @@ import (
 
 	"orthanc-oauth/backend/gossip"
 	"orthanc-oauth/cluster"
-	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/testkit/memnet"
 )
 
@@ -32,30 +32,30 @@ func TestMemberSummary_FollowsTheTransferStateWithACooldown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newLoneMember(t, "https:8043")
 		var state atomic.Value
-		state.Store(admin.SendingUnknown)
+		state.Store(diagnosis.SendingUnknown)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
 			s.publishSummary(ctx, func() memberSummary {
-				return memberSummary{sending: state.Load().(admin.SendingState), flags: new(admin.MemberFlags)}
+				return memberSummary{sending: state.Load().(diagnosis.SendingState), flags: new(diagnosis.MemberFlags)}
 			})
 		}()
-		wantSummary := func(want admin.SendingState) {
+		wantSummary := func(want diagnosis.SendingState) {
 			synctest.Wait()
 			if got, page := parseMemberSummary(s.Cluster.Status().Self); got != want || page != "https://10.0.0.1:8043/dicomweb-oauth/ui/" {
 				t.Errorf("says %q and %q, want %q", got, page, want)
 			}
 		}
-		wantSummary(admin.SendingUnknown)
-		state.Store(admin.SendingOK)
+		wantSummary(diagnosis.SendingUnknown)
+		state.Store(diagnosis.SendingOK)
 		time.Sleep(summaryCooldown - 1)
-		wantSummary(admin.SendingUnknown)
+		wantSummary(diagnosis.SendingUnknown)
 		time.Sleep(time.Minute)
-		wantSummary(admin.SendingOK)
-		state.Store(admin.SendingStopped)
+		wantSummary(diagnosis.SendingOK)
+		state.Store(diagnosis.SendingStopped)
 		time.Sleep(summaryPollInterval)
-		wantSummary(admin.SendingStopped)
+		wantSummary(diagnosis.SendingStopped)
 		cancel()
 		<-done
 	})
@@ -76,7 +76,7 @@ func TestDoctor_DoesNotBlameTheSettingsOfAStartingMember(t *testing.T) {
 		}
 		wantExcuse(true)
 		go member.publishSummary(t.Context(), func() memberSummary {
-			return memberSummary{sending: admin.SendingUnknown, starting: !derived.Load()}
+			return memberSummary{sending: diagnosis.SendingUnknown, starting: !derived.Load()}
 		})
 		time.Sleep(time.Minute)
 		wantExcuse(true)
@@ -132,12 +132,12 @@ func TestWebUIEndpoint_OfASidecarFollowsAdminListen(t *testing.T) {
 
 func TestMemberFlags_FitTheNoteAndAreUnknownIfMissing(t *testing.T) {
 	t.Parallel()
-	all := admin.MemberFlags{HasList: true, Forwards: true, ForwardsToAll: true, Waiting: true, Held: true, Lost: true, Fault: true, MayBeOver: true}
+	all := diagnosis.MemberFlags{HasList: true, Forwards: true, ForwardsToAll: true, Waiting: true, Held: true, Lost: true, Fault: true, MayBeOver: true}
 	longest := "at_risk https:65535" + formatMemberFlags(&all)
 	if len(longest) > 32 {
 		t.Errorf("%q would be truncated", longest)
 	}
-	for note, want := range map[string]*admin.MemberFlags{
+	for note, want := range map[string]*diagnosis.MemberFlags{
 		"": nil, "yes http:8042": nil, "yes http:8042 starting": nil, "yes +": {}, longest: &all,
 		"yes +wx":                  {HasList: true, ProxyList: true, Waiting: true},
 		"yes http:8042 +huz later": {HasList: true, Held: true},
@@ -151,7 +151,7 @@ func TestMemberFlags_FitTheNoteAndAreUnknownIfMissing(t *testing.T) {
 
 // Release 1.9.4 would otherwise advise setting Forward on a sidecar.
 func TestMemberFlags_DoNotClaimThatAProxyListCanForward(t *testing.T) {
-	if got := formatMemberFlags(&admin.MemberFlags{HasList: true, ProxyList: true, Waiting: true}); got != " +wx" {
+	if got := formatMemberFlags(&diagnosis.MemberFlags{HasList: true, ProxyList: true, Waiting: true}); got != " +wx" {
 		t.Errorf("got %q", got)
 	}
 }

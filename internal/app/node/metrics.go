@@ -6,7 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/resend"
 )
@@ -64,7 +64,7 @@ func (c statusCollector) Collect(ch chan<- prometheus.Metric) {
 	emit(configInfo, 1, state.conf.Fingerprint())
 	assessment := c.node.assess(context.Background())
 	status := c.node.statusOf(assessment)
-	emit(healthy, boolToFloat(status.Status == admin.Healthy))
+	emit(healthy, boolToFloat(status.Status == diagnosis.Healthy))
 	emit(buildInfo, 1, Version, runtime.Version())
 	for _, s := range assessment.Servers {
 		emit(tokenValid, boolToFloat(s.TokenValid), s.Name)
@@ -94,7 +94,7 @@ func (c statusCollector) Collect(ch chan<- prometheus.Metric) {
 		for state, counts := range map[resend.State]resend.Counts{resend.StateWaiting: server.Waiting, resend.StateHeld: server.Held, resend.StateLost: server.Lost} {
 			emit(unsentStudies, float64(counts.Studies), name, string(state))
 			emit(unsentInstances, float64(counts.Instances), name, string(state))
-			emit(unsentOldest, float64(admin.CountsOf(counts).OldestSeconds), name, string(state))
+			emit(unsentOldest, float64(diagnosis.CountsOf(counts).OldestSeconds), name, string(state))
 		}
 	}
 }

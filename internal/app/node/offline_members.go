@@ -9,14 +9,14 @@ import (
 	"time"
 
 	"orthanc-oauth/cluster"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 )
 
 // offlineMembers returns the instances that have left the fleet in the past day and have not
 // returned, the most recent first. An instance whose name has since appeared at another IP address
 // has moved, as a recreated container does, and is left out. The same name at another port of the
 // same machine is another instance, because the name defaults to the host name.
-func offlineMembers(st cluster.Status, now time.Time) (offline []admin.OfflineMember) {
+func offlineMembers(st cluster.Status, now time.Time) (offline []diagnosis.OfflineMember) {
 	latestHost := map[string]string{} // by instance name
 	for _, m := range st.Members {
 		latestHost[m.Name] = hostOfAddress(m.Addr)
@@ -30,7 +30,7 @@ func offlineMembers(st cluster.Status, now time.Time) (offline []admin.OfflineMe
 		}
 		latestHost[lost.Name] = hostOfAddress(lost.Addr)
 		since := now.Add(-time.Duration(lost.Since) * time.Second)
-		m := admin.OfflineMember{Name: lost.Name, Address: lost.Addr, Since: since.UTC().Format(time.RFC3339), Flags: parseMemberFlags(lost.Note)}
+		m := diagnosis.OfflineMember{Name: lost.Name, Address: lost.Addr, Since: since.UTC().Format(time.RFC3339), Flags: parseMemberFlags(lost.Note)}
 		if m.HadUnsentStudies() || !isReplacedPod(lost.Name, st.Members) {
 			offline = append(offline, m)
 		}
@@ -54,12 +54,12 @@ func isReplacedPod(name string, members []cluster.MemberStatus) bool {
 }
 
 // missingPeers converts the peers that do not respond, and leaves out those that are known to be offline.
-func missingPeers(looks []*cluster.Look, view admin.ClusterStatus) (missing []admin.MissingPeer) {
+func missingPeers(looks []*cluster.Look, view diagnosis.ClusterStatus) (missing []diagnosis.MissingPeer) {
 	for _, look := range looks {
 		if _, isOffline := findOfflineMember(look, view); isOffline {
 			continue
 		}
-		peer := admin.MissingPeer{Peer: look.Peer, Address: addressOf(look), Advice: look.Advice}
+		peer := diagnosis.MissingPeer{Peer: look.Peer, Address: addressOf(look), Advice: look.Advice}
 		if look.Advice != "" {
 			peer.Cause = look.Err.Error()
 		}
@@ -70,7 +70,7 @@ func missingPeers(looks []*cluster.Look, view admin.ClusterStatus) (missing []ad
 
 // findOfflineMember returns the instance that was last seen at a peer's address. The name of a stopped
 // container has no address, so the host name is compared then.
-func findOfflineMember(look *cluster.Look, view admin.ClusterStatus) (_ admin.OfflineMember, found bool) {
+func findOfflineMember(look *cluster.Look, view diagnosis.ClusterStatus) (_ diagnosis.OfflineMember, found bool) {
 	address := view.MemberAddress(addressOf(look))
 	for _, m := range view.Offline {
 		isSameHost := look.Peer == m.Name || strings.HasPrefix(look.Peer, m.Name+".") || strings.HasPrefix(look.Peer, m.Name+":")
@@ -79,7 +79,7 @@ func findOfflineMember(look *cluster.Look, view admin.ClusterStatus) (_ admin.Of
 			return m, true
 		}
 	}
-	return admin.OfflineMember{}, false
+	return diagnosis.OfflineMember{}, false
 }
 
 // addressOf returns the address of a peer, or "" if its name has none.

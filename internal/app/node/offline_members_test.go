@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"orthanc-oauth/cluster"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 )
 
@@ -45,7 +45,7 @@ func TestOfflineMembers_LeavesOutInstancesThatMoved(t *testing.T) {
 			{Name: "host", Addr: "10.0.1.1:7947", Since: 60},
 		},
 	}, time.Date(2030, 1, 2, 12, 0, 0, 0, time.UTC))
-	want := []admin.OfflineMember{
+	want := []diagnosis.OfflineMember{
 		{Name: "host", Address: "10.0.1.1:7947", Since: "2030-01-02T11:59:00Z"},
 		{Name: "pod-1", Address: "10.0.0.3:7946", Since: "2030-01-02T11:00:00Z"},
 	}
@@ -90,8 +90,8 @@ func TestMissingPeers_LeavesOutOfflineMembers(t *testing.T) {
 		{Peer: "fleet", Addr: netip.MustParseAddrPort("10.0.0.2:7946")},
 		{Peer: "east.example.com:7946"},
 		{Peer: "eastern"},
-	}, admin.ClusterStatus{Offline: offline})
-	if want := []admin.MissingPeer{{Peer: "fleet", Address: "10.0.0.2:7946"}, {Peer: "eastern"}}; !slices.Equal(got, want) {
+	}, diagnosis.ClusterStatus{Offline: offline})
+	if want := []diagnosis.MissingPeer{{Peer: "fleet", Address: "10.0.0.2:7946"}, {Peer: "eastern"}}; !slices.Equal(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
@@ -107,9 +107,9 @@ func TestDoctor_CountsAPeerOnLocalhostOnce(t *testing.T) {
 		t.Error("want exactly one failure for each name")
 	}
 	for offlineAddress, isSame := range map[string]bool{"192.0.2.20:7948": true, "127.0.0.1:7948": true, "192.0.2.20:7947": false, "192.0.2.21:7948": false} {
-		view := admin.ClusterStatus{
-			Members: []admin.MemberStatus{{Name: "north", Address: "192.0.2.20:7946", Self: true}},
-			Offline: []admin.OfflineMember{{Name: "east", Address: offlineAddress}},
+		view := diagnosis.ClusterStatus{
+			Members: []diagnosis.MemberStatus{{Name: "north", Address: "192.0.2.20:7946", Self: true}},
+			Offline: []diagnosis.OfflineMember{{Name: "east", Address: offlineAddress}},
 		}
 		peer := completePeerFinding(peerFinding(probes[1], true), probes[1], view).Peers[0]
 		if (peer.Name == "east") != isSame || (len(missingPeers(probes[1:], view)) == 0) != isSame {

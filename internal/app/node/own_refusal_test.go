@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/testkit/idptest"
 )
@@ -17,7 +17,7 @@ func TestOwnRefusal_DegradesOnlyTheRefusedInstanceAndFailsItsDoctor(t *testing.T
 	leader, other := startGossipPair(t, env)
 	reportsRefusal := func(n *Node) (inStatus, inDoctor bool) {
 		status := n.status(t.Context())
-		inStatus = status.Status == admin.Degraded && strings.Contains(strings.Join(status.OtherReasons, "\n"), ownRefusalText)
+		inStatus = status.Status == diagnosis.Degraded && strings.Contains(strings.Join(status.OtherReasons, "\n"), ownRefusalText)
 		inDoctor = slices.ContainsFunc(n.checkServer(t.Context(), n.currentState().servers[0], newProbeRound(n, 1)), func(f doctor.Finding) bool {
 			return f.State == doctor.StateFailed && strings.Contains(f.Observed, "status 451") && strings.HasPrefix(f.Fix, ownRefusalAdvice)
 		})

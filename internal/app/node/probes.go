@@ -5,7 +5,7 @@ import (
 	"maps"
 	"sync"
 
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/proxy"
 	"orthanc-oauth/internal/app/transfers"
@@ -31,7 +31,7 @@ func (n *Node) mayEndOutage(name string, probe proxy.ProbeResult) bool {
 
 // endIdleOutages accepts a successful query to the responding servers in place of an upload, if there is
 // nothing to upload. It reports whether it has done so for any server.
-func (n *Node) endIdleOutages(assessment admin.Assessment, responding map[string]bool) (hasEnded bool) {
+func (n *Node) endIdleOutages(assessment diagnosis.Assessment, responding map[string]bool) (hasEnded bool) {
 	for _, s := range assessment.Servers {
 		if responding[s.Name] && s.Problem != nil && s.Problem.MayBeOver {
 			n.proxy.EndOutage(s.Name)
@@ -53,7 +53,7 @@ type probeRound struct {
 	responding map[string]bool // the failing servers whose probe has succeeded
 
 	assessOnce sync.Once
-	assessment admin.Assessment
+	assessment diagnosis.Assessment
 }
 
 func newProbeRound(n *Node, servers int) *probeRound {
@@ -83,7 +83,7 @@ func (r *probeRound) finishServer() {
 }
 
 // awaitAssessment waits until all servers have finished or ctx is done, and returns the shared assessment.
-func (r *probeRound) awaitAssessment(ctx context.Context) admin.Assessment {
+func (r *probeRound) awaitAssessment(ctx context.Context) diagnosis.Assessment {
 	select {
 	case <-r.finished:
 	case <-ctx.Done():

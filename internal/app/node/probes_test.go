@@ -8,12 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 )
 
 func TestDoctor_LeavesNoAlarmAfterAnOutage(t *testing.T) {
 	t.Parallel()
-	for setting, afterTest := range map[string]admin.Health{"Url": admin.Degraded, "TokenEndpoint": admin.Unhealthy} {
+	for setting, afterTest := range map[string]diagnosis.Health{"Url": diagnosis.Degraded, "TokenEndpoint": diagnosis.Unhealthy} {
 		t.Run(setting, func(t *testing.T) {
 			t.Parallel()
 			n, _ := startNode(t, newDoctorEnv(t, envFault{}).sectionWith(map[string]any{setting: "http://" + closedAddr(t)}))
@@ -21,7 +21,7 @@ func TestDoctor_LeavesNoAlarmAfterAnOutage(t *testing.T) {
 				if report := n.doctor.RunChecks(t.Context()); report.OK {
 					t.Error("the doctor has missed the outage")
 				}
-				if status := n.status(t.Context()); status.Status != admin.Healthy || status.Sending.State != admin.SendingUnknown {
+				if status := n.status(t.Context()); status.Status != diagnosis.Healthy || status.Sending.State != diagnosis.SendingUnknown {
 					t.Errorf("after the doctor: %+v", status)
 				}
 			}
@@ -38,7 +38,7 @@ func TestDoctor_LeavesTheAlarmForARefusedSecret(t *testing.T) {
 	t.Parallel()
 	n, _ := startNode(t, newDoctorEnv(t, envFault{}).sectionWithRefusal(http.StatusUnauthorized, "invalid_client", "wrong"))
 	n.doctor.RunChecks(t.Context())
-	if status := n.status(t.Context()); status.Status != admin.Unhealthy {
+	if status := n.status(t.Context()); status.Status != diagnosis.Unhealthy {
 		t.Errorf("%+v", status)
 	}
 }

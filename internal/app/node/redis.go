@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"orthanc-oauth/backend/redis"
-	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 )
 
@@ -68,9 +68,9 @@ func redisOptions(conf config.Redis) (opts redis.Options, err error) {
 	return opts, err
 }
 
-func (b *redisBackend) status() admin.BackendStatus {
+func (b *redisBackend) status() diagnosis.BackendStatus {
 	ok, reason, since := b.State()
-	st := admin.BackendStatus{Name: config.BackendRedis, State: "ok"}
+	st := diagnosis.BackendStatus{Name: config.BackendRedis, State: "ok"}
 	if !ok {
 		st.State, st.Reason = reason, b.Advice(reason)
 		st.Since = time.Now().Add(-since).UTC().Format(time.RFC3339)

@@ -16,8 +16,8 @@ import (
 	"sync"
 	"testing"
 
-	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/testkit/logtest"
 	"orthanc-oauth/internal/testkit/testenv"
 	"orthanc-oauth/internal/util/safefile"
@@ -364,7 +364,7 @@ func TestReload_NamesWhatItHasAppliedAndWhatIsSkipped(t *testing.T) {
 			t.Errorf("%s = %v: %q, %v", step.key, step.value, result, err)
 		}
 		isSkipped := strings.HasSuffix(step.summary, skipped)
-		if status := n.status(t.Context()); status.Status != admin.Healthy || slices.Contains(status.Notes, skipped) != isSkipped {
+		if status := n.status(t.Context()); status.Status != diagnosis.Healthy || slices.Contains(status.Notes, skipped) != isSkipped {
 			t.Errorf("%s = %v: %+v", step.key, step.value, status)
 		}
 	}

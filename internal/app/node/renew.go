@@ -3,14 +3,14 @@ package node
 import (
 	"context"
 
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 )
 
 // renewToken obtains a new token for a server. If that fails, the current token stays in use.
-func (n *Node) renewToken(ctx context.Context, name string) (admin.TestResult, error) {
+func (n *Node) renewToken(ctx context.Context, name string) (diagnosis.TestResult, error) {
 	s, err := n.findServer(name)
 	if err != nil {
-		return admin.TestResult{}, err
+		return diagnosis.TestResult{}, err
 	}
 	t, repeated, err := s.source.Renew(ctx)
 	result := s.testResult(t)

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/redistest"
 )
@@ -100,7 +100,7 @@ func TestRenew_KeepsTheTokenIfTheProviderRefuses(t *testing.T) {
 				t.Errorf("instance %d does not use the old token", i)
 			}
 		}
-		if st := b.status(t.Context()); st.Sending.State != admin.SendingAtRisk {
+		if st := b.status(t.Context()); st.Sending.State != diagnosis.SendingAtRisk {
 			t.Errorf("after the refusal: %+v", st.Sending)
 		}
 	})
@@ -116,13 +116,13 @@ func TestRenew_IsRetriedAfterABriefOutageOfTheProvider(t *testing.T) {
 	if rec := callAdminRoute(t, n, http.MethodPost, "servers/pacs/renew"); rec.Code == http.StatusOK {
 		t.Fatalf("renewed during the outage: %s", rec.Body)
 	}
-	if st := n.status(t.Context()); st.Status != admin.Degraded {
+	if st := n.status(t.Context()); st.Status != diagnosis.Degraded {
 		t.Errorf("status while the cached token is still valid: %+v", st)
 	}
 	w.idp.Always(idptest.Response{})
 	eventually(t, func() error {
 		mustQuery(t, n)
-		if st := n.status(t.Context()); st.Status != admin.Healthy || cachedToken(n) == old {
+		if st := n.status(t.Context()); st.Status != diagnosis.Healthy || cachedToken(n) == old {
 			return fmt.Errorf("not renewed: %+v", st)
 		}
 		return nil

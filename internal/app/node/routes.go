@@ -6,6 +6,7 @@ import (
 
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/reply"
 )
 
@@ -22,7 +23,7 @@ func (n *Node) newAdminHandler(conf *config.Config, metrics *reply.Metrics) http
 		Invalidate: n.withCurrentFiles(n.invalidateToken),
 		Renew:      n.withCurrentFiles(n.renewToken),
 		ClearCache: n.tokens.Clear,
-		Cluster:    func(context.Context) admin.ClusterStatus { return n.backend.clusterStatus(n.tokens.Sources()) },
+		Cluster:    func(context.Context) diagnosis.ClusterStatus { return n.backend.clusterStatus(n.tokens.Sources()) },
 		Failures:   n.listFailures,
 		Doctor:     n.diagnoseWithCurrentFiles,
 		Redacted:   func() any { return n.currentState().conf.Redacted() },

@@ -9,7 +9,9 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"orthanc-oauth/cmd/orthanc-oauth/internal/report"
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/redistest"
@@ -102,151 +104,151 @@ func TestStates_SixViewsAgree(t *testing.T) {
 	rejectedInstance := func(reason int) string { return rejectedImage("1.2.3", reason) }
 	tooLong := "<html><title>400 Request Header Or Cookie Too Large</title></html>"
 	for name, c := range map[string]struct {
-		want    admin.SendingState
+		want    diagnosis.SendingState
 		arrange func(s *transferScenario)
 		cause   string // expected cause of the last failure
 	}{
-		"nothing has been sent": {admin.SendingUnknown, func(*transferScenario) {}, ""},
-		"all is well":           {admin.SendingOK, func(s *transferScenario) { s.sendStudies(1) }, ""},
-		"only queries":          {admin.SendingUnknown, func(s *transferScenario) { queryStudies(s.n) }, ""},
+		"nothing has been sent": {diagnosis.SendingUnknown, func(*transferScenario) {}, ""},
+		"all is well":           {diagnosis.SendingOK, func(s *transferScenario) { s.sendStudies(1) }, ""},
+		"only queries":          {diagnosis.SendingUnknown, func(s *transferScenario) { queryStudies(s.n) }, ""},
 
-		"the archive refuses the token, and there is no other": {admin.SendingStopped, func(s *transferScenario) {
+		"the archive refuses the token, and there is no other": {diagnosis.SendingStopped, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.idp.SetSecrets(clientID, newSecret)
 			s.idp.RevokeAll()
 			s.sendStudies(4)
 		}, "does not accept this client"},
-		"there never was a token": {admin.SendingStopped, func(s *transferScenario) {
+		"there never was a token": {diagnosis.SendingStopped, func(s *transferScenario) {
 			s.idp.SetSecrets(clientID, newSecret)
 			s.sendStudies(2)
 		}, "does not accept this client"},
-		"the archive takes no token": {admin.SendingStopped, func(s *transferScenario) { s.setArchiveResponse(401, json, "", true); s.sendStudies(3) }, "does not accept the token"},
-		"a role is missing":          {admin.SendingStopped, func(s *transferScenario) { s.setArchiveResponse(403, json, "", true); s.sendStudies(3) }, "permission"},
-		"it may only read": {admin.SendingStopped, func(s *transferScenario) {
+		"the archive takes no token": {diagnosis.SendingStopped, func(s *transferScenario) { s.setArchiveResponse(401, json, "", true); s.sendStudies(3) }, "does not accept the token"},
+		"a role is missing":          {diagnosis.SendingStopped, func(s *transferScenario) { s.setArchiveResponse(403, json, "", true); s.sendStudies(3) }, "permission"},
+		"it may only read": {diagnosis.SendingStopped, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(403, json, "", false)
 			s.sendStudies(3)
 		}, "permission"},
-		"a login page": {admin.SendingStopped, func(s *transferScenario) { s.setArchiveResponse(200, html, loginPage, true); s.sendStudies(1) }, "login page"},
+		"a login page": {diagnosis.SendingStopped, func(s *transferScenario) { s.setArchiveResponse(200, html, loginPage, true); s.sendStudies(1) }, "login page"},
 
-		"the storage is full": {admin.SendingStopped, func(s *transferScenario) {
+		"the storage is full": {diagnosis.SendingStopped, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(507, json, "", false)
 			s.sendStudies(1)
 		}, "storage is full"},
-		"the storage was full": {admin.SendingOK, func(s *transferScenario) {
+		"the storage was full": {diagnosis.SendingOK, func(s *transferScenario) {
 			s.setArchiveResponse(507, json, "", false)
 			s.sendStudies(1)
 			s.archiveHandler.Store(nil)
 			s.sendStudies(1)
 		}, "storage is full"},
-		"out of resources, in DICOM's words": {admin.SendingStopped, func(s *transferScenario) {
+		"out of resources, in DICOM's words": {diagnosis.SendingStopped, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(409, json, rejectedInstance(0xA700), false)
 			s.sendStudies(1)
 		}, "out of resources"},
-		"Url is wrong": {admin.SendingStopped, func(s *transferScenario) { s.setArchiveResponse(404, html, "", true); s.sendStudies(1) }, "nothing at this URL"},
-		"Url is wrong, and nothing has been sent": {admin.SendingStopped, func(s *transferScenario) { s.setArchiveResponse(404, html, "", true); s.runServerTest() }, ""},
-		"it breaks every connection": {admin.SendingStopped, func(s *transferScenario) {
+		"Url is wrong": {diagnosis.SendingStopped, func(s *transferScenario) { s.setArchiveResponse(404, html, "", true); s.sendStudies(1) }, "nothing at this URL"},
+		"Url is wrong, and nothing has been sent": {diagnosis.SendingStopped, func(s *transferScenario) { s.setArchiveResponse(404, html, "", true); s.runServerTest() }, ""},
+		"it breaks every connection": {diagnosis.SendingStopped, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.archiveHandler.Store(&abortConnection)
 			s.sendStudies(3)
 		}, "not send a complete response"},
-		"it broke every connection": {admin.SendingOK, func(s *transferScenario) {
+		"it broke every connection": {diagnosis.SendingOK, func(s *transferScenario) {
 			s.archiveHandler.Store(&abortConnection)
 			s.sendStudies(3)
 			s.archiveHandler.Store(nil)
 			s.sendStudies(1)
 		}, "not send a complete response"},
-		"an internal error": {admin.SendingStopped, func(s *transferScenario) {
+		"an internal error": {diagnosis.SendingStopped, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(500, json, "", false)
 			s.sendStudies(1)
 		}, "internal error"},
-		"the token is too long for a proxy": {admin.SendingStopped, func(s *transferScenario) { s.setArchiveResponse(400, html, tooLong, true); s.sendStudies(1) }, "request header"},
+		"the token is too long for a proxy": {diagnosis.SendingStopped, func(s *transferScenario) { s.setArchiveResponse(400, html, tooLong, true); s.sendStudies(1) }, "request header"},
 
-		"a test finds the token refused, and no other": {admin.SendingStopped, func(s *transferScenario) {
+		"a test finds the token refused, and no other": {diagnosis.SendingStopped, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.idp.SetSecrets(clientID, newSecret)
 			s.idp.RevokeAll()
 			s.runServerTest()
 		}, ""},
-		"a test finds it closed": {admin.SendingStopped, func(s *transferScenario) {
+		"a test finds it closed": {diagnosis.SendingStopped, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(503, html, "", true)
 			s.runServerTest()
 		}, ""},
-		"a test finds it broken": {admin.SendingStopped, func(s *transferScenario) {
+		"a test finds it broken": {diagnosis.SendingStopped, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.archiveHandler.Store(&abortConnection)
 			s.runServerTest()
 		}, ""},
-		"a test finds the token too long": {admin.SendingStopped, func(s *transferScenario) {
+		"a test finds the token too long": {diagnosis.SendingStopped, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(431, html, "", true)
 			s.runServerTest()
 		}, ""},
-		"a test finds that it only stores": {admin.SendingOK, func(s *transferScenario) {
+		"a test finds that it only stores": {diagnosis.SendingOK, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(501, html, "", true)
 			s.runServerTest()
 		}, ""},
-		"it may not retrieve": {admin.SendingOK, func(s *transferScenario) {
+		"it may not retrieve": {diagnosis.SendingOK, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(403, json, "", true)
 			get(s.n, "/pacs/studies/1.2.3")
 			s.archiveHandler.Store(nil)
 		}, "permission"},
 
-		"one study makes no sense": {admin.SendingOK, func(s *transferScenario) {
+		"one study makes no sense": {diagnosis.SendingOK, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(422, json, "", false)
 			s.sendStudies(1)
 		}, "invalid"},
-		"one study is refused": {admin.SendingOK, func(s *transferScenario) {
+		"one study is refused": {diagnosis.SendingOK, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(409, json, rejectedInstance(0x0122), false)
 			s.sendStudies(1)
 		}, "SOP class"},
-		"one study is refused again and again": {admin.SendingOK, func(s *transferScenario) {
+		"one study is refused again and again": {diagnosis.SendingOK, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(409, json, rejectedInstance(0x0122), false)
 			s.sendStudies(3)
 		}, "SOP class"},
-		"every study is refused": {admin.SendingStopped, func(s *transferScenario) {
+		"every study is refused": {diagnosis.SendingStopped, func(s *transferScenario) {
 			s.sendStudies(1)
 			for _, uid := range []string{"1.2.3", "1.2.4", "1.2.5"} {
 				s.setArchiveResponse(409, json, rejectedImage(uid, 0x0122), false)
 				s.sendStudies(1)
 			}
 		}, "SOP class"},
-		"it has the study already": {admin.SendingOK, func(s *transferScenario) {
+		"it has the study already": {diagnosis.SendingOK, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(409, json, `{"error": "instance already exists"}`, false)
 			s.sendStudies(1)
 		}, "already exists"},
-		"one study is too large": {admin.SendingOK, func(s *transferScenario) {
+		"one study is too large": {diagnosis.SendingOK, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(413, html, "", false)
 			s.sendStudies(1)
 		}, "larger than"},
-		"one study is invalid": {admin.SendingOK, func(s *transferScenario) {
+		"one study is invalid": {diagnosis.SendingOK, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(400, json, "", false)
 			s.sendStudies(1)
 		}, "invalid"},
-		"one study in a syntax": {admin.SendingOK, func(s *transferScenario) {
+		"one study in a syntax": {diagnosis.SendingOK, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(415, json, "", false)
 			s.sendStudies(1)
 		}, "transfer syntax"},
-		"a study is asked for in vain": {admin.SendingOK, func(s *transferScenario) {
+		"a study is asked for in vain": {diagnosis.SendingOK, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.setArchiveResponse(404, json, "", true)
 			get(s.n, "/pacs/studies/1.2.3/series/4")
 			s.archiveHandler.Store(nil)
 		}, "nothing at this URL"},
-		"the provider is away for a while": {admin.SendingOK, func(s *transferScenario) {
+		"the provider is away for a while": {diagnosis.SendingOK, func(s *transferScenario) {
 			s.sendStudies(1)
 			s.idp.Always(idptest.Response{Kind: idptest.Raw, Status: 500})
 			s.sendStudies(1)
@@ -256,9 +258,9 @@ func TestStates_SixViewsAgree(t *testing.T) {
 			t.Parallel()
 			s := newTransferScenario(t, nil)
 			c.arrange(s)
-			works := c.want != admin.SendingStopped
-			var status admin.Status
-			var servers struct{ Servers []admin.ServerStatus }
+			works := c.want != diagnosis.SendingStopped
+			var status diagnosis.Status
+			var servers struct{ Servers []diagnosis.ServerStatus }
 			var report struct{ Right bool }
 			var failures admin.Failures
 			s.callAdmin(http.MethodGet, "status", &status)
@@ -273,7 +275,7 @@ func TestStates_SixViewsAgree(t *testing.T) {
 			if (side == "") != works || server.Archive.Fails() != (side == problem.SideArchive) || side == problem.SideToken && (server.TokenValid || server.Archive.State == "ok") {
 				t.Errorf("servers: %+v, %+v", server.Problem, server)
 			}
-			if (status.Status == admin.Healthy) != works {
+			if (status.Status == diagnosis.Healthy) != works {
 				t.Errorf("status: %s: %s", status.Status, status.Reasons)
 			}
 			s.callAdmin(http.MethodGet, "failures", &failures)
@@ -288,7 +290,7 @@ func TestStates_SixViewsAgree(t *testing.T) {
 			if s.callAdmin(http.MethodGet, "doctor", &report); report.Right != works {
 				t.Errorf("doctor: %v", report.Right)
 			}
-			var tested admin.TestResult
+			var tested diagnosis.TestResult
 			if code := s.callAdmin(http.MethodPost, "servers/pacs/test", &tested); (code == http.StatusOK) != works {
 				t.Errorf("test: %d, %+v", code, tested)
 			}
@@ -325,10 +327,10 @@ func TestStates_UploadsWorkEvenIfTokensCannotBeShared(t *testing.T) {
 			t.Parallel()
 			s := newTransferScenario(t, c.shares(t))
 			s.sendStudies(1)
-			var status admin.Status
-			var servers struct{ Servers []admin.ServerStatus }
+			var status diagnosis.Status
+			var servers struct{ Servers []diagnosis.ServerStatus }
 			var failures admin.Failures
-			if code := s.callAdmin(http.MethodGet, "status", &status); code != http.StatusOK || status.Sending.State != admin.SendingOK {
+			if code := s.callAdmin(http.MethodGet, "status", &status); code != http.StatusOK || status.Sending.State != diagnosis.SendingOK {
 				t.Errorf("status: %d, %+v", code, status.Sending)
 			}
 			if s.callAdmin(http.MethodGet, "servers", &servers); servers.Servers[0].Problem != nil {

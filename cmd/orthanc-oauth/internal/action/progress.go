@@ -9,7 +9,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/report"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
@@ -54,9 +54,9 @@ func FollowResend(cmd *cobra.Command, client *apiclient.Client, started Result, 
 
 // awaitProgress waits for progressInterval and returns an instance's progress, or else the reason
 // why it has none.
-func awaitProgress(ctx context.Context, c *apiclient.Client, instance string) (_ *admin.ResendProgress, failure string) {
+func awaitProgress(ctx context.Context, c *apiclient.Client, instance string) (_ *diagnosis.ResendProgress, failure string) {
 	taskgroup.Sleep(ctx, progressInterval)
-	var status admin.Status
+	var status diagnosis.Status
 	header := c.Get(ctx, instance, "status", &status)
 	listCommand := report.JoinNonEmpty(" ", "orthanc-oauth unsent", addressArgument(instance))
 	switch {

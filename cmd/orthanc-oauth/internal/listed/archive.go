@@ -8,7 +8,7 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/send"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/proxylist"
 	"orthanc-oauth/internal/app/resend"
 )
@@ -108,9 +108,9 @@ func (a *archive) HeldStudies(context.Context) (map[string]bool, error) { return
 
 // archiveURL returns the Url of one of the instance's servers.
 func (s *site) archiveURL(ctx context.Context, server string) (string, error) {
-	var list struct{ Servers []admin.ServerStatus }
+	var list struct{ Servers []diagnosis.ServerStatus }
 	if header := s.client.Get(ctx, s.instance, "servers", &list); header.Error != "" {
 		return "", errors.New(header.Error)
 	}
-	return admin.Assessment{Servers: list.Servers}.Server(server).URL, nil
+	return diagnosis.Assessment{Servers: list.Servers}.Server(server).URL, nil
 }

@@ -17,6 +17,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/proxylist"
 	"orthanc-oauth/internal/app/resend"
 )
@@ -52,12 +53,12 @@ func (r *Resend) Run(ctx context.Context, c *apiclient.Client, instance string) 
 	r.unsent = map[string]int{}
 	err := r.run(ctx, c, instance)
 	r.Bar.Clear()
-	parts := []string{admin.Count(r.arrived, "study has", "studies have") + " arrived"}
+	parts := []string{diagnosis.Count(r.arrived, "study has", "studies have") + " arrived"}
 	if r.held > 0 {
-		parts = append(parts, admin.Count(r.held, "held study was", "held studies were")+" not sent (see orthanc-oauth unsent)")
+		parts = append(parts, diagnosis.Count(r.held, "held study was", "held studies were")+" not sent (see orthanc-oauth unsent)")
 	}
 	for _, reason := range slices.Sorted(maps.Keys(r.unsent)) {
-		parts = append(parts, fmt.Sprintf("%s (%s)", admin.Count(r.unsent[reason], "study has not", "studies have not"), reason))
+		parts = append(parts, fmt.Sprintf("%s (%s)", diagnosis.Count(r.unsent[reason], "study has not", "studies have not"), reason))
 	}
 	if err != nil {
 		parts = append(parts, err.Error())

@@ -17,6 +17,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/report"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/proxylist"
 )
 
@@ -34,7 +35,7 @@ type site struct {
 
 // entry is an entry of the instance's list.
 type entry struct {
-	admin.UnsentStudy
+	diagnosis.UnsentStudy
 	record proxylist.Record
 }
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 )
 
@@ -24,7 +24,7 @@ func AcceptExtraServers(results []DoctorResult) {
 			}
 			*f = doctor.Finding{
 				Name: "servers", State: doctor.StateNote,
-				Observed: admin.AbbreviateNames(admin.PeerNames(f.Peers)) + " cannot send to " + server.Name + ", because that server is not configured there",
+				Observed: diagnosis.AbbreviateNames(diagnosis.PeerNames(f.Peers)) + " cannot send to " + server.Name + ", because that server is not configured there",
 			}
 			result.OK = !slices.ContainsFunc(findings, func(f *doctor.Finding) bool { return f.State == doctor.StateFailed })
 		}
@@ -32,22 +32,22 @@ func AcceptExtraServers(results []DoctorResult) {
 }
 
 // serverThatDiffers returns the server for which a finding reports members with different settings.
-func (r StatusResult) serverThatDiffers(f doctor.Finding) (_ admin.ServerStatus, found bool) {
+func (r StatusResult) serverThatDiffers(f doctor.Finding) (_ diagnosis.ServerStatus, found bool) {
 	for _, server := range r.Servers {
 		if f.State == doctor.StateFailed && len(f.Peers) > 0 && f.Fix == doctor.AdviseOnSameSettings(server.Name) {
 			return server, true
 		}
 	}
-	return admin.ServerStatus{}, false
+	return diagnosis.ServerStatus{}, false
 }
 
 // isExtraServer reports whether each of the peers is among the instances, has nothing that resembles the server,
 // and shares the token of another server with r.
-func (r StatusResult) isExtraServer(server admin.ServerStatus, peers []doctor.Peer, instances []StatusResult) bool {
-	resembles := func(other admin.ServerStatus) bool {
+func (r StatusResult) isExtraServer(server diagnosis.ServerStatus, peers []doctor.Peer, instances []StatusResult) bool {
+	resembles := func(other diagnosis.ServerStatus) bool {
 		return strings.EqualFold(other.Name, server.Name) || comparableURL(other.URL) == comparableURL(server.URL)
 	}
-	sharesToken := func(own, theirs admin.ServerStatus) bool {
+	sharesToken := func(own, theirs diagnosis.ServerStatus) bool {
 		return own.Shared && theirs.Shared && own.KeyPrefix != "" && own.KeyPrefix == theirs.KeyPrefix
 	}
 	for _, peer := range peers {

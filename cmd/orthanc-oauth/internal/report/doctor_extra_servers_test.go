@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 )
 
@@ -22,10 +22,10 @@ func withStatus(words string, results ...DoctorResult) []DoctorResult {
 }
 
 func TestAcceptExtraServers_AcceptsOnlyAServerThatTheOthersLack(t *testing.T) {
-	research := admin.ServerStatus{Name: "research", URL: "https://research/dicom", Shared: true, KeyPrefix: "other"}
+	research := diagnosis.ServerStatus{Name: "research", URL: "https://research/dicom", Shared: true, KeyPrefix: "other"}
 	eastHas := func(name, url string) func(_, east *DoctorResult) {
 		return func(_, east *DoctorResult) {
-			east.Instance.Servers = append(east.Instance.Servers, admin.ServerStatus{Name: name, URL: url})
+			east.Instance.Servers = append(east.Instance.Servers, diagnosis.ServerStatus{Name: name, URL: url})
 		}
 	}
 	for name, c := range map[string]struct {
@@ -37,7 +37,7 @@ func TestAcceptExtraServers_AcceptsOnlyAServerThatTheOthersLack(t *testing.T) {
 		"another check fails":     {func(north, _ *DoctorResult) { north.AddFindings(notReloaded.Name, notReloaded.Findings) }, true, false},
 		"one has the name":        {change: eastHas("Research", "https://elsewhere")},
 		"one has the Url":         {change: eastHas("study", "https://RESEARCH:443/dicom/")},
-		"it has Forward":          {change: func(north, _ *DoctorResult) { north.Instance.Servers[1].Forward = new(admin.ForwardStatus) }},
+		"it has Forward":          {change: func(north, _ *DoctorResult) { north.Instance.Servers[1].Forward = new(diagnosis.ForwardStatus) }},
 		"one shares nothing":      {change: func(_, east *DoctorResult) { east.Instance.Servers[0].KeyPrefix = "wrong" }},
 		"one has not responded": {change: func(_, east *DoctorResult) {
 			*east = DoctorResult{}

@@ -4,8 +4,8 @@ import (
 	"net/url"
 	"strings"
 
-	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/diagnosis"
 )
 
 // destination says where an instance sends the requests for a server.
@@ -30,7 +30,7 @@ func (s doctorSummary) describeDifferentURLs() (clauses []string) {
 		}
 	}
 	if len(further) > 0 {
-		clauses = append(clauses, "the Url also differs for "+admin.AbbreviateNames(further))
+		clauses = append(clauses, "the Url also differs for "+diagnosis.AbbreviateNames(further))
 	}
 	return clauses
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 )
 
 func TestPrintKeys_AlwaysIdentifiesTheLeader(t *testing.T) {
@@ -18,9 +18,9 @@ func TestPrintKeys_AlwaysIdentifiesTheLeader(t *testing.T) {
 		{"north", 80, "  north (127.0.0.1:7952)\n"},
 		{"north", 0, "  north\n"},
 	} {
-		view := admin.ClusterStatus{
-			Members: []admin.MemberStatus{{Name: c.otherName, ID: "1", Address: "127.0.0.1:7951"}, {Name: "north", ID: "2", Address: "127.0.0.1:7952"}},
-			Leaders: []admin.LeaderStatus{{Server: "archive", Leader: "north", ID: "2"}},
+		view := diagnosis.ClusterStatus{
+			Members: []diagnosis.MemberStatus{{Name: c.otherName, ID: "1", Address: "127.0.0.1:7951"}, {Name: "north", ID: "2", Address: "127.0.0.1:7952"}},
+			Leaders: []diagnosis.LeaderStatus{{Server: "archive", Leader: "north", ID: "2"}},
 		}
 		var results []KeysResult
 		for _, instance := range fleetOf("gossip gossip gossip") {

@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 )
 
 func TestWatch_CountsNoMembersWithRedisAtATerminal(t *testing.T) {
-	instances := []StatusResult{{Status: &admin.Status{Status: admin.Healthy, Backend: admin.BackendStatus{Name: "redis"}, Members: 1}}}
+	instances := []StatusResult{{Status: &diagnosis.Status{Status: diagnosis.Healthy, Backend: diagnosis.BackendStatus{Name: "redis"}, Members: 1}}}
 	for width, showsMembers := range map[int]bool{200: false, 0: true} {
 		view := watchView{width: width, lastResponseAt: map[string]time.Time{}}
 		if screen := view.render(instances); strings.Contains(screen, "MEMBERS") != showsMembers {
@@ -20,7 +20,7 @@ func TestWatch_CountsNoMembersWithRedisAtATerminal(t *testing.T) {
 }
 
 func TestPrintMembers_JoinsTheErrorsOfSeveralPeers(t *testing.T) {
-	view := MembersResult{ClusterStatus: &admin.ClusterStatus{Enabled: true, LastJoinError: "a refuses\nb refuses"}}
+	view := MembersResult{ClusterStatus: &diagnosis.ClusterStatus{Enabled: true, LastJoinError: "a refuses\nb refuses"}}
 	for _, width := range []int{0, 80} {
 		var out strings.Builder
 		if err := PrintMembers(terminal.Screen{Writer: &out, Width: width}, []MembersResult{view}); err != nil {

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 )
 
@@ -45,24 +45,24 @@ func withoutNamed(peers, named []doctor.Peer) []doctor.Peer {
 
 // removeRepeatedPeers removes from the situations of the asked instances each notice about peers that
 // another part of the report covers. The isolated instances say themselves why they are not connected.
-func removeRepeatedPeers(situations []*[]admin.Notice, asked, isolated []doctor.Peer) {
-	named := map[admin.NoticeKind][]doctor.Peer{admin.NoticePeerOffline: slices.Clone(isolated), admin.NoticePeerMissing: slices.Clone(isolated)}
+func removeRepeatedPeers(situations []*[]diagnosis.Notice, asked, isolated []doctor.Peer) {
+	named := map[diagnosis.NoticeKind][]doctor.Peer{diagnosis.NoticePeerOffline: slices.Clone(isolated), diagnosis.NoticePeerMissing: slices.Clone(isolated)}
 	for _, situation := range situations {
 		for _, n := range *situation {
-			if n.Kind == admin.NoticePeerOffline { // It says more than a notice about a missing peer.
-				named[admin.NoticePeerMissing] = append(named[admin.NoticePeerMissing], n.Peers...)
+			if n.Kind == diagnosis.NoticePeerOffline { // It says more than a notice about a missing peer.
+				named[diagnosis.NoticePeerMissing] = append(named[diagnosis.NoticePeerMissing], n.Peers...)
 			}
 		}
 	}
 	for _, situation := range situations {
-		var kept []admin.Notice
+		var kept []diagnosis.Notice
 		for _, n := range *situation {
 			rest := withoutNamed(withoutAsked(n.Peers, asked), named[n.Kind])
 			if len(rest) == 0 && len(n.Peers) > 0 {
 				continue
 			}
-			if n.Kind == admin.NoticePeerTrouble && len(rest) < len(n.Peers) {
-				n = admin.DescribePeerTrouble(rest)
+			if n.Kind == diagnosis.NoticePeerTrouble && len(rest) < len(n.Peers) {
+				n = diagnosis.DescribePeerTrouble(rest)
 			}
 			kept = append(kept, n)
 		}

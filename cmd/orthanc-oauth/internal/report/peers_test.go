@@ -8,25 +8,25 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/resend"
 )
 
-func statusOf(name string, situation ...admin.Notice) StatusResult {
+func statusOf(name string, situation ...diagnosis.Notice) StatusResult {
 	return StatusResult{
 		ResultHeader: apiclient.ResultHeader{URL: "http://" + name + ":8042"}, Self: peerNamed(name),
-		Status: &admin.Status{Status: admin.Healthy, Instance: name, Situation: situation},
+		Status: &diagnosis.Status{Status: diagnosis.Healthy, Instance: name, Situation: situation},
 	}
 }
 
 func TestPrintStatus_ShowsEachProblemOnceAtTheInstanceThatHasIt(t *testing.T) {
-	outage := admin.Notice{Kind: admin.NoticeCannotSend, Text: "Cannot send to pacs.", ListCommand: "orthanc-oauth unsent --server pacs"}
-	trouble := admin.DescribePeerTrouble([]doctor.Peer{peerNamed("north"), peerNamed("west")})
-	offline := func(since string) admin.Notice {
-		return admin.Notice{Kind: admin.NoticePeerOffline, Text: "east has been offline since " + since, Peers: []doctor.Peer{offlineEast}}
+	outage := diagnosis.Notice{Kind: diagnosis.NoticeCannotSend, Text: "Cannot send to pacs.", ListCommand: "orthanc-oauth unsent --server pacs"}
+	trouble := diagnosis.DescribePeerTrouble([]doctor.Peer{peerNamed("north"), peerNamed("west")})
+	offline := func(since string) diagnosis.Notice {
+		return diagnosis.Notice{Kind: diagnosis.NoticePeerOffline, Text: "east has been offline since " + since, Peers: []doctor.Peer{offlineEast}}
 	}
-	missing := admin.Notice{Kind: admin.NoticePeerMissing, Text: "No response from east:7946.", Peers: []doctor.Peer{{Name: "east:7946", Address: offlineEast.Address}}}
+	missing := diagnosis.Notice{Kind: diagnosis.NoticePeerMissing, Text: "No response from east:7946.", Peers: []doctor.Peer{{Name: "east:7946", Address: offlineEast.Address}}}
 	for _, width := range []int{0, 80} {
 		var text strings.Builder
 		instances := []StatusResult{statusOf("south", trouble, missing), statusOf("north", outage, offline("1:01")), statusOf("centre", trouble, offline("1:02"))}
@@ -46,9 +46,9 @@ func TestPrintStatus_ShowsEachProblemOnceAtTheInstanceThatHasIt(t *testing.T) {
 }
 
 func TestPrintStatus_DoesNotCallAnInstanceOfflineThatExplainsItsIsolation(t *testing.T) {
-	east := statusOf("east", admin.Notice{Level: admin.LevelOK, Text: "All is well."})
+	east := statusOf("east", diagnosis.Notice{Level: diagnosis.LevelOK, Text: "All is well."})
 	east.Status.Backend.State = "alone"
-	north := statusOf("north", admin.Notice{Kind: admin.NoticePeerOffline, Text: "east is offline.", Peers: []doctor.Peer{offlineEast}}, admin.Notice{Text: "A problem."})
+	north := statusOf("north", diagnosis.Notice{Kind: diagnosis.NoticePeerOffline, Text: "east is offline.", Peers: []doctor.Peer{offlineEast}}, diagnosis.Notice{Text: "A problem."})
 	var out strings.Builder
 	if err := PrintStatus(terminal.Screen{Writer: &out, Width: 80}, []StatusResult{east, north}); err != nil {
 		t.Fatal(err)
@@ -76,10 +76,10 @@ func TestVerifyCommand_OfEachInstanceKeepsItsPeriod(t *testing.T) {
 	var lists []UnsentResult
 	for i, c := range []struct{ name, period string }{{"east", "2d"}, {"north", "9d"}, {"west", "3d"}} {
 		commands := []string{"orthanc-oauth verify pacs --since " + c.period, "orthanc-oauth unsent acknowledge --all"}
-		status := statusOf(c.name, admin.Notice{Kind: admin.NoticeLost, Text: "Images are lost.", Advice: "find them", Commands: commands})
+		status := statusOf(c.name, diagnosis.Notice{Kind: diagnosis.NoticeLost, Text: "Images are lost.", Advice: "find them", Commands: commands})
 		status.URL = "http://" + c.name
 		statuses = append(statuses, status)
-		entry := admin.UnsentStudy{State: resend.StateLost, Advice: "find them", Commands: commands, AgeSeconds: []int64{1, 8, 2}[i] * 86400}
+		entry := diagnosis.UnsentStudy{State: resend.StateLost, Advice: "find them", Commands: commands, AgeSeconds: []int64{1, 8, 2}[i] * 86400}
 		lists = append(lists, UnsentResult{ResultHeader: status.ResultHeader, Studies: []unsentStudy{{UnsentStudy: entry}}})
 	}
 	var status, list strings.Builder
@@ -99,7 +99,7 @@ func TestPrintUnsent_SaysOnceThatTheListIsEmptyAndNamesTheOnlyServer(t *testing.
 		for _, width := range []int{0, 80} {
 			var result UnsentResult
 			for _, name := range servers {
-				result.Situation = append(result.Situation, admin.Notice{Kind: admin.NoticeUpToDate, Servers: []string{name}, Text: "No study is waiting for " + name + "."})
+				result.Situation = append(result.Situation, diagnosis.Notice{Kind: diagnosis.NoticeUpToDate, Servers: []string{name}, Text: "No study is waiting for " + name + "."})
 			}
 			var text strings.Builder
 			if err := PrintUnsent(terminal.Screen{Writer: &text, Width: width}, []UnsentResult{result}, false); err != nil {

@@ -7,7 +7,7 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 )
 
 // reportScreen is a report about one or more instances, for a person at a terminal. It prints a
@@ -48,7 +48,7 @@ func (s *reportScreen) instanceCell(url string) string {
 func (s *reportScreen) checkResponded(header apiclient.ResultHeader) bool {
 	s.sidecarFlag = header.SidecarFlag
 	if header.Error != "" {
-		text := admin.Capitalize(header.FailureLabel())
+		text := diagnosis.Capitalize(header.FailureLabel())
 		if !s.hasSeveralInstances { // The address may be a default that the user has not seen.
 			text += " (" + header.URL + ")"
 		}
@@ -141,8 +141,8 @@ func (s *reportScreen) addCommandFor(command string, urls []string) {
 func (s *reportScreen) addFix(fix string) {
 	switch {
 	case fix == "":
-	case strings.HasPrefix(fix, admin.AdviceNone):
-		s.AddDetail("", admin.Capitalize(fix)+".")
+	case strings.HasPrefix(fix, diagnosis.AdviceNone):
+		s.AddDetail("", diagnosis.Capitalize(fix)+".")
 	case slices.Contains(s.shownFixes, fix):
 		s.AddDetail("Fix: ", "as above")
 	default:
@@ -152,15 +152,15 @@ func (s *reportScreen) addFix(fix string) {
 }
 
 // addServerProblems adds a notice for each distinct problem of an instance's servers.
-func (s *reportScreen) addServerProblems(url string, servers []admin.ServerStatus) {
-	failing := slices.DeleteFunc(slices.Clone(servers), func(s admin.ServerStatus) bool { return s.Problem == nil })
-	keyOf := func(s admin.ServerStatus) [3]string {
+func (s *reportScreen) addServerProblems(url string, servers []diagnosis.ServerStatus) {
+	failing := slices.DeleteFunc(slices.Clone(servers), func(s diagnosis.ServerStatus) bool { return s.Problem == nil })
+	keyOf := func(s diagnosis.ServerStatus) [3]string {
 		return [3]string{s.Problem.Effect(), s.Problem.Cause, s.Problem.Advice}
 	}
 	for _, group := range groupBy(failing, keyOf) {
-		names := distinct(group, func(s admin.ServerStatus) string { return s.Name })
+		names := distinct(group, func(s diagnosis.ServerStatus) string { return s.Name })
 		p := group[0].Problem
-		s.addNotice(url, admin.Capitalize(p.Effect())+" ("+admin.AbbreviateNames(names)+"): "+p.Cause, p.Advice)
+		s.addNotice(url, diagnosis.Capitalize(p.Effect())+" ("+diagnosis.AbbreviateNames(names)+"): "+p.Cause, p.Advice)
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/transfers"
 	"orthanc-oauth/internal/util/sanitize"
@@ -17,8 +17,8 @@ import (
 // ServersResult holds the status of one instance's servers.
 type ServersResult struct {
 	apiclient.ResultHeader
-	Servers []admin.ServerStatus `json:"servers"`
-	Failed  bool                 `json:"-"` // for --fail
+	Servers []diagnosis.ServerStatus `json:"servers"`
+	Failed  bool                     `json:"-"` // for --fail
 }
 
 // Succeeded implements apiclient.Result.
@@ -26,7 +26,7 @@ func (s ServersResult) Succeeded() bool { return s.ResultHeader.Succeeded() && !
 
 // FetchServers fetches the status of an instance's servers.
 func FetchServers(ctx context.Context, c *apiclient.Client, url string) ServersResult {
-	var data struct{ Servers []admin.ServerStatus }
+	var data struct{ Servers []diagnosis.ServerStatus }
 	header := c.Get(ctx, url, "servers", &data)
 	return ServersResult{ResultHeader: header, Servers: data.Servers}
 }
@@ -74,7 +74,7 @@ func PrintServers(w io.Writer, instances []ServersResult) error {
 		for _, s := range i.Servers {
 			problem := s.Problem
 			if problem == nil {
-				problem = new(admin.ServerProblem)
+				problem = new(diagnosis.ServerProblem)
 			}
 			t.AddRow(i.URL, s.Name, s.URL, transferState(s), formatLocalTime(s.LastSuccess), problem.Cause)
 			todo.Add(problem.Cause, AddOrthancAddress(problem.Advice, i.URL))
@@ -91,7 +91,7 @@ const (
 )
 
 // transferState describes whether images are being sent to a server.
-func transferState(s admin.ServerStatus) string {
+func transferState(s diagnosis.ServerStatus) string {
 	switch {
 	case s.Problem != nil && s.Problem.StillWorks:
 		return "sending for now"
@@ -107,7 +107,7 @@ func transferState(s admin.ServerStatus) string {
 
 // unclearedUploadFailure returns the failure of the last upload to a server that has no problem. An
 // archive that rejects one or two studies for their content does not count as failing yet.
-func unclearedUploadFailure(s admin.ServerStatus) *transfers.Failure {
+func unclearedUploadFailure(s diagnosis.ServerStatus) *transfers.Failure {
 	lastSentAt, _ := time.Parse(time.RFC3339Nano, s.LastSent) // It is zero if nothing was sent.
 	f := s.LastFailedUpload
 	if s.Problem != nil || f == nil || f.Side != problem.SideArchive || !f.Time.Truncate(time.Second).After(lastSentAt) {

@@ -5,18 +5,18 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 )
 
 func TestPrintStatus_FitsThreeInstancesOnOneScreen(t *testing.T) {
 	instances := fleetOf("redis redis redis")
 	for i, instance := range instances {
-		instance.Status.Status = admin.Degraded
+		instance.Status.Status = diagnosis.Degraded
 		instance.Status.Backend.State = "unreachable"
 		instance.Status.OtherReasons = []string{"redis: unreachable"}
-		instance.Status.Situation = []admin.Notice{
-			{Kind: admin.NoticeUpToDate, Level: admin.LevelOK, Servers: []string{"archive"}, Text: fmt.Sprintf("No study is waiting for archive on this instance; the last upload was %d s ago.", i)},
-			{Kind: admin.NoticeForwardOff, Level: admin.LevelOK, Text: "Forward is off for archive."},
+		instance.Status.Situation = []diagnosis.Notice{
+			{Kind: diagnosis.NoticeUpToDate, Level: diagnosis.LevelOK, Servers: []string{"archive"}, Text: fmt.Sprintf("No study is waiting for archive on this instance; the last upload was %d s ago.", i)},
+			{Kind: diagnosis.NoticeForwardOff, Level: diagnosis.LevelOK, Text: "Forward is off for archive."},
 		}
 	}
 	out := printStatusAt(t, 80, instances)
@@ -31,7 +31,7 @@ func TestPrintStatus_FitsThreeInstancesOnOneScreen(t *testing.T) {
 
 func TestPrintStatus_EndsWithOneVerdictForSeveralInstances(t *testing.T) {
 	mixed := fleetOf("gossip down gossip")
-	mixed[0].Status.Status = admin.Unhealthy
+	mixed[0].Status.Status = diagnosis.Unhealthy
 	for want, instances := range map[string][]StatusResult{
 		"All 3 instances are healthy.": fleetOf("gossip gossip gossip"),
 		"Both instances are healthy.":  fleetOf("redis redis"),

@@ -4,14 +4,14 @@ import (
 	"testing"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 )
 
 func TestStatus_ReportsNoSharingForAnIsolatedInstance(t *testing.T) {
 	t.Parallel()
-	servers := []admin.ServerStatus{{Name: "pacs", Sharing: "shared with all"}}
+	servers := []diagnosis.ServerStatus{{Name: "pacs", Sharing: "shared with all"}}
 	at := func(url, state string) StatusResult {
-		return StatusResult{ResultHeader: apiclient.ResultHeader{URL: url}, Status: &admin.Status{Backend: admin.BackendStatus{Name: "gossip", State: state}}, Servers: servers}
+		return StatusResult{ResultHeader: apiclient.ResultHeader{URL: url}, Status: &diagnosis.Status{Backend: diagnosis.BackendStatus{Name: "gossip", State: state}}, Servers: servers}
 	}
 	if notes := sharingNotes([]StatusResult{at("a", "alone"), at("b", "alone")}); len(notes) != 0 {
 		t.Errorf("two that are alone: %q", notes)
@@ -24,14 +24,14 @@ func TestStatus_ReportsNoSharingForAnIsolatedInstance(t *testing.T) {
 // The troubleshooting guide reads "not asked for yet" as a sign that requests go to another server.
 func TestTokenState_TellsAnUnusedServerFromAnIdleOne(t *testing.T) {
 	for _, c := range []struct {
-		status admin.ServerStatus
+		status diagnosis.ServerStatus
 		want   string
 	}{
-		{admin.ServerStatus{}, "not asked for yet"},
-		{admin.ServerStatus{HasCachedToken: true}, "none until next use"},
-		{admin.ServerStatus{LastSuccess: "2026-01-01T00:00:00Z"}, "none until next use"},
-		{admin.ServerStatus{HasCachedToken: true, LastErrorCode: "AUTH-003"}, "none: AUTH-003"},
-		{admin.ServerStatus{HasCachedToken: true, TokenValid: true, ExpiresIn: 90}, "valid for 1m30s"},
+		{diagnosis.ServerStatus{}, "not asked for yet"},
+		{diagnosis.ServerStatus{HasCachedToken: true}, "none until next use"},
+		{diagnosis.ServerStatus{LastSuccess: "2026-01-01T00:00:00Z"}, "none until next use"},
+		{diagnosis.ServerStatus{HasCachedToken: true, LastErrorCode: "AUTH-003"}, "none: AUTH-003"},
+		{diagnosis.ServerStatus{HasCachedToken: true, TokenValid: true, ExpiresIn: 90}, "valid for 1m30s"},
 	} {
 		if got := tokenState(c.status); got != c.want {
 			t.Errorf("%+v: got %q, want %q", c.status, got, c.want)
@@ -42,24 +42,24 @@ func TestTokenState_TellsAnUnusedServerFromAnIdleOne(t *testing.T) {
 func TestStatus_FailsOnlyIfItSaysThatUploadsCannotBeSent(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		problem       *admin.ServerProblem
+		problem       *diagnosis.ServerProblem
 		wantSucceeded bool
 	}{
 		"uploads work":                    {nil, true},
-		"uploads fail":                    {&admin.ServerProblem{}, false},
-		"only queries fail":               {&admin.ServerProblem{QueriesOnly: true}, true},
-		"a valid token can still be used": {&admin.ServerProblem{StillWorks: true}, true},
+		"uploads fail":                    {&diagnosis.ServerProblem{}, false},
+		"only queries fail":               {&diagnosis.ServerProblem{QueriesOnly: true}, true},
+		"a valid token can still be used": {&diagnosis.ServerProblem{StillWorks: true}, true},
 	} {
-		servers := func() []admin.ServerStatus {
-			return []admin.ServerStatus{{Name: "works"}, {Name: "pacs", Problem: c.problem}}
+		servers := func() []diagnosis.ServerStatus {
+			return []diagnosis.ServerStatus{{Name: "works"}, {Name: "pacs", Problem: c.problem}}
 		}
-		result := StatusResult{Status: &admin.Status{Status: admin.Degraded, Situation: admin.Assess(nil, admin.Fleet{}, servers).Notices}}
+		result := StatusResult{Status: &diagnosis.Status{Status: diagnosis.Degraded, Situation: diagnosis.Assess(nil, diagnosis.Fleet{}, servers).Notices}}
 		if result.Succeeded() != c.wantSucceeded {
 			t.Errorf("%s: Succeeded returns %t for %+v", name, result.Succeeded(), result.Status.Situation)
 		}
 	}
-	mayBeOver := admin.Notice{Kind: admin.NoticeCannotSend, Level: admin.LevelWarning}
-	if result := (StatusResult{Status: &admin.Status{Situation: []admin.Notice{mayBeOver}}}); !result.Succeeded() {
+	mayBeOver := diagnosis.Notice{Kind: diagnosis.NoticeCannotSend, Level: diagnosis.LevelWarning}
+	if result := (StatusResult{Status: &diagnosis.Status{Situation: []diagnosis.Notice{mayBeOver}}}); !result.Succeeded() {
 		t.Error("a problem that may be over fails the command")
 	}
 }

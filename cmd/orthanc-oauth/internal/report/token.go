@@ -12,7 +12,7 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/util/sanitize"
 )
@@ -20,14 +20,14 @@ import (
 // TokenResult describes the token of one server on one instance.
 type TokenResult struct {
 	apiclient.ResultHeader
-	Valid      bool                 `json:"valid"`
-	ExpiresIn  int64                `json:"expires_in"`         // seconds
-	Lifetime   int64                `json:"lifetime,omitempty"` // total lifetime in seconds
-	Source     string               `json:"source,omitempty"`
-	Key        string               `json:"key,omitempty"` // first 8 digits only
-	Generation uint64               `json:"generation,omitempty"`
-	Claims     *doctor.Claims       `json:"claims,omitempty"`  // absent if the token is not a JWT
-	Trouble    *admin.ServerProblem `json:"trouble,omitempty"` // why no token can be acquired
+	Valid      bool                     `json:"valid"`
+	ExpiresIn  int64                    `json:"expires_in"`         // seconds
+	Lifetime   int64                    `json:"lifetime,omitempty"` // total lifetime in seconds
+	Source     string                   `json:"source,omitempty"`
+	Key        string                   `json:"key,omitempty"` // first 8 digits only
+	Generation uint64                   `json:"generation,omitempty"`
+	Claims     *doctor.Claims           `json:"claims,omitempty"`  // absent if the token is not a JWT
+	Trouble    *diagnosis.ServerProblem `json:"trouble,omitempty"` // why no token can be acquired
 
 	state string
 }
@@ -38,7 +38,7 @@ func (r TokenResult) Succeeded() bool { return r.Valid }
 // FetchTokenInfo fetches what an instance knows about one server's token.
 func FetchTokenInfo(ctx context.Context, c *apiclient.Client, url, server string) TokenResult {
 	all := FetchServers(ctx, c, url)
-	i := slices.IndexFunc(all.Servers, func(s admin.ServerStatus) bool { return s.Name == server })
+	i := slices.IndexFunc(all.Servers, func(s diagnosis.ServerStatus) bool { return s.Name == server })
 	if i < 0 {
 		return TokenResult{ResultHeader: apiclient.ResultHeader{URL: url, Error: cmp.Or(all.Error, "no server of this name is configured; to list the servers, run: orthanc-oauth servers")}}
 	}

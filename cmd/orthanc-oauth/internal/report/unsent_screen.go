@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/resend"
 )
 
@@ -47,13 +47,13 @@ func showUnsent(w io.Writer, instances []UnsentResult, withDetails bool) error {
 			continue
 		}
 		if len(i.Studies) == 0 {
-			screen.addNotice(i.URL, admin.Capitalize(i.describeEmptyList()), "")
+			screen.addNotice(i.URL, diagnosis.Capitalize(i.describeEmptyList()), "")
 		}
 		for _, note := range slices.Concat(i.labelNotes(), i.notes()) {
-			screen.addNotice(i.URL, admin.Capitalize(note), "")
+			screen.addNotice(i.URL, diagnosis.Capitalize(note), "")
 		}
 		for _, l := range i.relevantLimitations() {
-			screen.addNotice(i.URL, admin.Capitalize(l.Text), l.Advice)
+			screen.addNotice(i.URL, diagnosis.Capitalize(l.Text), l.Advice)
 		}
 	}
 	return screen.finish()
@@ -77,13 +77,13 @@ func showUnsentGroup(screen *reportScreen, group []unsentRow, withDetails bool) 
 	servers := distinct(group, func(r unsentRow) string { return cmp.Or(r.Server, "an unknown server") })
 	var counts []string
 	for _, ofServer := range groupBy(group, func(r unsentRow) string { return r.Server }) {
-		studies := admin.Count(len(distinct(ofServer, func(r unsentRow) string { return r.Study })), "study", "studies")
+		studies := diagnosis.Count(len(distinct(ofServer, func(r unsentRow) string { return r.Study })), "study", "studies")
 		if slices.ContainsFunc(ofServer, func(r unsentRow) bool { return r.Study == "" }) { // Such an entry can stand for many studies.
 			studies = "images"
 		}
 		counts = append(counts, studies+" for "+servers[len(counts)])
 	}
-	screen.AddParagraph(admin.Capitalize(string(first.State)) + ", " + admin.AbbreviateNames(counts) + first.shownCause())
+	screen.AddParagraph(diagnosis.Capitalize(string(first.State)) + ", " + diagnosis.AbbreviateNames(counts) + first.shownCause())
 	// The advice for the oldest entry comes first, because its period for verify covers the others too.
 	oldestFirst := slices.SortedStableFunc(slices.Values(group), func(a, b unsentRow) int { return cmp.Compare(b.AgeSeconds, a.AgeSeconds) })
 	advice := cmp.Or(distinct(oldestFirst, func(r unsentRow) string { return r.Advice })...)
@@ -115,7 +115,7 @@ func showUnsentGroup(screen *reportScreen, group []unsentRow, withDetails bool) 
 			images += " or more"
 		}
 		grid.AddRow(cmp.Or(r.Study, "unknown"), accession, date, server, screen.instanceCell(r.instance),
-			images, admin.FormatSeconds(r.AgeSeconds), nextAttempt(r.UnsentStudy))
+			images, diagnosis.FormatSeconds(r.AgeSeconds), nextAttempt(r.UnsentStudy))
 	}
 	screen.AddList(grid)
 	if more := len(group) - len(shown); more > 0 {
@@ -136,7 +136,7 @@ func distinctCommands(group []unsentRow) (commands []string) {
 }
 
 // commandsFor returns the commands that carry out the advice for a study.
-func commandsFor(s admin.UnsentStudy) []string {
+func commandsFor(s diagnosis.UnsentStudy) []string {
 	if len(s.Commands) > 0 {
 		return s.Commands
 	}

@@ -5,12 +5,12 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/resend"
 )
 
 func TestUnsent_NamesACommandThatSelectsALostEntry(t *testing.T) {
-	for selection, entry := range map[string]admin.UnsentStudy{
+	for selection, entry := range map[string]diagnosis.UnsentStudy{
 		"--server unknown --study unknown": {},
 		"--server pacs --study unknown":    {Server: "pacs"},
 		"--study STUDY":                    {Server: "pacs", Study: "s"},
@@ -26,7 +26,7 @@ func TestUnsent_NamesACommandThatSelectsALostEntry(t *testing.T) {
 
 func TestUnsent_DoesNotCallAnIncompleteListEmpty(t *testing.T) {
 	var result UnsentResult
-	result.Situation = []admin.Notice{{Kind: admin.NoticeListIncomplete, Servers: []string{"pacs"}, Text: "The list is incomplete."}}
+	result.Situation = []diagnosis.Notice{{Kind: diagnosis.NoticeListIncomplete, Servers: []string{"pacs"}, Text: "The list is incomplete."}}
 	var out strings.Builder
 	if err := PrintUnsent(&out, []UnsentResult{result}, false); err != nil {
 		t.Fatal(err)

@@ -12,7 +12,7 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/util/sanitize"
 	"orthanc-oauth/internal/util/taskgroup"
 )
@@ -78,7 +78,7 @@ func (v watchView) render(instances []StatusResult) string {
 	}
 	_ = t.Print(nil) // writing to a buffer cannot fail
 	for _, problem := range groupProblems(instances) {
-		fmt.Fprintf(&b, "\n%s:\n  %s\n", admin.AbbreviateNames(problem.Names), sanitize.Line(problem.Text))
+		fmt.Fprintf(&b, "\n%s:\n  %s\n", diagnosis.AbbreviateNames(problem.Names), sanitize.Line(problem.Text))
 	}
 	return b.String()
 }
@@ -122,22 +122,22 @@ func (v watchView) formatAge(at time.Time) string {
 }
 
 // groupProblems returns each distinct problem or notice with the instances that have it.
-func groupProblems(instances []StatusResult) (all []admin.NameGroup) {
+func groupProblems(instances []StatusResult) (all []diagnosis.NameGroup) {
 	for _, i := range instances {
 		text := i.Error
 		switch {
 		case text != "":
-		case i.Status.Status == admin.Idle:
+		case i.Status.Status == diagnosis.Idle:
 			text = strings.Join(i.Status.Reasons, "; ")
 		case len(i.Status.Situation) > 0:
 			for _, n := range i.Status.Situation {
-				all = admin.AddToGroup(all, i.URL, AddOrthancAddress(n.String(), i.URL))
+				all = diagnosis.AddToGroup(all, i.URL, AddOrthancAddress(n.String(), i.URL))
 			}
-		case i.Status.Sending != nil && !slices.Contains([]admin.SendingState{admin.SendingOK, admin.SendingUnknown}, i.Status.Sending.State):
+		case i.Status.Sending != nil && !slices.Contains([]diagnosis.SendingState{diagnosis.SendingOK, diagnosis.SendingUnknown}, i.Status.Sending.State):
 			text = JoinNonEmpty(" Fix: ", i.Status.Sending.Text, i.Status.Sending.Advice)
 		}
 		if text != "" {
-			all = admin.AddToGroup(all, i.URL, text)
+			all = diagnosis.AddToGroup(all, i.URL, text)
 		}
 	}
 	return all

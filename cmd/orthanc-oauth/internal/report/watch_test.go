@@ -7,17 +7,17 @@ import (
 	"time"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 )
 
 func TestMembersAndWatch_DescribeTheSendingStateInWords(t *testing.T) {
 	t.Parallel()
 	var members strings.Builder
-	view := &admin.ClusterStatus{Enabled: true, Joined: true, Members: []admin.MemberStatus{{Name: "orthanc-1", Sending: admin.SendingAtRisk}}}
+	view := &diagnosis.ClusterStatus{Enabled: true, Joined: true, Members: []diagnosis.MemberStatus{{Name: "orthanc-1", Sending: diagnosis.SendingAtRisk}}}
 	if err := PrintMembers(&members, []MembersResult{{ClusterStatus: view}}); err != nil {
 		t.Fatal(err)
 	}
-	status := new(admin.Status)
+	status := new(diagnosis.Status)
 	if err := json.Unmarshal([]byte(`{"sending": {"state": "at_risk"}}`), status); err != nil {
 		t.Fatal(err)
 	}
@@ -30,16 +30,16 @@ func TestMembersAndWatch_DescribeTheSendingStateInWords(t *testing.T) {
 
 func TestWatch_SaysWhyAnInstanceIsIdle(t *testing.T) {
 	t.Parallel()
-	if got := (watchView{lastResponseAt: map[string]time.Time{}}).render([]StatusResult{{ResultHeader: apiclient.ResultHeader{URL: "a"}, Status: &admin.Status{Status: admin.Idle, Reasons: []string{"no section"}}}}); !strings.Contains(got, "\na:\n  no section\n") {
+	if got := (watchView{lastResponseAt: map[string]time.Time{}}).render([]StatusResult{{ResultHeader: apiclient.ResultHeader{URL: "a"}, Status: &diagnosis.Status{Status: diagnosis.Idle, Reasons: []string{"no section"}}}}); !strings.Contains(got, "\na:\n  no section\n") {
 		t.Errorf("watch shows of an idle instance\n%s", got)
 	}
 }
 
 func TestWatch_ShowsTheSituationInsteadOfTheSummary(t *testing.T) {
 	t.Parallel()
-	status := &admin.Status{
-		Sending:   &admin.SendingSummary{State: admin.SendingStopped, Text: "A summary."},
-		Situation: []admin.Notice{{Text: "2 studies are waiting.", Advice: "ask the operator"}, {Text: "No study is waiting for research."}},
+	status := &diagnosis.Status{
+		Sending:   &diagnosis.SendingSummary{State: diagnosis.SendingStopped, Text: "A summary."},
+		Situation: []diagnosis.Notice{{Text: "2 studies are waiting.", Advice: "ask the operator"}, {Text: "No study is waiting for research."}},
 	}
 	got := (watchView{lastResponseAt: map[string]time.Time{}}).render([]StatusResult{{ResultHeader: apiclient.ResultHeader{URL: "a"}, Status: status}})
 	if !strings.HasSuffix(got, "\na:\n  2 studies are waiting; ask the operator\n\na:\n  No study is waiting for research\n") || strings.Contains(got, "A summary") {

@@ -9,6 +9,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/util/taskgroup"
 )
@@ -23,7 +24,7 @@ const settleTime = 3 * time.Second
 // of an earlier one causes, and the archive is free to reject them again.
 func (o Orthanc) HeldStudies(ctx context.Context) (map[string]bool, error) {
 	held := map[string]bool{}
-	_, err := o.eachUnsent(ctx, resend.StateHeld, func(s admin.UnsentStudy) {
+	_, err := o.eachUnsent(ctx, resend.StateHeld, func(s diagnosis.UnsentStudy) {
 		if s.Hold != resend.HoldRefused {
 			held[s.Study] = true
 		}
@@ -39,7 +40,7 @@ func (o Orthanc) HeldStudies(ctx context.Context) (map[string]bool, error) {
 func (o Orthanc) RetriedStudies(ctx context.Context, failed map[string]bool) (count int) {
 	for began := time.Now(); ; {
 		count = 0
-		backlog, err := o.eachUnsent(ctx, resend.StateWaiting, func(s admin.UnsentStudy) {
+		backlog, err := o.eachUnsent(ctx, resend.StateWaiting, func(s diagnosis.UnsentStudy) {
 			if failed[s.Study] && (!s.NextAttempt.IsZero() || s.Sending || s.Queued) {
 				count++
 			}
@@ -52,7 +53,7 @@ func (o Orthanc) RetriedStudies(ctx context.Context, failed map[string]bool) (co
 }
 
 // eachUnsent visits the server's unsent studies in one state. The status is nil without the plugin.
-func (o Orthanc) eachUnsent(ctx context.Context, state resend.State, visit func(admin.UnsentStudy)) (*admin.BacklogStatus, error) {
+func (o Orthanc) eachUnsent(ctx context.Context, state resend.State, visit func(diagnosis.UnsentStudy)) (*diagnosis.BacklogStatus, error) {
 	for offset := 0; ; {
 		var page struct{ Data admin.UnsentList }
 		err := o.API.Get(ctx, fmt.Sprintf("/dicomweb-oauth/unsent?server=%s&state=%s&offset=%d", url.QueryEscape(o.Server), state, offset), &page)

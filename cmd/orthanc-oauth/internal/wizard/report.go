@@ -17,8 +17,8 @@ import (
 	"orthanc-oauth/backend"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/machine"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
-	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/node"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/setup"
@@ -29,18 +29,18 @@ import (
 
 // Report describes the outcome of init. It is the output of init --json.
 type Report struct {
-	File          string            `json:"file"`
-	OK            bool              `json:"ok"`
-	Secrets       []string          `json:"secrets,omitempty"` // files that init created in this run or an earlier one
-	Configuration any               `json:"configuration"`
-	Provider      string            `json:"provider"`
-	Grant         []setup.Step      `json:"grant"`          // steps to take at the provider
-	PublicKeys    json.RawMessage   `json:"jwks,omitempty"` // to register at the provider
-	Warnings      []string          `json:"warnings,omitempty"`
-	Test          *admin.TestResult `json:"test,omitempty"` // result of testing the token and the archive
-	Failure       *TestFailure      `json:"refused,omitempty"`
-	Next          []setup.Step      `json:"next"`
-	Sidecar       *sidecarReport    `json:"sidecar,omitempty"`
+	File          string                `json:"file"`
+	OK            bool                  `json:"ok"`
+	Secrets       []string              `json:"secrets,omitempty"` // files that init created in this run or an earlier one
+	Configuration any                   `json:"configuration"`
+	Provider      string                `json:"provider"`
+	Grant         []setup.Step          `json:"grant"`          // steps to take at the provider
+	PublicKeys    json.RawMessage       `json:"jwks,omitempty"` // to register at the provider
+	Warnings      []string              `json:"warnings,omitempty"`
+	Test          *diagnosis.TestResult `json:"test,omitempty"` // result of testing the token and the archive
+	Failure       *TestFailure          `json:"refused,omitempty"`
+	Next          []setup.Step          `json:"next"`
+	Sidecar       *sidecarReport        `json:"sidecar,omitempty"`
 
 	server string
 }
@@ -100,7 +100,7 @@ func printSteps(w io.Writer, title string, steps []setup.Step) {
 	fmt.Fprintln(w)
 	terminal.PrintWrapped(w, "", title)
 	for _, s := range steps {
-		terminal.PrintWrapped(w, "- ", admin.Capitalize(s.Instruction))
+		terminal.PrintWrapped(w, "- ", diagnosis.Capitalize(s.Instruction))
 		if s.Command != "" {
 			fmt.Fprintf(w, "    %s\n", s.Command)
 		}

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/forward"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/transfers"
@@ -29,7 +29,7 @@ func TestBanner_IsGreenOnlyIfNothingNeedsAttention(t *testing.T) {
 		"job being read": {func(s *nodeScene) { s.backlog.jobsBeingRead = 1 }, "warning", "1 failed job is still being read."},
 		"offline peer":   {func(s *nodeScene) { s.takeLastMemberOffline(time.Hour) }, "warning", "orthanc-3 has been offline since "},
 		"note":           {func(s *nodeScene) { s.status.Notes = []string{"server pacs: new images are not forwarded; enable it"} }, "warning", "Server pacs: new images are not forwarded."},
-		"failing peer":   {func(s *nodeScene) { s.cluster.Members[1].Sending = admin.SendingStopped }, "warning", "orthanc-2 needs attention: cannot send."},
+		"failing peer":   {func(s *nodeScene) { s.cluster.Members[1].Sending = diagnosis.SendingStopped }, "warning", "orthanc-2 needs attention: cannot send."},
 		"held on a peer": {func(s *nodeScene) { s.cluster.Members[1].Flags.Held = true }, "warning", "orthanc-2 needs attention: studies are held."},
 		"expiring":       {(*nodeScene).expireSecretSoon, "warning", "The client secret of server azure expires in 12 days"},
 		"other reason":   {func(s *nodeScene) { s.status.OtherReasons = []string{"audit.log is full; free space"} }, "warning", "audit.log is full."},
@@ -39,7 +39,7 @@ func TestBanner_IsGreenOnlyIfNothingNeedsAttention(t *testing.T) {
 		}, "warning", "The configuration has not been applied."},
 		"missing peer": {func(s *nodeScene) {
 			s.cluster.Joined = true
-			s.cluster.Missing = []admin.MissingPeer{{Peer: "orthanc-4"}}
+			s.cluster.Missing = []diagnosis.MissingPeer{{Peer: "orthanc-4"}}
 		}, "warning", "No response from orthanc-4 in Gossip.Peers."},
 		"backend": {func(s *nodeScene) {
 			s.status.Backend.State = "alone"
@@ -74,7 +74,7 @@ func TestBanner_ShowsTheSituationOfAServerWithForward(t *testing.T) {
 			recoverArchive(s)
 			s.backlog.entries = nil
 			s.backlog.progress = resend.Progress{StartedAt: time.Now(), Requested: 6, Confirmed: 6}
-			s.servers[0].Forward = admin.StatusOfForwarding(queue)
+			s.servers[0].Forward = diagnosis.StatusOfForwarding(queue)
 		}
 	}
 	for name, c := range map[string]struct {
@@ -102,7 +102,7 @@ func TestBanner_ShowsTheSituationOfAServerWithForward(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			b, s := openTab(t), forwardingOutageScene()
 			c.change(s)
-			for _, notice := range admin.Assess(&s.backlog, admin.Fleet{Cluster: s.cluster}, s.serversWithProblems).Notices {
+			for _, notice := range diagnosis.Assess(&s.backlog, diagnosis.Fleet{Cluster: s.cluster}, s.serversWithProblems).Notices {
 				s.status.OtherReasons = append(s.status.OtherReasons, notice.Reasons...)
 			}
 			origin, at := serveScene(t, s)

@@ -19,6 +19,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/transfers"
 )
@@ -409,8 +410,8 @@ func TestPage_ShowsTheSourceAndTheLeaderOfEachToken(t *testing.T) {
 
 func TestPage_ClaimsNoSharingWhileRedisIsDown(t *testing.T) {
 	b, s := openTab(t), healthyScene()
-	s.cluster = admin.ClusterStatus{}
-	s.status.Backend = admin.BackendStatus{Name: "redis", State: "unreachable"}
+	s.cluster = diagnosis.ClusterStatus{}
+	s.status.Backend = diagnosis.BackendStatus{Name: "redis", State: "unreachable"}
 	_, at := serveScene(t, s)
 	b.loadPage(at, desktop)
 	if text := b.visible("#servers"); strings.Contains(text, "shared") || strings.Contains(text, "Leader") || !strings.Contains(text, "Token sharing has a problem") {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/forward"
 	"orthanc-oauth/internal/app/problem"
@@ -26,9 +27,9 @@ import (
 // nodeScene is a fake instance that reports fixed data and records the actions that the page
 // triggers.
 type nodeScene struct {
-	status   admin.Status
-	servers  []admin.ServerStatus
-	cluster  admin.ClusterStatus
+	status   diagnosis.Status
+	servers  []diagnosis.ServerStatus
+	cluster  diagnosis.ClusterStatus
 	failures []transfers.Failure
 	backlog  sceneBacklog
 	orthanc  sceneOrthanc
@@ -41,25 +42,25 @@ type nodeScene struct {
 }
 
 func (s *nodeScene) config() admin.Config {
-	act := func(did *atomic.Pointer[string], err error) func(context.Context, string) (admin.TestResult, error) {
-		return func(_ context.Context, name string) (admin.TestResult, error) {
+	act := func(did *atomic.Pointer[string], err error) func(context.Context, string) (diagnosis.TestResult, error) {
+		return func(_ context.Context, name string) (diagnosis.TestResult, error) {
 			did.Store(&name)
-			return admin.TestResult{Server: name, Status: "success", TokenAcquired: true, HasToken: true}, err
+			return diagnosis.TestResult{Server: name, Status: "success", TokenAcquired: true, HasToken: true}, err
 		}
 	}
 	return admin.Config{
 		Version: cmp.Or(s.version, "1.5.0"),
-		Status: func(context.Context) admin.Status {
+		Status: func(context.Context) diagnosis.Status {
 			s.statusRequests.Add(1)
 			status := s.status
-			assessment := admin.Assess(&s.backlog, admin.Fleet{Cluster: s.cluster}, s.serversWithProblems)
+			assessment := diagnosis.Assess(&s.backlog, diagnosis.Fleet{Cluster: s.cluster}, s.serversWithProblems)
 			status.Situation = assessment.Notices
-			status.Sending = admin.SummarizeSending(assessment.Servers)
-			status.Backlog = admin.StatusOfBacklog(&s.backlog, assessment.Backlog)
+			status.Sending = diagnosis.SummarizeSending(assessment.Servers)
+			status.Backlog = diagnosis.StatusOfBacklog(&s.backlog, assessment.Backlog)
 			return status
 		},
-		Servers: func(context.Context) []admin.ServerStatus { return s.serversWithProblems() },
-		Cluster: func(context.Context) admin.ClusterStatus { return s.cluster },
+		Servers: func(context.Context) []diagnosis.ServerStatus { return s.serversWithProblems() },
+		Cluster: func(context.Context) diagnosis.ClusterStatus { return s.cluster },
 		Failures: func(string) (admin.Failures, error) {
 			return admin.Failures{Failures: append([]transfers.Failure{}, s.failures...)}, nil
 		},
@@ -72,10 +73,10 @@ func (s *nodeScene) config() admin.Config {
 }
 
 // serversWithProblems returns the servers with their Problem fields set, as a real instance does.
-func (s *nodeScene) serversWithProblems() []admin.ServerStatus {
+func (s *nodeScene) serversWithProblems() []diagnosis.ServerStatus {
 	all := slices.Clone(s.servers)
 	for i := range all {
-		all[i].Problem = admin.WorstProblem(&all[i])
+		all[i].Problem = diagnosis.WorstProblem(&all[i])
 	}
 	return all
 }
@@ -84,16 +85,16 @@ func ago(d time.Duration) string { return time.Now().Add(-d).UTC().Format(time.R
 
 const sharing = "shared with every instance that has this client secret"
 
-func healthyServer(name, url string, left time.Duration) admin.ServerStatus {
+func healthyServer(name, url string, left time.Duration) diagnosis.ServerStatus {
 	var day transfers.UploadsByHour
 	for hour := 7; hour < 24; hour++ {
 		day.Sent[hour] = 3 + hour%5
 	}
-	return admin.ServerStatus{
+	return diagnosis.ServerStatus{
 		LastDay: day,
 		Name:    name, URL: url, HasCachedToken: true, TokenValid: true, ExpiresIn: int64(left.Seconds()), Lifetime: 3540,
 		Source: "peer", KeyPrefix: name, Shared: true, Sharing: sharing, LastSuccess: ago(left / 20), LastSent: ago(left / 20),
-		TokenUsage: admin.TokenUsage{Month: 431, WithoutSharing: 1293},
+		TokenUsage: diagnosis.TokenUsage{Month: 431, WithoutSharing: 1293},
 		Archive:    transfers.ArchiveStatus{State: transfers.ArchiveOK},
 	}
 }
@@ -107,8 +108,8 @@ func rejectingArchive() transfers.ArchiveStatus {
 // healthyScene is a healthy fleet of three instances with four servers.
 func healthyScene() *nodeScene {
 	s := &nodeScene{
-		status: admin.Status{Instance: "orthanc-1", Status: admin.Healthy, Backend: admin.BackendStatus{Name: "gossip", State: "ok"}, Members: 3, UptimeSeconds: 19 * 86400},
-		servers: []admin.ServerStatus{
+		status: diagnosis.Status{Instance: "orthanc-1", Status: diagnosis.Healthy, Backend: diagnosis.BackendStatus{Name: "gossip", State: "ok"}, Members: 3, UptimeSeconds: 19 * 86400},
+		servers: []diagnosis.ServerStatus{
 			healthyServer("azure", "https://radiology.dicom.azurehealthcareapis.com/v2/", 47*time.Minute),
 			healthyServer("teleradiology", "https://pacs.night-readers.example/dicom-web/", 12*time.Minute),
 			healthyServer("research", "https://archive.university.example/dicomweb/", 55*time.Minute),
@@ -119,7 +120,7 @@ func healthyScene() *nodeScene {
 	s.cluster = fleetOf(3)
 	for i, server := range s.servers {
 		leader := s.cluster.Members[i%3]
-		s.cluster.Leaders = append(s.cluster.Leaders, admin.LeaderStatus{Server: server.Name, Leader: leader.Name, ID: leader.ID})
+		s.cluster.Leaders = append(s.cluster.Leaders, diagnosis.LeaderStatus{Server: server.Name, Leader: leader.Name, ID: leader.ID})
 	}
 	s.failures = []transfers.Failure{{
 		Time: time.Now().Add(-26 * time.Hour), Server: "research", Operation: "STOW", RequestID: "5e90b7c2214fd8ab", Side: "archive",
@@ -135,12 +136,12 @@ func healthyScene() *nodeScene {
 func (s *nodeScene) takeLastMemberOffline(d time.Duration) {
 	last := len(s.cluster.Members) - 1
 	m := s.cluster.Members[last]
-	s.cluster.Members, s.cluster.Offline = s.cluster.Members[:last], []admin.OfflineMember{{Name: m.Name, Address: m.Address, Since: ago(d)}}
+	s.cluster.Members, s.cluster.Offline = s.cluster.Members[:last], []diagnosis.OfflineMember{{Name: m.Name, Address: m.Address, Since: ago(d)}}
 }
 
 func (s *nodeScene) expireSecretSoon() {
 	expires := time.Now().Add(300 * time.Hour)
-	s.status.ExpiringCredentials = []admin.CredentialExpiry{{
+	s.status.ExpiringCredentials = []diagnosis.CredentialExpiry{{
 		Server: "azure", Kind: "client_secret", Expires: expires, DaysLeft: 12, Soon: true,
 		Text:   "the client secret of server azure expires in 12 days, on " + expires.Format(time.DateOnly),
 		Advice: "create a new client secret at the identity provider and save it in /etc/orthanc/azure.secret",
@@ -148,14 +149,14 @@ func (s *nodeScene) expireSecretSoon() {
 	s.servers[0].CredentialExpiries = s.status.ExpiringCredentials
 }
 
-func fleetOf(n int) admin.ClusterStatus {
-	c := admin.ClusterStatus{Enabled: true, Joined: true}
+func fleetOf(n int) diagnosis.ClusterStatus {
+	c := diagnosis.ClusterStatus{Enabled: true, Joined: true}
 	for i := range n {
-		c.Members = append(c.Members, admin.MemberStatus{
+		c.Members = append(c.Members, diagnosis.MemberStatus{
 			Name: fmt.Sprintf("orthanc-%d", i+1), ID: fmt.Sprintf("%016x", i), Address: fmt.Sprintf("10.20.0.%d:7946", 11+i),
 			State: "alive", Self: i == 0, RTTMillis: float64(i) * 0.4, Version: "1.5.0",
-			Flags:   &admin.MemberFlags{HasList: true},
-			Sending: admin.SendingOK, Page: fmt.Sprintf("http://10.20.0.%d:8042/dicomweb-oauth/ui/", 11+i),
+			Flags:   &diagnosis.MemberFlags{HasList: true},
+			Sending: diagnosis.SendingOK, Page: fmt.Sprintf("http://10.20.0.%d:8042/dicomweb-oauth/ui/", 11+i),
 		})
 	}
 	return c
@@ -166,7 +167,7 @@ func troubledFleetScene() *nodeScene {
 	s := healthyScene()
 	s.cluster, s.status.Members = fleetOf(5), 5
 	m := s.cluster.Members
-	m[1].Sending, m[2].Sending, m[4].Sending = admin.SendingUnknown, admin.SendingStopped, admin.SendingPartial
+	m[1].Sending, m[2].Sending, m[4].Sending = diagnosis.SendingUnknown, diagnosis.SendingStopped, diagnosis.SendingPartial
 	m[3].Sending, m[3].Page, m[3].Version = "", "", "1.3.0" // This older version reports no state.
 	m[3].Flags = nil
 	m[4].Flags.Held = true
@@ -177,7 +178,7 @@ func troubledFleetScene() *nodeScene {
 // failingScene is like healthyScene, but one client secret has expired and one archive is down.
 func failingScene() *nodeScene {
 	s := healthyScene()
-	s.status.Status = admin.Unhealthy
+	s.status.Status = diagnosis.Unhealthy
 	azure, night := &s.servers[0], &s.servers[1]
 	azure.TokenValid, azure.HasCachedToken, azure.ExpiresIn, azure.LastErrorCode = false, false, 0, "AUTH-001"
 	azure.LastError = "invalid_client: AADSTS7000222: The provided client secret keys for app '5a1c' are expired. Trace ID: 6f1e"
@@ -227,7 +228,7 @@ func outageScene() *nodeScene {
 	s.servers = s.servers[:1]
 	s.failures = nil
 	s.backlog.isManual = true
-	s.cluster = admin.ClusterStatus{}
+	s.cluster = diagnosis.ClusterStatus{}
 	s.status.Backend.Name = "memory"
 	azure := &s.servers[0]
 	azure.Archive = transfers.ArchiveStatus{State: transfers.ArchiveRefuses, Since: ago(45 * time.Minute), Problem: &problem.Problem{Cause: cause, Hints: []string{advice}}}
@@ -250,7 +251,7 @@ func forwardingOutageScene() *nodeScene {
 	s.backlog.isManual = false
 	s.failures = s.failures[len(s.failures)-2:]
 	s.servers[0].LastDay.Failed[23] = 14
-	s.servers[0].Forward = admin.StatusOfForwarding(forward.Status{IsWorking: true, DueAt: s.backlog.entries[2].Since})
+	s.servers[0].Forward = diagnosis.StatusOfForwarding(forward.Status{IsWorking: true, DueAt: s.backlog.entries[2].Since})
 	for i := range s.backlog.entries {
 		e := &s.backlog.entries[i]
 		e.IsQueued = i >= 2
@@ -267,7 +268,7 @@ func hostileScene() *nodeScene {
 	}
 	s := failingScene()
 	s.status.OtherReasons = []string{evil("reason")}
-	s.status.Backend = admin.BackendStatus{Name: evil("backend"), State: evil("state")}
+	s.status.Backend = diagnosis.BackendStatus{Name: evil("backend"), State: evil("state")}
 	for i := range s.servers {
 		v := &s.servers[i]
 		v.Name, v.URL, v.Sharing, v.Source, v.KeyPrefix = fmt.Sprint(i, evil("name")), "javascript:window.harm=1//"+evil("url"), evil("sharing"), evil("source"), evil("key")
@@ -281,7 +282,7 @@ func hostileScene() *nodeScene {
 	for i := range s.cluster.Members {
 		m := &s.cluster.Members[i]
 		m.Name, m.Address, m.State, m.Version, m.ID = evil("name"), evil("address"), evil("state"), evil("version"), fmt.Sprint(i, evil("id"))
-		m.Sending, m.Page = admin.SendingState(evil("sending")), "javascript:window.harm=1//"+m.Page
+		m.Sending, m.Page = diagnosis.SendingState(evil("sending")), "javascript:window.harm=1//"+m.Page
 	}
 	for i := range s.failures {
 		f := &s.failures[i]
@@ -289,7 +290,7 @@ func hostileScene() *nodeScene {
 		f.Job, f.Study, f.ArchiveText = evil("job"), evil("study"), evil("said")
 	}
 	s.status.Instance, s.cluster.Offline[0].Name, s.cluster.Offline[0].Address = evil("instance"), evil("name"), evil("address")
-	s.status.ExpiringCredentials = []admin.CredentialExpiry{{Text: evil("text"), Advice: evil("do")}}
+	s.status.ExpiringCredentials = []diagnosis.CredentialExpiry{{Text: evil("text"), Advice: evil("do")}}
 	s.backlog.entries = []resend.Entry{{Server: evil("server"), Study: evil("study"), State: resend.StateWaiting, Cause: evil("cause"), Label: evil("label")}}
 	s.backlog.progress = resend.Progress{Requested: 2, Remaining: 1, Error: evil("error")}
 	s.report.Groups = []doctor.Group{{Name: evil("group"), Findings: []doctor.Finding{{Name: evil("name"), State: doctor.StateFailed, Observed: evil("seen"), Fix: evil("do")}}}}

@@ -1,4 +1,4 @@
-package admin
+package diagnosis
 
 import (
 	"slices"
@@ -29,7 +29,7 @@ func TestAdvice_RunsVerifyForAPeriodThatCoversTheEntry(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			since := time.Now().Add(-age)
 			lost := withLost(resend.Counts{Studies: 1, UnknownStudies: 1, OldestAt: since})
-			entry := unsentStudyOf(resend.Entry{Server: "pacs", State: resend.StateLost, UnknownJobs: 1, Since: since}, false)
+			entry := UnsentStudyOf(resend.Entry{Server: "pacs", State: resend.StateLost, UnknownJobs: 1, Since: since}, false)
 			for place, text := range map[string]string{
 				"a lost job":           adviceOfStatus(lost),
 				"a gap":                adviceOfStatus(lost, func(s *site) { s.unsent.GapCause = "the numbers repeat" }),

@@ -1,4 +1,4 @@
-package admin
+package diagnosis
 
 import (
 	"cmp"
@@ -97,8 +97,8 @@ func (a Assessment) CompareForwarding() (notices []Notice) {
 	return notices
 }
 
-// describeProblems says why a member needs attention, or returns "" if it reports nothing that does.
-func (m MemberStatus) describeProblems() string {
+// DescribeProblems says why a member needs attention, or returns "" if it reports nothing that does.
+func (m MemberStatus) DescribeProblems() string {
 	flags := cmp.Or(m.Flags, new(MemberFlags))
 	var parts []string
 	add := func(applies bool, text string) {
@@ -185,7 +185,7 @@ func (c ClusterStatus) MemberAddress(peerAddress string) string {
 func (f Fleet) selectPeers(test func(MemberStatus) bool) (selected []doctor.Peer) {
 	for _, m := range f.peers() {
 		if test(m) {
-			selected = append(selected, doctor.Peer{Name: m.Name, ID: m.ID, Address: m.Address, Attention: m.describeProblems()})
+			selected = append(selected, doctor.Peer{Name: m.Name, ID: m.ID, Address: m.Address, Attention: m.DescribeProblems()})
 		}
 	}
 	return selected
@@ -202,13 +202,13 @@ func PeerNames(peers []doctor.Peer) (names []string) {
 // describePeers names the peers that report a problem, and those that have disappeared. Server is the
 // argument for a command that tests a server.
 func (f Fleet) describePeers(server string) (notices []Notice) {
-	troubled := f.selectPeers(func(m MemberStatus) bool { return m.describeProblems() != "" })
+	troubled := f.selectPeers(func(m MemberStatus) bool { return m.DescribeProblems() != "" })
 	for len(troubled) > 0 {
 		problems := troubled[0].Attention
-		notices = append(notices, DescribePeerTrouble(f.selectPeers(func(m MemberStatus) bool { return m.describeProblems() == problems })))
+		notices = append(notices, DescribePeerTrouble(f.selectPeers(func(m MemberStatus) bool { return m.DescribeProblems() == problems })))
 		troubled = slices.DeleteFunc(troubled, func(p doctor.Peer) bool { return p.Attention == problems })
 	}
-	idle := f.selectPeers(func(m MemberStatus) bool { return m.describeProblems() == "" && m.Flags != nil && m.Flags.MayBeOver })
+	idle := f.selectPeers(func(m MemberStatus) bool { return m.DescribeProblems() == "" && m.Flags != nil && m.Flags.MayBeOver })
 	if len(idle) > 0 {
 		notices = append(notices, Notice{
 			Kind: NoticePeerUnknown, Level: LevelInfo, Peers: idle,

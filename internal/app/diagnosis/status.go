@@ -1,9 +1,6 @@
-package admin
+package diagnosis
 
 import (
-	"cmp"
-	"net/http"
-	"strings"
 	"time"
 
 	"orthanc-oauth/internal/app/doctor"
@@ -159,13 +156,6 @@ type TestResult struct {
 	Archive *proxy.ProbeResult `json:"archive,omitempty"` // nil if the archive was not probed
 }
 
-func (t TestResult) httpStatus() int {
-	if t.Status == "failure" {
-		return cmp.Or(t.Archive.Status, http.StatusBadGateway)
-	}
-	return http.StatusOK
-}
-
 // AddServerProblem turns a successful result into a failure if the server's uploads are failing
 // although the probe succeeded. It must be called after AddProbe.
 func (t *TestResult) AddServerProblem(worst *ServerProblem) {
@@ -197,42 +187,6 @@ func (t *TestResult) AddProbe(a proxy.ProbeResult) {
 	default:
 		t.Summary = "token and query OK"
 	}
-}
-
-// ReloadResult is the data of POST /dicomweb-oauth/reload.
-type ReloadResult struct {
-	Status  string   `json:"status"` // "reloaded"
-	Summary string   `json:"summary"`
-	Added   []string `json:"added,omitempty"` // server names
-	Changed []string `json:"changed,omitempty"`
-	Removed []string `json:"removed,omitempty"`
-	Servers int      `json:"servers"` // the number of servers after the reload
-
-	Settings []string `json:"settings,omitempty"` // applied settings for which no server counts as changed
-	Notes    []string `json:"notes,omitempty"`    // as in Status
-}
-
-// String summarizes the changes in one line.
-func (r ReloadResult) String() string {
-	var parts []string
-	for _, part := range []struct {
-		label string
-		names []string
-	}{{"added", r.Added}, {"changed", r.Changed}, {"removed", r.Removed}, {"applied", r.Settings}} {
-		if len(part.names) > 0 {
-			parts = append(parts, part.label+": "+AbbreviateNames(part.names))
-		}
-	}
-	if len(parts) == 0 {
-		parts = []string{"no server has changed"}
-	}
-	return strings.Join(append(parts, r.Notes...), "; ")
-}
-
-// Failures is the data of GET /dicomweb-oauth/failures.
-type Failures struct {
-	Failures []transfers.Failure `json:"failures"` // newest first, at most 64 for each server
-	Total    map[string]int64    `json:"total"`    // since the start, by server
 }
 
 // ClusterStatus is the data of GET /dicomweb-oauth/cluster.

@@ -1,4 +1,4 @@
-package admin
+package diagnosis
 
 import (
 	"time"
@@ -73,9 +73,9 @@ func (s *ForwardStatus) describe() string {
 	return "new images are forwarded; " + queued
 }
 
-// describeQueued says how many studies are queued for one server or for all without being listed, or returns
+// DescribeQueued says how many studies are queued for one server or for all without being listed, or returns
 // "" if none is. An action on the list of unsent studies must not seem to cover them.
-func (a Assessment) describeQueued(server string) string {
+func (a Assessment) DescribeQueued(server string) string {
 	var parts []string
 	for _, s := range a.Servers {
 		if s.Forward == nil || server != "" && server != s.Name {

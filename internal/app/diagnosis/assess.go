@@ -1,153 +1,15 @@
-package admin
+package diagnosis
 
 import (
 	"cmp"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
-	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/transfers"
-	"orthanc-oauth/internal/util/phrase"
 )
-
-// This file combines what the proxy, the resend engine and the forwarder know about the servers. The
-// status, the doctor, the command line and the web page all show the result, and add no conclusions of
-// their own, because each of the three sources alone can mislead.
-
-// NoticeKind names the subject of a Notice for programs. Its values are part of the API.
-type NoticeKind string
-
-// The values of NoticeKind.
-const (
-	NoticeCannotSend     NoticeKind = "cannot_send"
-	NoticeQueriesFail    NoticeKind = "queries_fail"
-	NoticeTokenAtRisk    NoticeKind = "token_at_risk"
-	NoticeForwardProblem NoticeKind = "forward_problem"
-	NoticeKeepsFailing   NoticeKind = "keeps_failing" // some studies fail although others arrive
-	NoticeNoResponse     NoticeKind = "no_response"
-	NoticeWaiting        NoticeKind = "waiting" // studies are not sent until an operator acts
-	NoticeRetrying       NoticeKind = "retrying"
-	NoticeNotShrinking   NoticeKind = "not_shrinking"
-	NoticeCatchingUp     NoticeKind = "catching_up"
-	NoticeUpToDate       NoticeKind = "up_to_date"
-	NoticeUnfinishedJobs NoticeKind = "unfinished_jobs" // users or scripts have queued uploads
-	NoticeListIncomplete NoticeKind = "list_incomplete" // the former queue of Forward is entering the list
-	NoticeListFull       NoticeKind = "list_full"
-	NoticeHeld           NoticeKind = "held"
-	NoticeLost           NoticeKind = "lost"
-	NoticeRestarted      NoticeKind = "restarted" // Orthanc's restart may have dropped jobs that no list has
-	NoticeDeleted        NoticeKind = "deleted"
-	NoticeForwardOff     NoticeKind = "forward_off"
-	NoticePeerTrouble    NoticeKind = "peer_trouble"
-	NoticePeerOffline    NoticeKind = "peer_offline"
-	NoticePeerMissing    NoticeKind = "peer_missing" // an entry of Gossip.Peers does not respond
-	NoticePeerUnknown    NoticeKind = "peer_unknown" // only the other instance can tell its current state
-)
-
-// Level says how urgent a Notice is.
-type Level string
-
-// The values of Level.
-const (
-	LevelError   Level = "error"
-	LevelWarning Level = "warning"
-	LevelInfo    Level = "info"
-	LevelOK      Level = "ok"
-)
-
-// Notice is one statement about the situation of a server, or of several that have the same problem.
-type Notice struct {
-	Servers []string   `json:"servers,omitempty"` // "" stands for an unknown server; nil means the whole instance
-	Kind    NoticeKind `json:"kind"`
-	Level   Level      `json:"level"`
-	Text    string     `json:"text"` // complete sentences, which name the servers
-	Advice  string     `json:"do,omitempty"`
-	Detail  string     `json:"words,omitempty"` // as in ServerProblem
-
-	Commands    []string `json:"commands,omitempty"`     // the commands that carry out Advice
-	ListCommand string   `json:"list_command,omitempty"` // the command that names the affected studies
-
-	Peers []doctor.Peer `json:"peers,omitempty"` // the other instances that the notice is about
-
-	// Reasons holds the entries of Status.Reasons that this notice explains.
-	Reasons []string `json:"reasons,omitempty"`
-
-	// Degrades says that the notice makes the status degraded, even if the server has no Problem.
-	Degrades bool `json:"-"`
-
-	// IsAboutOldPeers says that the peers run a version before PreviousRelease.
-	IsAboutOldPeers bool `json:"-"`
-
-	// textFor is set if the text has no counts, and so can describe several servers at once.
-	textFor func(names string, at time.Time) string
-	// at is the time that the text names, if any. For several servers, it is the latest of their times.
-	at time.Time
-}
-
-// IsAboutPeers reports whether a notice describes other instances.
-func (n Notice) IsAboutPeers() bool {
-	return slices.Contains([]NoticeKind{NoticePeerTrouble, NoticePeerOffline, NoticePeerMissing, NoticePeerUnknown}, n.Kind)
-}
-
-// HasDelayedStudies reports whether a notice says that studies have failed or are delayed.
-func (n Notice) HasDelayedStudies() bool {
-	switch n.Kind {
-	case NoticeKeepsFailing, NoticeNoResponse, NoticeWaiting, NoticeRetrying, NoticeNotShrinking:
-		return true
-	case NoticeCannotSend, NoticeCatchingUp:
-		return n.HasWaitingStudies() || n.Degrades
-	}
-	return false
-}
-
-// SaysNoneIsWaiting reports whether a notice only says that no study is waiting for its server.
-func (n Notice) SaysNoneIsWaiting() bool {
-	return n.Kind == NoticeUpToDate && strings.HasPrefix(n.Text, phrase.NoneWaitingFor)
-}
-
-// DescribeNoneWaiting says that no study is waiting for some servers, in words that are the same on all instances.
-func DescribeNoneWaiting(servers []string) string {
-	return phrase.NoneWaitingFor + AbbreviateNames(servers) + "."
-}
-
-// HasWaitingStudies reports whether a notice about a failing server also counts the studies that wait for it.
-func (n Notice) HasWaitingStudies() bool { return n.Kind == NoticeCannotSend && n.textFor == nil }
-
-// AllCommands returns Commands and ListCommand together.
-func (n Notice) AllCommands() []string {
-	return slices.DeleteFunc(append(slices.Clone(n.Commands), n.ListCommand), func(command string) bool { return command == "" })
-}
-
-// AdviceLine returns the advice with its commands.
-func (n Notice) AdviceLine() string {
-	line := n.Advice
-	if len(n.Commands) > 0 {
-		line += ": " + strings.Join(n.Commands, ", then ")
-	}
-	if n.ListCommand != "" {
-		line += "; to list the studies, run " + n.ListCommand
-	}
-	return strings.TrimPrefix(line, "; ")
-}
-
-// String returns the text and the advice in one line.
-func (n Notice) String() string {
-	return strings.TrimSuffix(strings.TrimSuffix(n.Text, ".")+"; "+n.AdviceLine(), "; ")
-}
-
-// rank is lower for a more urgent notice. Held studies come before other warnings, because they never
-// leave without a decision.
-func (n Notice) rank() int {
-	rank := 2 * slices.Index([]Level{LevelError, LevelWarning, LevelInfo, LevelOK}, n.Level)
-	if n.Kind == NoticeHeld {
-		rank--
-	}
-	return rank
-}
 
 // Assessment is the situation of all servers at one moment.
 type Assessment struct {
@@ -327,4 +189,11 @@ func (f serverFacts) adviseOnOverdueQueue(notices []Notice) {
 		}
 	}
 	f.server.Forward = &queue
+}
+
+// IsAnyFailing reports whether uploads fail to the server of any of the studies.
+func (a Assessment) IsAnyFailing(studies []resend.StudyName) bool {
+	return slices.ContainsFunc(a.Notices, func(n Notice) bool {
+		return n.Kind == NoticeCannotSend && slices.ContainsFunc(studies, func(s resend.StudyName) bool { return slices.Contains(n.Servers, s.Server) })
+	})
 }

@@ -1,0 +1,102 @@
+package diagnosis
+
+import (
+	"strings"
+	"time"
+
+	"orthanc-oauth/internal/app/resend"
+)
+
+// UnsentStudy describes the unsent instances of one study that have the same server and state.
+type UnsentStudy struct {
+	Server      string       `json:"server"` // "" if it is unknown
+	Study       string       `json:"study"`  // Orthanc's ID; "" if it is unknown
+	State       resend.State `json:"state"`
+	Hold        resend.Hold  `json:"hold,omitempty"` // why the study is held
+	Instances   int          `json:"instances"`
+	UnknownJobs int          `json:"unknown_jobs,omitempty"` // lost jobs whose instances are unknown
+	Since       time.Time    `json:"since"`
+	AgeSeconds  int64        `json:"age_seconds"`
+	Cause       string       `json:"cause"`
+	Advice      string       `json:"do,omitempty"`
+	Attempts    int          `json:"attempts"`
+	NextAttempt time.Time    `json:"next_attempt,omitzero"`
+	Sending     bool         `json:"sending"`
+
+	Commands []string `json:"commands,omitempty"` // the commands that carry out Advice, if the study is unknown
+	Label    string   `json:"label,omitempty"`    // the label that the study has in Orthanc
+	Queued   bool     `json:"queued,omitempty"`   // it waits only for the archive of a server with Forward
+	Gap      bool     `json:"gap,omitempty"`      // unknown images may not have been sent
+
+	ID         string `json:"id,omitempty"`         // names the entry, if BacklogStatus.ResentByCommand is set
+	Incomplete bool   `json:"incomplete,omitempty"` // more images of the study than Instances may be unsent
+}
+
+// UnsentStudyOf describes an entry, and says what to do about it.
+func UnsentStudyOf(e resend.Entry, isSidecar bool) UnsentStudy {
+	study := UnsentStudy{
+		Server: e.Server, Study: e.Study, State: e.State, Hold: e.Hold, Instances: len(e.Instances) + e.Unnamed, UnknownJobs: e.UnknownJobs,
+		Since: e.Since.UTC(), AgeSeconds: ageInSeconds(e.Since), Cause: e.Cause, Advice: adviceFor(e, isSidecar),
+		Attempts: e.Attempts, NextAttempt: e.NextAttemptAt.UTC(), Sending: e.Sending,
+		Label: e.Label, Queued: e.IsQueued, Gap: e.IsGap, ID: e.ID, Incomplete: e.IsIncomplete,
+	}
+	if needsVerify(e) {
+		study.Commands = verifyCommands(e.Server, e.Since, isSidecar)
+	}
+	return study
+}
+
+// needsVerify reports whether only a comparison with the archive can show what an entry stands for.
+func needsVerify(e resend.Entry) bool {
+	return e.State == resend.StateLost && e.Study == "" && e.UnknownJobs > 0
+}
+
+// adviceByHold explains the decision that a held study needs. The table is read-only.
+var adviceByHold = map[resend.Hold]string{
+	resend.HoldRefused:       "the archive rejected these images; fix the cause and resend the study, or drop it",
+	resend.HoldOwnHeaders:    "repeat the original request with its HttpHeaders; or resend the study if the archive does not need those headers; or drop it",
+	resend.HoldPaused:        "the job was paused; resend the study if it should still be sent, otherwise drop it",
+	resend.HoldCancelled:     "a job that may have been cancelled on purpose is not repeated automatically; resend the study if it should still be sent, otherwise drop it",
+	resend.HoldMigrated:      "the list from before an upgrade does not say whether these images were meant to be sent; resend the study if it should still be sent, otherwise drop it",
+	resend.HoldFailover:      "check with orthanc-oauth verify SERVER whether the archive has the study; resend it if it should still be sent and was not withheld on purpose, otherwise drop it",
+	resend.HoldURLChanged:    "resend the study if it should go to the new Url; otherwise restore the previous Url, or drop the study",
+	resend.HoldServerRemoved: "add the server to the configuration again with the same name and Url, or drop the study",
+}
+
+const adviceOnMemory = "raise Orthanc's memory limit before you resend the study, or Orthanc crashes again"
+
+const adviceOnDropped = "somebody may have dropped this study to withhold it, so it is resent only if you select it by its ID; " +
+	"drop it again, unless you know that it belongs in the archive"
+
+const adviceOnSharedUID = "look up the study in the archive, which may have it under another patient; if it is wrong there, have it deleted there and resend it; " +
+	"if it is right, or has been corrected there, drop it; different images with the same UID need new UIDs"
+
+func adviceFor(e resend.Entry, isSidecar bool) string {
+	switch {
+	case needsVerify(e):
+		advice := "run " + verifyCommand(e.Server, e.Since) + placeOfVerify(isSidecar) + " to find the studies that the archive lacks, then the send command that it prints, unless they were withheld on purpose"
+		if len(e.Instances) > 0 {
+			advice += "; verify cannot see the deleted images, so send those again from their source, with the same exception"
+		} else {
+			advice += "; " + adviceOnRecycling
+		}
+		return advice + "; then acknowledge this entry"
+	case e.State == resend.StateLost:
+		return "check whether the archive has these images; if not, and they were not withheld on purpose, send them again from their source (or send the new study, if it was modified in Orthanc); then acknowledge the loss"
+	case e.WasDropped:
+		return adviceOnDropped
+	case e.Hold == resend.HoldRefused && e.HasSharedUID:
+		return adviceOnSharedUID
+	case e.State == resend.StateHeld && resend.RanOutOfMemory(e.Cause):
+		return adviceOnMemory
+	case e.State == resend.StateHeld:
+		return strings.Replace(adviceByHold[e.Hold], "orthanc-oauth verify SERVER", verifyCommand(e.Server, e.Since), 1)
+	case e.Sending:
+		return ""
+	case e.IsQueued:
+		return "the study is sent automatically when the archive works and its turn has come"
+	case e.NextAttemptAt.IsZero():
+		return "resend the study once the cause of the failure is fixed"
+	}
+	return "the study is resent automatically once the cause of the failure is fixed"
+}
