@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"orthanc-oauth/cmd/orthanc-oauth/internal/report"
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/problem"
