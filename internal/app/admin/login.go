@@ -40,7 +40,10 @@ func (a *adminHandler) serveLogout(w http.ResponseWriter, r *http.Request) {
 	a.respondOK(w, map[string]string{"status": "logged out"})
 }
 
-const loginAdvice = "to get a new login link, run orthanc-oauth ui --token-file FILE"
+// loginCommand names the sidecar, because the command would otherwise call Orthanc's port.
+const loginCommand = "orthanc-oauth ui --sidecar on the sidecar's machine, or orthanc-oauth ui --token-file FILE URL with the sidecar's URL"
+
+const loginAdvice = "to get a new login link, run " + loginCommand
 
 func loginProblem(reason string) *problem.Problem {
 	return problem.CallerError(http.StatusUnauthorized, problem.CodeCredentials, reason, loginAdvice)
