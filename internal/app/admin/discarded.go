@@ -20,7 +20,12 @@ const (
 // one. The log never has more entries than the list of recent failures.
 type discardLog struct {
 	mu       sync.Mutex
-	outcomes map[failureKey]string
+	outcomes map[failureKey]discardOutcome
+}
+
+type discardOutcome struct {
+	action         string
+	mayHaveArrived bool
 }
 
 type failureKey struct {
@@ -34,16 +39,16 @@ func keyOfFailure(f *transfers.Failure) failureKey {
 
 // record notes the outcome for the failures of the given studies, and forgets the failures that are
 // no longer recent.
-func (d *discardLog) record(recent []transfers.Failure, studies []resend.StudyName, outcome string) {
+func (d *discardLog) record(recent []transfers.Failure, studies []resend.StudyName, outcome discardOutcome) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	outcomes := map[failureKey]string{}
+	outcomes := map[failureKey]discardOutcome{}
 	for i := range recent {
 		f := &recent[i]
 		isDiscarded := f.Study != "" && slices.Contains(studies, resend.StudyName{Server: f.Server, Study: f.Study})
 		if key := keyOfFailure(f); isDiscarded {
 			outcomes[key] = outcome
-		} else if earlier := d.outcomes[key]; earlier != "" {
+		} else if earlier, ok := d.outcomes[key]; ok {
 			outcomes[key] = earlier
 		}
 	}
@@ -56,7 +61,8 @@ func (d *discardLog) mark(failures []transfers.Failure) {
 	defer d.mu.Unlock()
 	for i := range failures {
 		if outcome, ok := d.outcomes[keyOfFailure(&failures[i])]; ok {
-			failures[i].Discarded = outcome
+			failures[i].Discarded = outcome.action
+			failures[i].MayHaveArrived = outcome.mayHaveArrived
 		}
 	}
 }
@@ -70,7 +76,7 @@ func (a *adminHandler) discardStudies(ctx context.Context, s resend.Selection, o
 	selected, err := remove(ctx, s)
 	if selected.Studies > 0 && a.cfg.Failures != nil {
 		recent, _ := a.cfg.Failures("") // Only an unknown server causes an error.
-		a.discards.record(recent.Failures, selected.Names, outcome)
+		a.discards.record(recent.Failures, selected.Names, discardOutcome{action: outcome, mayHaveArrived: selected.Uploading+selected.SentElsewhere > 0})
 	}
 	return selected, err
 }

@@ -37,7 +37,8 @@ type Status struct {
 	Sending           *SendingSummary `json:"sending,omitempty"` // whether images are being sent; nil if the plugin is idle
 	Session           bool            `json:"session,omitempty"` // the caller has a browser session; set by the route
 
-	Instance string `json:"instance,omitempty"` // the name of this instance
+	Instance string   `json:"instance,omitempty"` // the name of this instance
+	TimeZone TimeZone `json:"time_zone,omitzero"` // set by the route
 
 	// Situation says whether studies reach each server, and what to do.
 	Situation []Notice `json:"situation,omitempty"`
@@ -46,6 +47,12 @@ type Status struct {
 
 	Backlog             *BacklogStatus     `json:"backlog,omitempty"`              // nil if the plugin is idle
 	ExpiringCredentials []CredentialExpiry `json:"expiring_credentials,omitempty"` // those that have Soon set
+}
+
+// TimeZone is the zone of the times in an instance's sentences.
+type TimeZone struct {
+	Name          string `json:"name"`
+	OffsetSeconds int    `json:"offset_seconds"`
 }
 
 // CredentialExpiry says when a server's client secret or certificate expires. It is a reminder,

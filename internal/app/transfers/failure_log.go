@@ -33,6 +33,8 @@ type Failure struct {
 	Resolved  bool      `json:"resolved,omitempty"`  // the server has worked since, and the study is not listed as unsent
 	Discarded string    `json:"discarded,omitempty"` // "dropped" or "acknowledged" if an operator removed the study from that list
 
+	MayHaveArrived bool `json:"may_have_arrived,omitempty"` // an upload was under way during the drop that took the study
+
 	CauseKind upload.CauseKind `json:"cause_kind,omitempty"` // set for a job that failed although none of its uploads did
 
 	Cause       string `json:"cause"`            // the cause, in one sentence
