@@ -106,7 +106,7 @@ func (f serverFacts) restoreOutage() {
 	if outage == nil || !outage.IsRestored || f.waiting().studies == 0 || s.Problem != nil || s.LastSent != "" {
 		return
 	}
-	p := &problem.Problem{Side: outage.Side, Code: outage.Code, RemoteStatus: outage.RemoteStatus, Cause: outage.Cause, Hints: []string{outage.Advice}}
+	p := &problem.Problem{Side: outage.Side, Code: outage.Code, RemoteStatus: outage.RemoteStatus, Cause: outage.Cause.Text, CauseKind: outage.Cause.Kind, Hints: []string{outage.Advice}}
 	switch {
 	case outage.Side == problem.SideToken && s.TokenValid:
 		return

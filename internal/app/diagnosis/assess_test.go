@@ -14,6 +14,7 @@ import (
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/upload"
 	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/app/why"
 )
 
 // site is what the parts of an instance know about its server "pacs". At first, it has Forward, and its
@@ -82,10 +83,10 @@ func withArchiveDown(s *site) {
 
 func withRefusedStudy(s *site) {
 	s.unsent.Held = studiesSince(1, 0)
-	s.unsent.HeldCause = "the archive refused it"
+	s.unsent.HeldCause = why.Text("the archive refused it")
 }
 
-func withFailedRetry(cause string, minutes time.Duration) func(*site) {
+func withFailedRetry(cause why.Cause, minutes time.Duration) func(*site) {
 	return func(s *site) {
 		s.unsent.Waiting = studiesSince(1, 10)
 		s.unsent.Failed = s.unsent.Waiting
@@ -128,13 +129,13 @@ func withStuckStudy(s *site) {
 	s.unsent.Waiting = studiesSince(1, 20)
 	s.unsent.Failed = s.unsent.Waiting
 	s.unsent.Stuck = s.unsent.Waiting
-	s.unsent.StuckCause = "a gateway fails"
+	s.unsent.StuckCause = why.Text("a gateway fails")
 }
 
 func afterRestart(origin upload.Origin, cause, advice string) func(*site) {
 	return func(s *site) {
 		s.server = ServerStatus{Name: "pacs", Archive: transfers.ArchiveStatus{State: transfers.ArchiveUnknown}}
-		s.unsent.Outage = &resend.Outage{Since: time.Now(), Cause: cause, Advice: advice, Origin: origin, IsRestored: true}
+		s.unsent.Outage = &resend.Outage{Since: time.Now(), Cause: why.Text(cause), Advice: advice, Origin: origin, IsRestored: true}
 	}
 }
 
@@ -288,31 +289,33 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 			lastFailed + "this message clears after the next successful upload; to check the token and the connection now, run a test: orthanc-oauth test pacs",
 		},
 		"a retry has failed": {
-			changes{withFailedRetry("a gateway fails", 1)}, retried + "a gateway fails; find out from the archive's log or its operator why the uploads fail [list]",
+			changes{withFailedRetry(why.Text("a gateway fails"), 1)}, retried + "a gateway fails; find out from the archive's log or its operator why the uploads fail [list]",
 		},
 		"a retry was cut off": {
-			changes{withFailedRetry("a gateway's time limit cut it off", 1)},
+			changes{withFailedRetry(why.Cause{Kind: why.TimeLimit, Text: "a gateway's time limit cut it off"}, 1)},
 			retried + "a gateway's time limit cut it off; " + raiseLimit,
 		},
 		"smaller uploads have passed since that retry": {
-			changes{withFailedRetry("a gateway's time limit cut it off", 4)},
+			changes{withFailedRetry(why.Cause{Kind: why.TimeLimit, Text: "a gateway's time limit cut it off"}, 4)},
 			retried + "a gateway's time limit cut it off; " + raiseLimit,
 		},
 		"a retry has outlasted its token": {
-			changes{withFailedRetry("the token expired during the upload", 1)},
+			changes{withFailedRetry(why.Cause{Kind: why.TokenExpired, Text: "the token expired during the upload"}, 1)},
 			retried + "the token expired during the upload; if this keeps happening, " +
 				"have the identity provider issue tokens that last longer than the upload of the study's largest file [list]",
 		},
 		"a study is always cut off": {
-			changes{withStuckStudy, func(s *site) { s.unsent.StuckCause = "a gateway's time limit cut it off" }},
+			changes{withStuckStudy, func(s *site) {
+				s.unsent.StuckCause = why.Cause{Kind: why.TimeLimit, Text: "a gateway's time limit cut it off"}
+			}},
 			"warning keeps_failing!: 1 study (3 images) for pacs keeps failing, although other studies have arrived. A gateway's time limit cut it off. " +
 				"It is still waiting, and will be sent automatically once the cause is fixed; " + raiseLimit,
 		},
 		"the archive has worked since that retry": {
-			changes{withFailedRetry("it is down", 4)}, retried + "it is down; no action is needed unless the next attempt fails too [list]",
+			changes{withFailedRetry(why.Text("it is down"), 4)}, retried + "it is down; no action is needed unless the next attempt fails too [list]",
 		},
 		"Orthanc cannot read a file": {
-			changes{withFailedRetry("the job failed before it reached the archive", 4)},
+			changes{withFailedRetry(why.Cause{Kind: why.NoUpload, Text: "the job failed before it reached the archive"}, 4)},
 			retried + "the job failed before it reached the archive; read the job's error in Orthanc's log, and check that Orthanc can read the files in its storage [list]",
 		},
 		"a refused study": {
@@ -322,7 +325,7 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 		"a file that crashes Orthanc": {
 			changes{func(s *site) {
 				s.unsent.Held = studiesSince(1, 0)
-				s.unsent.HeldCause = "Orthanc probably runs out of memory"
+				s.unsent.HeldCause = why.Cause{Kind: why.OutOfMemory, Text: "Orthanc probably runs out of memory"}
 			}},
 			"warning held!: 1 study (3 images) for pacs is held, and will not be sent automatically. Orthanc probably runs out of memory; " +
 				"raise Orthanc's memory limit before you resend the study, or Orthanc crashes again [list]",
@@ -335,7 +338,7 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 		"a sidecar without a token for queries": {changes{asSidecar, withoutToken}, "error cannot_send: Cannot send to pacs. The secret has expired; add one"},
 		"a sidecar that works":                  {changes{asSidecar}, ""},
 		"a sidecar after a large upload": {
-			changes{asSidecar, unknownLost, func(s *site) { s.unsent.GapCause = "it was large" }},
+			changes{asSidecar, unknownLost, func(s *site) { s.unsent.GapCause = why.Text("it was large") }},
 			"error lost!: Some images may not have been sent to pacs. It was large; run orthanc-oauth verify pacs on Orthanc's machine to " + adviceToVerify +
 				": orthanc-oauth unsent acknowledge --server pacs --study unknown",
 		},
@@ -354,7 +357,7 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 		},
 		"a lost job": {changes{unknownLost}, "error lost!: Images from unknown studies for pacs are lost, and can no longer be resent" + verify},
 		"a renumbered database": {
-			changes{unknownLost, func(s *site) { s.unsent.GapCause = "the numbers repeat" }},
+			changes{unknownLost, func(s *site) { s.unsent.GapCause = why.Text("the numbers repeat") }},
 			"error lost!: Some images may not have been sent to pacs. The numbers repeat" + verify,
 		},
 		"some images are deleted": {changes{deleted}, upToDate + "\nok deleted: Since Orthanc started, 72 new images were deleted before being forwarded to pacs"},
@@ -467,7 +470,7 @@ func TestAssess_NamesAScriptThatResubmitsJobs(t *testing.T) {
 	}{
 		"studies wait for a retry": {[]func(*site){listed(2, 3), allFailed}, true},
 		"studies are being sent":   {[]func(*site){listed(2, 3)}, true},
-		"a retry has failed":       {[]func(*site){withFailedRetry("it is down", 1)}, true},
+		"a retry has failed":       {[]func(*site){withFailedRetry(why.Text("it is down"), 1)}, true},
 		"a study keeps failing":    {[]func(*site){withStuckStudy}, true},
 		"resending is manual":      {[]func(*site){withManualResending, listed(2, 3)}, true},
 		"no study waits":           {nil, false},

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/app/why"
 )
 
 // adviceOfStatus returns the notices of a site with their advice and commands.
@@ -32,7 +33,7 @@ func TestAdvice_RunsVerifyForAPeriodThatCoversTheEntry(t *testing.T) {
 			entry := UnsentStudyOf(resend.Entry{Server: "pacs", State: resend.StateLost, UnknownJobs: 1, Since: since}, false)
 			for place, text := range map[string]string{
 				"a lost job":           adviceOfStatus(lost),
-				"a gap":                adviceOfStatus(lost, func(s *site) { s.unsent.GapCause = "the numbers repeat" }),
+				"a gap":                adviceOfStatus(lost, func(s *site) { s.unsent.GapCause = why.Text("the numbers repeat") }),
 				"unlisted studies":     adviceOfStatus(listed(10, 5), unlisted(2, 5), func(s *site) { s.unsent.Unlisted.OldestAt = since }),
 				"an entry's advice":    entry.Advice,
 				"an entry's commands":  strings.Join(entry.Commands, ", "),

@@ -23,19 +23,17 @@ func (f serverFacts) describeHeld() *Notice {
 		Text:   fmt.Sprintf("%s for %s %s held, and will not be sent automatically.", held, f.name(), held.verb("is", "are")),
 		Advice: "read the cause in the list of unsent studies, then resend or drop each study",
 	}
-	if cause := f.unsent.HeldCause; cause != "" {
+	if cause := f.unsent.HeldCause.Text; cause != "" {
 		n.Text += " " + asSentence(held.verb("", "the cause for the oldest: ")+cause)
 		n.Advice = "resend or drop each study in the list of unsent studies"
 	}
-	if resend.RanOutOfMemory(f.unsent.HeldCause) {
-		n.Advice = adviceOnMemory
-	}
+	n.Advice = cmp.Or(f.unsent.HeldCause.Kind.AdviceIfHeld(), n.Advice)
 	return n
 }
 
 func (f serverFacts) describeLost() *Notice {
 	lost := f.unsent.Lost
-	if f.unsent.GapCause != "" { // The gap has its own notice.
+	if !f.unsent.GapCause.IsZero() { // The gap has its own notice.
 		lost.Studies--
 		lost.UnknownStudies--
 	}
@@ -63,12 +61,12 @@ func (f serverFacts) describeLost() *Notice {
 }
 
 func (f serverFacts) describeGap() *Notice {
-	if f.unsent.GapCause == "" {
+	if f.unsent.GapCause.IsZero() {
 		return nil
 	}
 	n := &Notice{
 		Kind: NoticeLost, Level: LevelError, Degrades: true,
-		Text: "Some images may not have been sent to " + f.name() + ". " + asSentence(f.unsent.GapCause),
+		Text: "Some images may not have been sent to " + f.name() + ". " + asSentence(f.unsent.GapCause.Text),
 	}
 	f.adviseToVerify(n)
 	return n

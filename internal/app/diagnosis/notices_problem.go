@@ -6,8 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/app/why"
 )
 
 // This file describes a server whose requests fail.
@@ -95,8 +94,8 @@ func (f serverFacts) describeStuck() *Notice {
 	n := &Notice{
 		Kind: NoticeKeepsFailing, Level: LevelWarning, ListCommand: f.listCommand(f.unsent.Stuck), Degrades: f.isOlderThanLimit(f.unsent.Stuck),
 		Text: fmt.Sprintf("%s for %s %s failing, although other studies have arrived. %s %s still waiting",
-			stuck, f.name(), stuck.verb("keeps", "keep"), asSentence(f.unsent.StuckCause), stuck.verb("It is", "They are")),
-		Advice: cmp.Or(transfers.AdviseOnTimeLimit(f.unsent.StuckCause),
+			stuck, f.name(), stuck.verb("keeps", "keep"), asSentence(f.unsent.StuckCause.Text), stuck.verb("It is", "They are")),
+		Advice: cmp.Or(f.unsent.StuckCause.Kind.AdviceIfFailing(),
 			adviseOnFailedJobs(f.unsent.StuckCause)+", or drop each study that the archive does not need"),
 	}
 	if f.server.Archive.GetsEmptyUploads {
@@ -110,8 +109,8 @@ func (f serverFacts) describeStuck() *Notice {
 }
 
 // adviseOnFailedJobs says where to find out more about a cause.
-func adviseOnFailedJobs(cause string) string {
-	if resend.FailedInOrthanc(cause) {
+func adviseOnFailedJobs(cause why.Cause) string {
+	if cause.Is(why.NoUpload) {
 		return "read the job's error in Orthanc's log, and check that Orthanc can read the files in its storage"
 	}
 	return "find out from the archive's log or its operator why the uploads fail"

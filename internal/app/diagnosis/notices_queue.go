@@ -6,8 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/app/why"
 	"orthanc-oauth/internal/util/phrase"
 )
 
@@ -153,13 +152,13 @@ func (f serverFacts) addWhoResends(n *Notice, condition string) {
 // fault, and has stored an upload since.
 func (f serverFacts) addFailedRetry(n *Notice) {
 	u := f.unsent
-	if u.RetryCause == "" {
+	if u.RetryCause.IsZero() {
 		return
 	}
-	n.Text += " The last retry failed: " + strings.TrimSuffix(u.RetryCause, ".") + "."
+	n.Text += " The last retry failed: " + strings.TrimSuffix(u.RetryCause.Text, ".") + "."
 	lastSentAt, _ := time.Parse(time.RFC3339Nano, f.server.LastSent) // It is zero if nothing was sent.
-	adviceOnTime := transfers.AdviseOnTimeLimit(u.RetryCause)        // Smaller uploads can succeed although that cause remains.
-	isOver := lastSentAt.After(u.RetriedAt) && !resend.FailedInOrthanc(u.RetryCause) && adviceOnTime == ""
+	adviceOnTime := u.RetryCause.Kind.AdviceIfFailing()              // Smaller uploads can succeed although that cause remains.
+	isOver := lastSentAt.After(u.RetriedAt) && !u.RetryCause.Is(why.NoUpload) && adviceOnTime == ""
 	if !isOver && strings.HasPrefix(n.Advice, AdviceNone) {
 		n.Kind = NoticeRetrying
 		n.Level = LevelWarning

@@ -36,7 +36,7 @@ type UnsentStudy struct {
 func UnsentStudyOf(e resend.Entry, isSidecar bool) UnsentStudy {
 	study := UnsentStudy{
 		Server: e.Server, Study: e.Study, State: e.State, Hold: e.Hold, Instances: len(e.Instances) + e.Unnamed, UnknownJobs: e.UnknownJobs,
-		Since: e.Since.UTC(), AgeSeconds: ageInSeconds(e.Since), Cause: e.Cause, Advice: adviceFor(e, isSidecar),
+		Since: e.Since.UTC(), AgeSeconds: ageInSeconds(e.Since), Cause: e.Cause.Text, Advice: adviceFor(e, isSidecar),
 		Attempts: e.Attempts, NextAttempt: e.NextAttemptAt.UTC(), Sending: e.Sending,
 		Label: e.Label, Queued: e.IsQueued, Gap: e.IsGap, ID: e.ID, Incomplete: e.IsIncomplete,
 	}
@@ -63,8 +63,6 @@ var adviceByHold = map[resend.Hold]string{
 	resend.HoldServerRemoved: "add the server to the configuration again with the same name and Url, or drop the study",
 }
 
-const adviceOnMemory = "raise Orthanc's memory limit before you resend the study, or Orthanc crashes again"
-
 const adviceOnDropped = "somebody may have dropped this study to withhold it, so it is resent only if you select it by its ID; " +
 	"drop it again, unless you know that it belongs in the archive"
 
@@ -87,8 +85,8 @@ func adviceFor(e resend.Entry, isSidecar bool) string {
 		return adviceOnDropped
 	case e.Hold == resend.HoldRefused && e.HasSharedUID:
 		return adviceOnSharedUID
-	case e.State == resend.StateHeld && resend.RanOutOfMemory(e.Cause):
-		return adviceOnMemory
+	case e.State == resend.StateHeld && e.Cause.Kind.AdviceIfHeld() != "":
+		return e.Cause.Kind.AdviceIfHeld()
 	case e.State == resend.StateHeld:
 		return strings.Replace(adviceByHold[e.Hold], "orthanc-oauth verify SERVER", verifyCommand(e.Server, e.Since), 1)
 	case e.Sending:

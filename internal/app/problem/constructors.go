@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 
-	"orthanc-oauth/internal/util/phrase"
 	"orthanc-oauth/tokens"
 )
 
@@ -22,7 +21,7 @@ const statusClientGone = 499
 func ClientGone(cause error) *Problem {
 	return &Problem{
 		Code: CodeConnection, Side: SideCaller, Message: "the client disconnected", Cause: "the client closed the connection before the transfer was complete",
-		Hints: []string{phrase.NoActionNeeded + " if a user cancelled the transfer; otherwise the client has stopped or timed out, and if its log shows a timeout, check why the archive is slow"},
+		Hints: []string{"no action is needed if a user cancelled the transfer; otherwise the client has stopped or timed out, and if its log shows a timeout, check why the archive is slow"},
 		Err:   cause, Status: statusClientGone, Result: ResultClientGone,
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/archives"
+	"orthanc-oauth/internal/app/why"
 )
 
 // Hash stands for a UID. It has 52 bits, so that every reader of JSON keeps it exact.
@@ -26,7 +27,7 @@ type Record struct {
 	// Study is Orthanc's id. It is empty in the one record of a destination that stands for unknown studies.
 	Study string      `json:"study,omitempty"`
 	Hold  resend.Hold `json:"hold,omitempty"`
-	Cause string      `json:"cause"`
+	Cause why.Cause   `json:"cause"`
 	Since time.Time   `json:"since"`
 
 	Images []Hash `json:"images,omitempty"` // The hashes of the SOP Instance UIDs are sorted.
@@ -85,7 +86,7 @@ func (r *Record) merge(later Record) {
 	r.FailedAt = later.FailedAt
 	r.Since = earliest(r.Since, later.Since)
 	r.SlowAt = earliest(r.SlowAt, later.SlowAt)
-	if r.Hold != resend.HoldCancelled && r.Cause != causeFull {
+	if r.Hold != resend.HoldCancelled && !r.Cause.Is(why.ListFull) {
 		r.Hold = later.Hold
 		r.Cause = later.Cause
 	}

@@ -11,6 +11,7 @@ import (
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/journal"
 	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/why"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
@@ -122,10 +123,10 @@ func (l *List) addLocked(failure Record, headers string) {
 }
 
 // addGapLocked notes that unknown studies may not have reached the destination of a failure.
-func (l *List) addGapLocked(failure Record, cause string) {
+func (l *List) addGapLocked(failure Record, cause why.Cause) {
 	gap := Record{To: failure.To, Cause: cause, Since: failure.Since, FailedAt: failure.FailedAt, Uploads: 1}
-	isKnown := slices.ContainsFunc(l.byStudy[gap.key()], func(e *entry) bool { return e.Cause == cause })
-	if cause == causeFull && !isKnown {
+	isKnown := slices.ContainsFunc(l.byStudy[gap.key()], func(e *entry) bool { return e.Cause.Is(cause.Kind) })
+	if cause.Is(why.ListFull) && !isKnown {
 		l.cfg.Log.Warn("the list of unsent studies is full", "server", gap.To.Server, "studies", len(l.entries), "instances", l.images,
 			"hint", "fix the cause of the failures, and then follow the advice of orthanc-oauth unsent")
 	}

@@ -37,10 +37,10 @@ func (d destinations) describe(e *entry) resend.Entry {
 		return resend.Entry{Server: e.To.Server, State: resend.StateLost, Cause: e.Cause, Since: e.Since, UnknownJobs: e.Uploads, IsGap: true}
 	case !isConfigured:
 		described.Hold = resend.HoldServerRemoved
-		described.Cause = backlog.CauseServerRemoved + e.Cause
+		described.Cause = e.Cause.After(backlog.CauseServerRemoved)
 	case hash != e.To.Hash:
 		described.Hold = resend.HoldURLChanged
-		described.Cause = backlog.CauseURLChanged + e.Cause
+		described.Cause = e.Cause.After(backlog.CauseURLChanged)
 	case e.Hold == "":
 		described.State = resend.StateWaiting
 	}
@@ -66,7 +66,7 @@ func (l *List) List(ctx context.Context) []resend.Entry {
 	l.mu.Unlock()
 	for i := range list {
 		if list[i].IsIncomplete {
-			list[i].Cause += noteIncomplete
+			list[i].Cause.Text += noteIncomplete
 		}
 	}
 	slices.SortFunc(list, func(a, b resend.Entry) int {

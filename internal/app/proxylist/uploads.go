@@ -9,20 +9,21 @@ import (
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/archives"
 	"orthanc-oauth/internal/app/resend/upload"
+	"orthanc-oauth/internal/app/why"
 )
 
 // These are the causes of the entry for unknown studies.
-const (
-	causeIncomplete  = "failed uploads were too large to be read to their end, so their jobs may have had further studies; verify checks only recent studies, so also ask whether anybody has sent older ones"
-	causeInterrupted = "an upload was broken off, as by a stop of Orthanc or of the sidecar, so the studies of other jobs may be missing too"
-	causeFull        = "the list of unsent studies was full, so it lacks some of the images that have failed"
-	causeDamaged     = "the stored list of unsent studies was damaged, so earlier failures may be missing from it; give verify a --since that covers them"
+var (
+	causeIncomplete  = why.Cause{Kind: why.PartlyRead, Text: "failed uploads were too large to be read to their end, so their jobs may have had further studies; verify checks only recent studies, so also ask whether anybody has sent older ones"}
+	causeInterrupted = why.Cause{Kind: why.BrokenOff, Text: "an upload was broken off, as by a stop of Orthanc or of the sidecar, so the studies of other jobs may be missing too"}
+	causeFull        = why.Cause{Kind: why.ListFull, Text: "the list of unsent studies was full, so it lacks some of the images that have failed"}
+	causeDamaged     = why.Cause{Kind: why.ListDamaged, Text: "the stored list of unsent studies was damaged, so earlier failures may be missing from it; give verify a --since that covers them"}
 )
 
 // These are added to the cause of a study that is held.
-const (
-	causeOwnHeaders = "; the job may have had its own HttpHeaders, which a resend would omit"
-	causeCancelled  = "; a job was cancelled during the upload"
+var (
+	causeOwnHeaders = why.Text("the job may have had its own HttpHeaders, which a resend would omit")
+	causeCancelled  = why.Text("a job was cancelled during the upload")
 )
 
 // slowUpload is the time after which a user may have cancelled the job of an upload.
@@ -89,10 +90,10 @@ func (l *List) record(request upload.Request, result upload.Result, beganAt time
 	for _, r := range failed {
 		if request.Headers != "" {
 			r.Hold = resend.HoldOwnHeaders
-			r.Cause += causeOwnHeaders
+			r.Cause = r.Cause.And(causeOwnHeaders)
 		} else if l.cancelAt.After(beganAt) {
 			r.Hold = resend.HoldCancelled
-			r.Cause += causeCancelled
+			r.Cause = r.Cause.And(causeCancelled)
 		}
 		l.addLocked(*r, request.Headers)
 	}

@@ -1,9 +1,10 @@
 package transfers
 
-import "time"
+import (
+	"time"
 
-// CauseEmptyUpload is the cause of an upload without images, which Orthanc sends for a resubmitted job.
-const CauseEmptyUpload = "the upload contained no images, so the archive stored nothing"
+	"orthanc-oauth/internal/app/why"
+)
 
 // A person may resubmit a few jobs, but this many empty uploads in this period suggest a script.
 const (
@@ -15,7 +16,7 @@ const (
 func (r *failureRing) hasRepeatedEmptyUploads() bool {
 	count := 0
 	for _, failure := range r.entries {
-		if failure.Cause == CauseEmptyUpload && time.Since(failure.Time) < emptyUploadPeriod {
+		if failure.kind == why.EmptyUpload && time.Since(failure.Time) < emptyUploadPeriod {
 			count++
 		}
 	}

@@ -7,14 +7,15 @@ import (
 
 	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/app/why"
 )
 
 func TestTracker_TellsWhetherEmptyUploadsRepeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tracker := NewTracker()
-		fail := func(times int, cause string) {
+		fail := func(times int, kind why.Kind) {
 			for range times {
-				tracker.RecordFailure(Failure{Operation: dicomweb.OpStore}, &problem.Problem{Side: problem.SideCaller, Cause: cause})
+				tracker.RecordFailure(Failure{Operation: dicomweb.OpStore}, &problem.Problem{Side: problem.SideCaller, CauseKind: kind})
 			}
 		}
 		want := func(repeats bool, situation string) {
@@ -23,10 +24,10 @@ func TestTracker_TellsWhetherEmptyUploadsRepeat(t *testing.T) {
 				t.Errorf("%s: want %t", situation, repeats)
 			}
 		}
-		fail(MaxFailures, "another cause")
-		fail(minEmptyUploads-1, CauseEmptyUpload)
+		fail(MaxFailures, why.TimeLimit)
+		fail(minEmptyUploads-1, why.EmptyUpload)
 		want(false, "a few resubmitted jobs")
-		fail(1, CauseEmptyUpload)
+		fail(1, why.EmptyUpload)
 		tracker.RecordSuccess(true)
 		want(true, "a script, although other uploads succeed")
 		time.Sleep(emptyUploadPeriod)

@@ -5,7 +5,7 @@ import (
 
 	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
-	"orthanc-oauth/internal/util/phrase"
+	"orthanc-oauth/internal/app/why"
 )
 
 // archiveProblem returns a problem that is attributed to the archive.
@@ -18,6 +18,12 @@ func studyProblem(cause, advice string) *problem.Problem {
 	t := archiveProblem(cause, advice)
 	t.StudySpecific = true
 	return t
+}
+
+// ofKind gives a new problem the kind of its cause.
+func ofKind(kind why.Kind, p *problem.Problem) *problem.Problem {
+	p.CauseKind = kind
+	return p
 }
 
 // hintMayBeDown warns against changing Url during an outage. A gateway such as Traefik responds with 404 while
@@ -72,10 +78,10 @@ var problemsByStatus = map[int]*problem.Problem{
 		"a service that the archive depends on has failed",
 		"ask the archive's operator; for Azure, check that the DICOM service can access its encryption key",
 	),
-	http.StatusRequestHeaderFieldsTooLarge: archiveProblem(
+	http.StatusRequestHeaderFieldsTooLarge: ofKind(why.HeaderTooLarge, archiveProblem(
 		"the archive, or a proxy in front of it, rejects the request header as too large, usually because of a long token",
 		"raise the header size limit of the archive or its proxy, or configure the identity provider to put fewer groups and roles into the token",
-	),
+	)),
 	http.StatusTooManyRequests: archiveProblem(
 		"the archive's rate limit is exceeded",
 		"use fewer parallel transfers (ConcurrentJobs in Orthanc), or raise the archive's rate limit",
@@ -98,7 +104,7 @@ var problemsByStatus = map[int]*problem.Problem{
 	),
 }
 
-const hintDuplicate = phrase.NoActionNeeded + " if the archive already has the same image; a corrected image needs a new UID, or the old image must be deleted from the archive first"
+const hintDuplicate = "no action is needed if the archive already has the same image; a corrected image needs a new UID, or the old image must be deleted from the archive first"
 
 const (
 	hintRejection = "see the archive's log, and ask its operator whether the image is needed; if not, drop the study"

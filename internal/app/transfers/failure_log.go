@@ -9,6 +9,7 @@ import (
 	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/resend/upload"
+	"orthanc-oauth/internal/app/why"
 )
 
 // MaxFailures is how many failed uploads are kept for each server, which covers the last burst of a
@@ -51,6 +52,8 @@ type Failure struct {
 	Sent     int64 `json:"sent_bytes"`           // bytes uploaded before the failure
 	Received int64 `json:"received_bytes"`       // bytes of the response
 	Millis   int64 `json:"duration_ms"`
+
+	kind why.Kind
 }
 
 // failureLog holds the most recent failures and the upload statistics of one server. It survives a

@@ -8,6 +8,7 @@ import (
 
 	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/app/why"
 )
 
 // Response describes an archive's response that needs an explanation.
@@ -52,9 +53,9 @@ func (r Response) ExplainProbe(hasStored bool) (note string, f *problem.Problem)
 		return note, nil
 	case status >= http.StatusInternalServerError, f.Transient, status == http.StatusMisdirectedRequest, status == http.StatusFailedDependency:
 		f.Message = "the archive " + responded + "; this is not a problem with the token"
-	case f.Cause == problemsByStatus[http.StatusRequestHeaderFieldsTooLarge].Cause:
+	case f.CauseKind == why.HeaderTooLarge:
 		f.Message = "the archive " + responded + ": the request header is too large"
-	case f.Cause == certificateRejected.Cause, f.Cause == certificateRequired.Cause, f.Cause == httpsRequired.Cause:
+	case f.CauseKind == why.WrongTLS:
 		f.Message = "the archive " + responded
 	case !hasStored && r.SuggestsWrongURL():
 		f = archiveProblem("", "check Url for a wrong or missing name, such as an AE title, a partition or a store; it must be the whole address before /studies")

@@ -71,6 +71,7 @@ func (t *Tracker) RecordRefusal(failure Failure, p *problem.Problem, study strin
 func (t *Tracker) addFailure(failure Failure, p *problem.Problem) Failure {
 	failure.Time = time.Now().UTC()
 	failure.Cause, failure.Advice = truncateText(p.Reason()), truncateText(p.AdviceLine())
+	failure.kind = p.CauseKind
 	failure.ErrorCode, failure.Side = p.Code, p.Side
 	failure.Detail = truncateText(p.Detail())
 	t.failures.add(failure)

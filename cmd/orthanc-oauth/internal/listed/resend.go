@@ -252,7 +252,7 @@ func (r *Resend) settle(ctx context.Context, s *study) (reason string) {
 	case f.State == verify.Deleted, f.State == verify.Listed && s.countDeleted() > 0:
 		return reasonDeleted
 	case hasFailedAgain && !isCovered:
-		return "failed again: " + s.latest.Cause
+		return "failed again: " + s.latest.Cause.Text
 	case f.State != verify.Listed:
 		return reasonStopped
 	case s.latest.Study == "":
