@@ -404,7 +404,7 @@ func (n *Node) setUpstreams() error {
 			out[i].ProxyUser = httpProxy.User
 		}
 		if s.conf.IsHealthImaging() {
-			out[i].ExplainLimit = aws.LimitOf
+			out[i].ExplainLimit = aws.ExplainLimit
 		}
 		if state.conf.Sidecar.Listen == "" { // not for the sidecar, whose callers have their own timeouts
 			out[i].Timeout = s.conf.Timeout

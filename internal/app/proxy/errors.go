@@ -6,12 +6,12 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"slices"
 	"strings"
 	"time"
 
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/app/why"
 	"orthanc-oauth/internal/netx/netutil"
 	"orthanc-oauth/internal/netx/tcpwatch"
 )
@@ -44,9 +44,9 @@ func sendProblem(ctx context.Context, err error) *problem.Problem {
 	} else if f.Side != problem.SideArchive {
 		return f
 	}
-	if ambiguous, ok := errors.AsType[*netutil.AmbiguousProxyError](err); ok && !slices.Contains(f.Hints, ambiguous.Hint) {
+	if ambiguous, ok := errors.AsType[*netutil.AmbiguousProxyError](err); ok {
 		explained := *f // Other requests may share f.
-		explained.Hints = append([]string{ambiguous.Hint}, f.Advice()...)
+		explained.FirstHint = ambiguous.Hint
 		return &explained
 	}
 	return f
@@ -70,14 +70,17 @@ func networkProblem(err error) *problem.Problem {
 		}
 	case netutil.IsTLS(err):
 		f.Code, f.Message = problem.CodeTLS, "the TLS connection to the archive failed"
-		f.ApplyHint("the TLS connection to the archive failed: " + tlsHint(err))
+		f.Explain(tlsHint(err).After(f.Message + ": "))
 	case errors.Is(err, tcpwatch.ErrLocalAddrLost):
-		f.SetCause("this machine's IP address changed during the request", problem.HintSendAgain, "if this happens often, check this machine's network connection")
+		f.SetCause("this machine's IP address changed during the request", "if this happens often, check this machine's network connection")
+		f.SendAgain = problem.AsFirstStep
 	case errors.Is(err, errBodyPanicked):
-		f.SetCause("an internal error stopped the upload", problem.HintSendAgain, "report this bug with the log")
+		f.SetCause("an internal error stopped the upload", "report this bug with the log")
+		f.SendAgain = problem.AsFirstStep
 	case !netutil.IsDial(err):
 		f.Message, f.Err = "the archive did not send a complete response", redactTransportError(err)
-		f.Hints = []string{hintSchemeAndPort, "check the logs of the archive, and of any proxy or firewall in front of it"}
+		f.Hints = []string{hintSchemeAndPort, hintCheckLogs}
+		f.CauseKind = why.NoFullResponse
 	case netutil.IsConnRefused(err):
 		f.Cause = "the archive is down, or Url has a wrong port: the connection was refused"
 	}
@@ -101,11 +104,9 @@ func timeoutProblem(message string, err error) *problem.Problem {
 }
 
 const (
-	textInvalidHTTP = "the response is not valid HTTP"
-	textInterrupted = "the connection was interrupted"
+	hintSchemeAndPort = "check the scheme (http or https) and the port of Url"
+	hintCheckLogs     = "check the logs of the archive, and of any proxy or firewall in front of it"
 )
-
-const hintSchemeAndPort = "check the scheme (http or https) and the port of Url"
 
 // incompleteResponseProblem is like sendProblem, for an error that left the transfer without a
 // complete response. If the response to a complete upload is malformed, the problem warns that the
@@ -113,14 +114,14 @@ const hintSchemeAndPort = "check the scheme (http or https) and the port of Url"
 func (t *transfer) incompleteResponseProblem(ctx context.Context, err error) *problem.Problem {
 	f := sendProblem(ctx, err)
 	addressWorks := t.remoteStatus != 0
-	if i := slices.Index(f.Hints, hintSchemeAndPort); i >= 0 && addressWorks {
-		f.Hints = slices.Delete(f.Hints, i, i+1)
+	if f.CauseKind == why.NoFullResponse && addressWorks {
+		f.Hints = []string{hintCheckLogs}
 	}
 	switch redacted, ok := errors.AsType[*redactedError](f.Err); {
 	case !ok:
-	case redacted.text == textInterrupted:
+	case !redacted.isInvalidHTTP:
 		transfers.ExplainInterruptedUpload(f, t.uploadTime(time.Now()))
-	case redacted.text == textInvalidHTTP && t.upload != nil && t.upload.sourceExhausted():
+	case t.upload != nil && t.upload.sourceExhausted():
 		f.Cause = "the archive's response is not valid HTTP, but the images may have been stored"
 		f.Hints = []string{"look for the study in the archive before you send it again", "report the invalid response to the operator of the archive or of the proxy in front of it"}
 	}
@@ -129,12 +130,17 @@ func (t *transfer) incompleteResponseProblem(ctx context.Context, err error) *pr
 
 // redactedError replaces the text of an error with a text that is safe to show.
 type redactedError struct {
-	text  string
-	cause error
+	isInvalidHTTP bool // Otherwise the connection was interrupted.
+	cause         error
 }
 
 // Error implements error.
-func (e *redactedError) Error() string { return e.text }
+func (e *redactedError) Error() string {
+	if e.isInvalidHTTP {
+		return "the response is not valid HTTP"
+	}
+	return "the connection was interrupted"
+}
 
 // Unwrap returns the original error, for errors.Is. It must not be shown.
 func (e *redactedError) Unwrap() error { return e.cause }
@@ -146,9 +152,9 @@ func (e *redactedError) Unwrap() error { return e.cause }
 func redactTransportError(err error) error {
 	switch text := err.Error(); {
 	case strings.Contains(text, `"`), strings.Contains(text, "malformed"), strings.Contains(text, "chunk"):
-		return &redactedError{text: textInvalidHTTP, cause: err}
+		return &redactedError{isInvalidHTTP: true, cause: err}
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, net.ErrClosed), netutil.IsConnReset(err):
-		return &redactedError{text: textInterrupted, cause: err}
+		return &redactedError{cause: err}
 	}
 	return err
 }
@@ -162,7 +168,7 @@ func cancellationProblem(ctx context.Context) *problem.Problem {
 	late, stalled := timeoutProblem("the archive did not respond in time", cause), timeoutProblem("the transfer stalled", cause)
 	switch {
 	case errors.Is(cause, errClosing):
-		return &problem.Problem{Code: problem.CodeInternal, Message: cause.Error(), Hints: []string{"wait for the restart", problem.HintSendAgain}, Status: http.StatusServiceUnavailable, Result: problem.ResultClosing}
+		return &problem.Problem{Code: problem.CodeInternal, Message: cause.Error(), Hints: []string{"wait for the restart"}, SendAgain: problem.AsLastStep, Status: http.StatusServiceUnavailable, Result: problem.ResultClosing}
 	case errors.Is(cause, errProbeTimeout):
 		return late
 	case errors.Is(cause, errNoResponse):
@@ -177,7 +183,8 @@ func cancellationProblem(ctx context.Context) *problem.Problem {
 		return stalled
 	case errors.Is(cause, errCallerStalled):
 		stalled.Side = "" // The archive is not at fault if the caller has stalled.
-		stalled.Hints = []string{"check the program that sent the request and its network connection", problem.HintSendAgain}
+		stalled.Hints = []string{"check the program that sent the request and its network connection"}
+		stalled.SendAgain = problem.AsLastStep
 		return stalled
 	default:
 		return problem.ClientGone(cause)

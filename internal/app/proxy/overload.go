@@ -103,8 +103,9 @@ func (u *upstreamRequest) watchTokenWait() {
 		u.up.slowTokenUntil.Store(time.Now().Add(slowTokenMemory).UnixNano())
 		u.abort(problem.FromTokenError(u.up.Name, &problem.Problem{
 			Code: problem.CodeTimeout, Status: http.StatusServiceUnavailable,
-			Message: "stopped waiting for an access token, because Orthanc is running out of HTTP threads",
-			Hints:   []string{"run orthanc-oauth doctor to find out why the identity provider is slow", problem.HintSendAgain},
+			Message:   "stopped waiting for an access token, because Orthanc is running out of HTTP threads",
+			Hints:     []string{"run orthanc-oauth doctor to find out why the identity provider is slow"},
+			SendAgain: problem.AsLastStep,
 		}))
 	})
 }

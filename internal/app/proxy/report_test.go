@@ -14,6 +14,7 @@ import (
 	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/util/hint"
 )
 
 func TestFailures_OldestAreDroppedButStillCounted(t *testing.T) {
@@ -51,11 +52,11 @@ func TestFailures_NameTheLimitOfTheServer(t *testing.T) {
 			w.WriteHeader(answer)
 		})
 		up := (*r.proxy.upstreams.Load())["pacs"].Upstream
-		up.ExplainLimit = func(method string, target *url.URL, length int64) string {
+		up.ExplainLimit = func(method string, target *url.URL, length int64) hint.Hint {
 			if method != http.MethodPost || target.Path != "/dicom-web/studies" || length != 7 {
 				t.Errorf("%s %s, %d bytes", method, target, length)
 			}
-			return "it takes no studies; send instances"
+			return hint.New("it takes no studies", "send instances")
 		}
 		must(t, r.proxy.SetUpstreams([]Upstream{up}))
 		r.do(r.newRequest(http.MethodPost, "/pacs/studies", strings.NewReader("a study")))

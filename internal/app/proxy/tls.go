@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"orthanc-oauth/internal/netx/netutil"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/keypair"
 	"orthanc-oauth/internal/util/safefile"
 	"orthanc-oauth/internal/util/textfile"
@@ -131,23 +132,23 @@ var (
 )
 
 // tlsHint returns advice for a failed TLS connection to an archive.
-func tlsHint(err error) string {
-	if hint := netutil.TLSHint(err, "server", "Url", "VerifySSL").String(); hint != "" {
-		return hint
+func tlsHint(err error) hint.Hint {
+	if h := netutil.TLSHint(err, "server", "Url", hint.ArchiveCA); h != (hint.Hint{}) {
+		return h
 	}
 	switch {
 	case netutil.HasTLSAlert(err, netutil.ClientCertAlerts):
-		return "the server requires a client certificate, or rejects this one; check CertificateFile and CertificateKeyFile"
+		return hint.New("the server requires a client certificate, or rejects this one", "check CertificateFile and CertificateKeyFile")
 	case netutil.HasTLSAlert(err, alertsNoRenegotiation):
-		return "the server asks for a client certificate after the handshake; set LegacyTLS, CertificateFile and CertificateKeyFile, or configure the server to ask during the handshake"
+		return hint.New("the server asks for a client certificate after the handshake", "set LegacyTLS, CertificateFile and CertificateKeyFile, or configure the server to ask during the handshake")
 	case netutil.HasTLSAlert(err, alertsNoApplicationProtocol):
-		return "the server supports only HTTP/2; enable HTTP/1.1 on the server"
+		return hint.New("the server supports only HTTP/2", "enable HTTP/1.1 on the server")
 	case netutil.HasTLSAlert(err, alertsProtocolVersion), strings.Contains(err.Error(), "unsupported protocol version"):
-		return "the server does not support TLS version 1.2 or newer; upgrade the server"
+		return hint.New("the server does not support TLS version 1.2 or newer", "upgrade the server")
 	case netutil.HasTLSAlert(err, alertsUnrecognizedName):
-		return "the server does not recognize the host name; check the host in Url"
+		return hint.New("the server does not recognize the host name", "check the host in Url")
 	case netutil.HasTLSAlert(err, netutil.HandshakeFailureAlerts):
-		return "the server offers no supported cipher, or requires a client certificate; set CertificateFile and CertificateKeyFile, or set LegacyTLS for a server from before 2015 (servers with only DHE ciphers are not supported)"
+		return hint.New("the server offers no supported cipher, or requires a client certificate", "set CertificateFile and CertificateKeyFile, or set LegacyTLS for a server from before 2015 (servers with only DHE ciphers are not supported)")
 	}
-	return "check the host name and the validity dates of the server's certificate; for a private CA, set VerifySSL to the CA's file"
+	return hint.New("check the host name and the validity dates of the server's certificate", "for a private CA, set "+hint.ArchiveCA+" to the CA's file")
 }

@@ -5,12 +5,15 @@ import "strings"
 
 // Placeholders for words that depend on the caller. [Hint.With] fills one in; the others get their default.
 const (
-	Endpoint = "{endpoint}" // the setting that holds the token endpoint
-	Secret   = "{secret}"   // the place in which an operator stores the client secret
-	Retry    = "{retry}"    // what follows a passing failure
+	Endpoint   = "{endpoint}"    // the setting that holds the token endpoint
+	Secret     = "{secret}"      // the place in which an operator stores the client secret
+	Retry      = "{retry}"       // what follows a passing failure
+	ArchiveCA  = "{archive CA}"  // the setting that holds the CA of the archive
+	ProviderCA = "{provider CA}" // the same for the identity provider
 )
 
-var defaults = strings.NewReplacer(Endpoint, "TokenEndpoint", Secret, "the file named by ClientSecretFile", Retry, "retrying automatically")
+var defaults = strings.NewReplacer(Endpoint, "TokenEndpoint", Secret, "the file named by ClientSecretFile", Retry, "retrying automatically",
+	ArchiveCA, "VerifySSL", ProviderCA, "TokenVerifySSL")
 
 // Hint says what is wrong and what to do. The zero Hint says nothing.
 type Hint struct {
@@ -41,6 +44,9 @@ func (h Hint) With(placeholder, words string) Hint {
 
 // WithStep adds a step to the fix. The result has no code.
 func (h Hint) WithStep(step string) Hint { return New(h.cause, join(h.fix, step)) }
+
+// After puts an introduction before the cause. The result has no code.
+func (h Hint) After(introduction string) Hint { return New(introduction+h.cause, h.fix) }
 
 // WithSuffix appends a remark to the fix.
 func (h Hint) WithSuffix(remark string) Hint {

@@ -7,31 +7,38 @@ import (
 	"net/url"
 	"regexp"
 	"strings"
+
+	"orthanc-oauth/internal/util/hint"
 )
 
 // MaxUpload is the size limit of one STOW-RS request in bytes, reading AWS's "1 GB" generously as 1
 // GiB. This package does not enforce it, and leaves that to the service.
 const MaxUpload = 1 << 30
 
-const (
-	limitUpload   = "AWS HealthImaging accepts at most 1 GB per upload; send fewer images at a time"
-	limitRetrieve = "AWS HealthImaging cannot return a whole study or series, or a study's metadata; retrieve single instances, frames, or the metadata of a series"
+var (
+	limitUpload   = hint.New("AWS HealthImaging accepts at most 1 GB per upload", "send fewer images at a time")
+	limitRetrieve = hint.New("AWS HealthImaging cannot return a whole study or series, or a study's metadata", "retrieve single instances, frames, or the metadata of a series")
 )
 
 // Limits describes the limitations of HealthImaging, in one sentence each, for display to an
 // operator who is setting it up.
-func Limits() []string { return []string{limitUpload, limitRetrieve} }
+func Limits() []string { return []string{limitUpload.String(), limitRetrieve.String()} }
 
 // LimitOf returns the description of the limitation that a request runs into, or "" if there is
 // none.
 func LimitOf(method string, u *url.URL, length int64) string {
+	return ExplainLimit(method, u, length).String()
+}
+
+// ExplainLimit is LimitOf as data. It exists for the packages of this module.
+func ExplainLimit(method string, u *url.URL, length int64) hint.Hint {
 	switch {
 	case method == http.MethodPost && length > 1e9:
 		return limitUpload
 	case method == http.MethodGet && wholeResourcePattern.MatchString(strings.TrimRight(u.Path, "/")):
 		return limitRetrieve
 	}
-	return ""
+	return hint.Hint{}
 }
 
 // wholeResourcePattern matches the path of a study, its metadata, or a series. It does not match

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -53,7 +52,7 @@ type TestFailure struct {
 	RemoteError *provider.Words `json:"words,omitempty"` // the provider's or archive's own error text
 	Advice      []string        `json:"do,omitempty"`
 
-	hintCode string
+	problem problem.Problem // Advice was made from it. It is zero if the failure is only a note.
 }
 
 func (d *configDraft) newReport() *Report {
@@ -150,6 +149,8 @@ func (r *Report) testArchive(ctx context.Context, conf *config.Config) error {
 			r.Test, r.Failure = &result, &TestFailure{Stage: "archive", Code: a.ErrorCode, Reason: a.Message, RemoteError: a.RemoteError, Advice: a.Troubleshooting}
 			if a.Failure == nil { // The message is then only a note, which has no subject.
 				r.Failure.Reason = "the archive " + a.Message
+			} else {
+				r.Failure.problem = *a.Failure
 			}
 		}
 		return nil
@@ -161,7 +162,7 @@ func TokenFailure(server string, err error) *TestFailure {
 	t := problem.FromTokenError(server, err)
 	// The texts are written for an instance, which retries. A command exits after one attempt.
 	t.Explain(t.Explanation.With(hint.Retry, "try again in a minute"))
-	failure := &TestFailure{Stage: "token", Code: t.Code, Reason: t.SafeMessage(), Advice: t.CallerAdvice(), hintCode: t.Explanation.Code}
+	failure := &TestFailure{Stage: "token", Code: t.Code, Reason: t.SafeMessage(), Advice: t.CallerAdvice(), problem: *t}
 	cause := t.Err
 	if refusal, ok := errors.AsType[*backend.Refusal](cause); ok && refusal.Err != nil {
 		cause = refusal.Err
@@ -178,20 +179,18 @@ func TokenFailure(server string, err error) *TestFailure {
 	return failure
 }
 
-// caSettingPattern matches the settings that --ca-file provides.
-var caSettingPattern = regexp.MustCompile(`\b(Token)?VerifySSL\b`)
-
 // adviseCAFileFlag makes the advice name the flag of init instead of the settings for a private CA.
 func (f *TestFailure) adviseCAFileFlag() {
-	for i, advice := range f.Advice {
-		f.Advice[i] = caSettingPattern.ReplaceAllString(advice, "--ca-file")
+	if h := f.problem.Explanation; h.Has(hint.ArchiveCA) || h.Has(hint.ProviderCA) {
+		f.problem.Explain(h.With(hint.ArchiveCA, "--ca-file").With(hint.ProviderCA, "--ca-file"))
+		f.Advice = f.problem.CallerAdvice()
 	}
 }
 
 // adviseRealmURLFlag adds the flags that correct AssertionAudience. Editing that setting would not help,
 // because the command for the next attempt derives it from --realm-url again.
 func (f *TestFailure) adviseRealmURLFlag() {
-	if f.hintCode == provider.ClueRealmAudience {
+	if f.problem.Explanation.Code == provider.ClueRealmAudience {
 		f.Advice = append(f.Advice, "with init, pass that issuer as --realm-url. To keep using an internal name, also pass the present TokenEndpoint as --token-endpoint")
 	}
 }
