@@ -20,6 +20,7 @@ import (
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/app/why"
 )
 
 // runAtWidth runs a command line whose standard output is a terminal, or a pipe if width is 0.
@@ -42,7 +43,7 @@ func startInstanceInAnOutage(t *testing.T) string {
 	failures := admin.Failures{Failures: []transfers.Failure{{Time: time.Now().Add(time.Hour), Server: "pacs", Operation: "QIDO", Cause: "a query failed"}}}
 	for i := range 30 {
 		backlog.entries = append(backlog.entries, resend.Entry{
-			Server: "pacs", Study: fmt.Sprintf("%08x%s", i, exampleStudy[8:]), State: resend.StateWaiting, Instances: []string{"a"}, Since: time.Now(), Cause: outageCause,
+			Server: "pacs", Study: fmt.Sprintf("%08x%s", i, exampleStudy[8:]), State: resend.StateWaiting, Instances: []string{"a"}, Since: time.Now(), Cause: why.Text(outageCause),
 		})
 		failures.Failures = append(failures.Failures, transfers.Failure{
 			Time: time.Now(), Server: "pacs", Operation: "STOW", RequestID: "e1dd3ac05cc319f2", Job: "e41257cb-7376-4ddd-8b67-9fd8f42ca388",

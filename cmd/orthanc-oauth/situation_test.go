@@ -12,6 +12,7 @@ import (
 	"orthanc-oauth/internal/app/forward"
 	"orthanc-oauth/internal/app/proxy"
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/app/why"
 )
 
 // startForwardingInstance starts the admin routes of an instance whose server "pacs" has Forward and one
@@ -109,8 +110,8 @@ func TestSituation_TestMentionsNoWaitingStudiesIfThereAreNone(t *testing.T) {
 func TestSituation_AGapHasItsCauseAndItsCommands(t *testing.T) {
 	t.Parallel()
 	const cause = "the numbers repeat"
-	instance := startForwardingInstance(t, nil, resend.ServerSummary{Lost: resend.Counts{Studies: 1, UnknownStudies: 1}, GapCause: cause},
-		resend.Entry{State: resend.StateLost, UnknownJobs: 1, IsGap: true, Cause: cause})
+	instance := startForwardingInstance(t, nil, resend.ServerSummary{Lost: resend.Counts{Studies: 1, UnknownStudies: 1}, GapCause: why.Text(cause)},
+		resend.Entry{State: resend.StateLost, UnknownJobs: 1, IsGap: true, Cause: why.Text(cause)})
 	for _, command := range []string{"status", "unsent"} {
 		for _, width := range []int{0, 80} {
 			out := unwrapped(runAtWidth(t, width, command, instance).out)

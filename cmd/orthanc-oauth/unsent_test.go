@@ -15,6 +15,7 @@ import (
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/app/why"
 )
 
 // scriptedBacklog reports fixed entries and a sequence of progress, and records the actions.
@@ -87,7 +88,7 @@ func (b *scriptedBacklog) serve(t *testing.T) string {
 
 func TestUnsent_ListsEveryPage(t *testing.T) {
 	backlog := &scriptedBacklog{entries: []resend.Entry{
-		{Server: "pacs", Study: "study-held", State: resend.StateHeld, Hold: resend.HoldURLChanged, Instances: []string{"a", "b"}, Since: time.Now().Add(-3 * time.Hour), Cause: "a cause\x1b[2J"},
+		{Server: "pacs", Study: "study-held", State: resend.StateHeld, Hold: resend.HoldURLChanged, Instances: []string{"a", "b"}, Since: time.Now().Add(-3 * time.Hour), Cause: why.Text("a cause\x1b[2J")},
 	}}
 	for i := range 1200 {
 		backlog.entries = append(backlog.entries, resend.Entry{Server: "pacs", Study: fmt.Sprint("study-", i), State: resend.StateWaiting})

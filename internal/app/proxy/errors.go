@@ -44,7 +44,8 @@ func sendProblem(ctx context.Context, err error) *problem.Problem {
 	} else if f.Side != problem.SideArchive {
 		return f
 	}
-	if ambiguous, ok := errors.AsType[*netutil.AmbiguousProxyError](err); ok {
+	namesAmbiguity := f.CauseKind == why.InvalidProxy // See proxyFunc.
+	if ambiguous, ok := errors.AsType[*netutil.AmbiguousProxyError](err); ok && !namesAmbiguity {
 		explained := *f // Other requests may share f.
 		explained.FirstHint = ambiguous.Hint
 		return &explained

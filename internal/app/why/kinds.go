@@ -15,6 +15,7 @@ const (
 	EmptyUpload                     // The upload contained no images.
 	HeaderTooLarge                  // The archive rejects the size of the request header.
 	WrongTLS                        // The archive expects https, or another client certificate.
+	InvalidProxy                    // The address of the HTTP proxy is not valid.
 	NoFullResponse                  // The connection was made, but brought no complete response.
 	PartlyRead                      // The proxy could not read a failed upload to its end.
 	BrokenOff                       // A stop has ended an upload.
