@@ -1,10 +1,6 @@
 package provider
 
-import (
-	"strings"
-
-	"orthanc-oauth/internal/util/phrase"
-)
+import "strings"
 
 // Code is a stable error code for operators and dashboards.
 type Code string
@@ -89,7 +85,7 @@ func (c Code) Advice() []string {
 	case CodeExpired:
 		return []string{"the next request gets a new token; if it fails, run orthanc-oauth doctor"}
 	case CodeRefreshDue:
-		return []string{phrase.NoActionNeeded + "; the token is renewed in the background"}
+		return []string{"no action is needed; the token is renewed in the background"}
 	case CodeValidation:
 		return []string{"check that the archive trusts this identity provider, and that the token has the audience, scopes and roles that the archive expects (orthanc-oauth doctor shows the token's claims)", "if the identity provider keeps issuing the same token, revoke that token there"}
 	case CodeResponse:

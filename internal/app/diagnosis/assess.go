@@ -40,8 +40,14 @@ func Assess(backlog Backlog, fleet Fleet, readServers func() []ServerStatus) Ass
 		facts.restoreOutage()
 		facts.completeProblem()
 		notices := describeServer(facts)
+		if server.State = StateOf(server, notices); server.State == StateLastFailed {
+			notices = addLastFailure(notices, server)
+		}
 		facts.adviseOnOverdueQueue(notices)
 		for _, notice := range notices {
+			if notice.Degrades && len(notice.Reasons) == 0 {
+				notice.Reasons = []string{"server " + cmp.Or(server.Name, resend.Unknown) + ": " + notice.String()}
+			}
 			result.Notices = addNotice(result.Notices, notice)
 		}
 	}

@@ -423,9 +423,9 @@ func TestAssess_RestoresTheStateOfAnOutage(t *testing.T) {
 
 func TestAssess_AdvisesOnTheCauseOfAnOverdueQueue(t *testing.T) {
 	for want, change := range map[string]func(*site){
-		"ask its operator": withArchiveDown,
-		AdviceNone:         func(*site) {},
-		"check the speed":  func(s *site) { s.unsent.IsNotShrinking = true },
+		"ask its operator":    withArchiveDown,
+		"no action is needed": func(*site) {},
+		"check the speed":     func(s *site) { s.unsent.IsNotShrinking = true },
 	} {
 		queue := newSite(listed(12, 17), change).assess().Servers[0].Forward
 		if queue.Problem != "forwarding is overdue by 17 min" || !strings.Contains(queue.Advice, want) || strings.Contains(queue.Advice, "ConcurrentJobs") {
@@ -480,7 +480,7 @@ func TestAssess_NamesAScriptThatResubmitsJobs(t *testing.T) {
 			t.Errorf("%s, without empty uploads: %+v", name, got)
 		}
 		got := newSite(append(c.changes, withEmptyUploads)...).assess().Notices[0]
-		if strings.Contains(got.Advice, script) != c.want || strings.Contains(got.Advice, AdviceNone) {
+		if strings.Contains(got.Advice, script) != c.want || strings.Contains(got.Advice, "no action is needed") {
 			t.Errorf("%s: %+v", name, got)
 		}
 	}

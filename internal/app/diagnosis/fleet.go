@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/doctor"
-	"orthanc-oauth/internal/util/phrase"
 )
 
 // This file describes the other instances. None of its notices degrades this instance, because a load
@@ -234,11 +233,17 @@ func (m OfflineMember) HadUnsentStudies() bool {
 	return m.Flags != nil && (m.Flags.Waiting || m.Flags.Held || m.Flags.Lost)
 }
 
-// Describe says since when the instance is offline, and whether it had unsent studies.
-func (m OfflineMember) Describe() string {
-	text := m.Name + " " + phrase.IsOffline + "."
+// The terms for an instance that has left the fleet. It is only disconnected if it is known to be running.
+const (
+	Offline      = "offline"
+	Disconnected = "disconnected from gossip"
+)
+
+// Describe says since when the instance is Offline or Disconnected, and whether it had unsent studies.
+func (m OfflineMember) Describe(term string) string {
+	text := m.Name + " is " + term + "."
 	if since, err := time.Parse(time.RFC3339, m.Since); err == nil {
-		text = m.Name + " " + phrase.HasBeenOffline + " since " + formatMinute(since) + "."
+		text = m.Name + " has been " + term + " since " + formatMinute(since) + "."
 	}
 	switch {
 	case m.HadUnsentStudies() && m.Flags.Waiting:
@@ -251,9 +256,10 @@ func (m OfflineMember) Describe() string {
 
 // AsPeer identifies the instance, and says in a few words what has become of it.
 func (m OfflineMember) AsPeer() doctor.Peer {
-	peer := doctor.Peer{Name: m.Name, Address: m.Address, Attention: phrase.Offline}
+	peer := doctor.Peer{Name: m.Name, Address: m.Address, Attention: Offline, IfRunning: Disconnected}
 	if m.HadUnsentStudies() {
-		peer.Attention = phrase.Offline + " with unsent studies"
+		peer.Attention += " with unsent studies"
+		peer.IfRunning += " with unsent studies"
 	}
 	return peer
 }
@@ -282,13 +288,20 @@ func (f Fleet) describeOffline() []Notice {
 			withStudies = append(withStudies, m.Name)
 		}
 	}
-	n.Text = WithVerb(PeerNames(n.Peers), phrase.IsOffline, phrase.AreOffline) + "."
-	if len(withStudies) > 0 {
-		n.Text += " " + AbbreviateNames(withStudies) + " had unsent studies."
-		n.Advice = "start " + AbbreviateNames(withStudies) + " again, so that those studies can be sent; if that does not help, " + check
+	describe := func(term string) string {
+		if len(offline) == 1 {
+			return offline[0].Describe(term)
+		}
+		text := AbbreviateNames(PeerNames(n.Peers)) + " are " + term + "."
+		if len(withStudies) > 0 {
+			text += " " + AbbreviateNames(withStudies) + " had unsent studies."
+		}
+		return text
 	}
-	if len(offline) == 1 {
-		n.Text = offline[0].Describe()
+	n.Text = describe(Offline)
+	n.IfRunning = describe(Disconnected)
+	if len(withStudies) > 0 {
+		n.Advice = "start " + AbbreviateNames(withStudies) + " again, so that those studies can be sent; if that does not help, " + check
 	}
 	return []Notice{n}
 }

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/doctor"
-	"orthanc-oauth/internal/util/phrase"
 )
 
 // NoticeKind names the subject of a Notice for programs. Its values are part of the API.
@@ -19,6 +18,7 @@ const (
 	NoticeTokenAtRisk    NoticeKind = "token_at_risk"
 	NoticeForwardProblem NoticeKind = "forward_problem"
 	NoticeKeepsFailing   NoticeKind = "keeps_failing" // some studies fail although others arrive
+	NoticeLastFailed     NoticeKind = "last_failed"   // the last upload failed, but the server has no Problem
 	NoticeNoResponse     NoticeKind = "no_response"
 	NoticeWaiting        NoticeKind = "waiting" // studies are not sent until an operator acts
 	NoticeRetrying       NoticeKind = "retrying"
@@ -37,6 +37,11 @@ const (
 	NoticePeerOffline    NoticeKind = "peer_offline"
 	NoticePeerMissing    NoticeKind = "peer_missing" // an entry of Gossip.Peers does not respond
 	NoticePeerUnknown    NoticeKind = "peer_unknown" // only the other instance can tell its current state
+
+	// These kinds occur only in Status.OtherNotices.
+	NoticeSharing NoticeKind = "sharing"
+	NoticeExpiry  NoticeKind = "expiry"
+	NoticeOther   NoticeKind = "other"
 )
 
 // Level says how urgent a Notice is.
@@ -61,6 +66,11 @@ type Notice struct {
 
 	Commands    []string `json:"commands,omitempty"`     // the commands that carry out Advice
 	ListCommand string   `json:"list_command,omitempty"` // the command that names the affected studies
+	NoAction    bool     `json:"no_action,omitempty"`    // Advice only says that nothing has to be done
+
+	Cause       string `json:"cause,omitempty"`        // the cause of a failure that Text names
+	NoneWaiting bool   `json:"none_waiting,omitempty"` // Text only says that no study is waiting
+	IfRunning   string `json:"if_running,omitempty"`   // replaces Text, as in doctor.Finding
 
 	Peers []doctor.Peer `json:"peers,omitempty"` // the other instances that the notice is about
 
@@ -95,39 +105,32 @@ func (n Notice) HasDelayedStudies() bool {
 	return false
 }
 
-// SaysNoneIsWaiting reports whether a notice only says that no study is waiting for its server.
-func (n Notice) SaysNoneIsWaiting() bool {
-	return n.Kind == NoticeUpToDate && strings.HasPrefix(n.Text, phrase.NoneWaitingFor)
-}
+const noneWaitingFor = "No study is waiting for "
 
 // DescribeNoneWaiting says that no study is waiting for some servers, in words that are the same on all instances.
 func DescribeNoneWaiting(servers []string) string {
-	return phrase.NoneWaitingFor + AbbreviateNames(servers) + "."
+	return noneWaitingFor + AbbreviateNames(servers) + "."
 }
 
 // HasWaitingStudies reports whether a notice about a failing server also counts the studies that wait for it.
 func (n Notice) HasWaitingStudies() bool { return n.Kind == NoticeCannotSend && n.textFor == nil }
 
-// AllCommands returns Commands and ListCommand together.
-func (n Notice) AllCommands() []string {
-	return slices.DeleteFunc(append(slices.Clone(n.Commands), n.ListCommand), func(command string) bool { return command == "" })
+// Steps returns the advice with its commands.
+func (n Notice) Steps() doctor.Steps {
+	return doctor.Steps{Advice: n.Advice, Commands: n.Commands, ListCommand: n.ListCommand, NoAction: n.NoAction}
 }
 
-// AdviceLine returns the advice with its commands.
-func (n Notice) AdviceLine() string {
-	line := n.Advice
-	if len(n.Commands) > 0 {
-		line += ": " + strings.Join(n.Commands, ", then ")
-	}
-	if n.ListCommand != "" {
-		line += "; to list the studies, run " + n.ListCommand
-	}
-	return strings.TrimPrefix(line, "; ")
+// replaceAdvice turns a notice with NoAction into a warning that retries fail.
+func (n *Notice) replaceAdvice(advice string) {
+	n.Kind = NoticeRetrying
+	n.Level = LevelWarning
+	n.Advice = advice
+	n.NoAction = false
 }
 
 // String returns the text and the advice in one line.
 func (n Notice) String() string {
-	return strings.TrimSuffix(strings.TrimSuffix(n.Text, ".")+"; "+n.AdviceLine(), "; ")
+	return strings.TrimSuffix(strings.TrimSuffix(n.Text, ".")+"; "+n.Steps().String(), "; ")
 }
 
 // rank is lower for a more urgent notice. Held studies come before other warnings, because they never

@@ -5,9 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"orthanc-oauth/internal/app/catchup"
 	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/util/phrase"
 	"orthanc-oauth/internal/util/sanitize"
 )
 
@@ -25,6 +23,7 @@ func (f serverFacts) describeHeld() *Notice {
 	}
 	if cause := f.unsent.HeldCause.Text; cause != "" {
 		n.Text += " " + asSentence(held.verb("", "the cause for the oldest: ")+cause)
+		n.Cause = cause
 		n.Advice = "resend or drop each study in the list of unsent studies"
 	}
 	n.Advice = cmp.Or(f.unsent.HeldCause.Kind.AdviceIfHeld(), n.Advice)
@@ -112,7 +111,7 @@ func verifyCommands(server string, since time.Time, isSidecar bool) []string {
 // verifyCommand returns a command that checks the studies from about a day before a time until now. By default, verify
 // checks only 24 hours, and so would find nothing for an entry that is read after a weekend.
 func verifyCommand(server string, since time.Time) string {
-	command := "orthanc-oauth" + phrase.Verify + ServerArgument(server)
+	command := "orthanc-oauth verify " + ServerArgument(server)
 	hours := ageInSeconds(since) / 3600
 	if hours == 0 {
 		return command
@@ -124,6 +123,12 @@ func verifyCommand(server string, since time.Time) string {
 func describeRestart(server string) Notice {
 	return Notice{
 		Kind: NoticeRestarted, Level: LevelOK, Text: "A restart of Orthanc drops its queued uploads without listing them.",
-		Advice: "after a restart, find the missing studies", Commands: []string{catchup.Command(server)},
+		Advice: "after a restart, find the missing studies", Commands: []string{catchUpCommand(server)},
 	}
+}
+
+// catchUpCommand returns the command that finds the studies whose jobs a restart has dropped. Nothing says when those
+// were submitted, and the default period of verify would miss most of a weekend.
+func catchUpCommand(server string) string {
+	return "orthanc-oauth verify " + ServerArgument(server) + " --since 7d"
 }

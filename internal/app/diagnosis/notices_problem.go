@@ -17,7 +17,7 @@ func (f serverFacts) describeProblem() *Notice {
 	if p == nil || f.onlyStuckStudiesFail() {
 		return nil
 	}
-	n := &Notice{Kind: NoticeCannotSend, Level: LevelError, Advice: p.Advice, Detail: p.Detail, Reasons: []string{p.Reason(f.server.Name)}}
+	n := &Notice{Kind: NoticeCannotSend, Level: LevelError, Cause: p.Cause, Advice: p.Advice, Detail: p.Detail, Reasons: []string{p.Reason(f.server.Name)}}
 	headline := "Cannot send to %s. "
 	switch {
 	case p.StillWorks:
@@ -93,6 +93,7 @@ func (f serverFacts) describeStuck() *Notice {
 	}
 	n := &Notice{
 		Kind: NoticeKeepsFailing, Level: LevelWarning, ListCommand: f.listCommand(f.unsent.Stuck), Degrades: f.isOlderThanLimit(f.unsent.Stuck),
+		Cause: f.unsent.StuckCause.Text,
 		Text: fmt.Sprintf("%s for %s %s failing, although other studies have arrived. %s %s still waiting",
 			stuck, f.name(), stuck.verb("keeps", "keep"), asSentence(f.unsent.StuckCause.Text), stuck.verb("It is", "They are")),
 		Advice: cmp.Or(f.unsent.StuckCause.Kind.AdviceIfFailing(),

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/why"
-	"orthanc-oauth/internal/util/phrase"
 )
 
 // This file describes the studies that wait for a server.
@@ -18,9 +17,6 @@ const (
 	// trendPeriod is the time that resend.ServerSummary.IsNotShrinking covers. A busy site always has
 	// some images on their way, which is no backlog unless one has waited that long.
 	trendPeriod = 5 * time.Minute
-
-	// AdviceNone begins advice that is no fix.
-	AdviceNone = phrase.NoActionNeeded
 )
 
 // describeQueue describes the studies that wait although nothing is known to stop them.
@@ -57,7 +53,8 @@ func (f serverFacts) describeQueue() *Notice {
 	case haveAllFailed:
 		n.Kind = NoticeRetrying
 		n.Text = fmt.Sprintf("%s for %s failed earlier, and will be sent again automatically.", Capitalize(left.String()), f.name())
-		n.Advice = AdviceNone + " unless the next attempt fails too"
+		n.Advice = "no action is needed unless the next attempt fails too"
+		n.NoAction = true
 	case u.IsNotShrinking && f.waitingTime() >= trendPeriod:
 		n.Kind = NoticeNotShrinking
 		n.Text = fmt.Sprintf("Uploads to %s work, but are too slow: the backlog has not shrunk for %s. %s waiting",
@@ -73,7 +70,8 @@ func (f serverFacts) describeQueue() *Notice {
 		n.Kind = NoticeCatchingUp
 		n.Level = LevelInfo
 		n.Text = fmt.Sprintf("Catching up: %s left for %s. %s being sent now.", left.are(), f.name(), left.verb("It is", "They are"))
-		n.Advice = AdviceNone
+		n.Advice = "no action is needed"
+		n.NoAction = true
 		if n.Degrades {
 			n.Advice += "; the status is degraded only until the overdue studies have arrived"
 		}
@@ -101,7 +99,7 @@ func (f serverFacts) describeEmptyQueue() *Notice {
 	isForwarding := queue != nil && queue.Working
 	lastSentAt, err := time.Parse(time.RFC3339Nano, f.server.LastSent)
 	hasSent := err == nil
-	n := &Notice{Kind: NoticeUpToDate, Level: LevelOK, Text: phrase.NoneWaitingFor + f.name() + f.scope}
+	n := &Notice{Kind: NoticeUpToDate, Level: LevelOK, Text: noneWaitingFor + f.name() + f.scope}
 	switch hasOthers := f.unsent.Stuck.Studies+f.unsent.Held.Studies+f.unsent.Lost.Studies > 0; {
 	case f.isQueueOverdue(): // The images have not even become a job.
 		return &Notice{
@@ -115,8 +113,9 @@ func (f serverFacts) describeEmptyQueue() *Notice {
 		n.Text = "The queue for " + f.name() + " is still being read"
 	case hasOthers || !f.isListComplete(): // The sentence would seem to say that everything has arrived.
 		return nil
-	case queue == nil && hasSent:
-	case !isForwarding:
+	case queue == nil && hasSent, isForwarding:
+		n.NoneWaiting = true
+	default:
 		return nil
 	}
 	if hasSent {
@@ -156,13 +155,12 @@ func (f serverFacts) addFailedRetry(n *Notice) {
 		return
 	}
 	n.Text += " The last retry failed: " + strings.TrimSuffix(u.RetryCause.Text, ".") + "."
+	n.Cause = u.RetryCause.Text
 	lastSentAt, _ := time.Parse(time.RFC3339Nano, f.server.LastSent) // It is zero if nothing was sent.
 	adviceOnTime := u.RetryCause.Kind.AdviceIfFailing()              // Smaller uploads can succeed although that cause remains.
 	isOver := lastSentAt.After(u.RetriedAt) && !u.RetryCause.Is(why.NoUpload) && adviceOnTime == ""
-	if !isOver && strings.HasPrefix(n.Advice, AdviceNone) {
-		n.Kind = NoticeRetrying
-		n.Level = LevelWarning
-		n.Advice = cmp.Or(adviceOnTime, adviseOnFailedJobs(u.RetryCause))
+	if !isOver && n.NoAction {
+		n.replaceAdvice(cmp.Or(adviceOnTime, adviseOnFailedJobs(u.RetryCause)))
 	}
 }
 
@@ -173,10 +171,8 @@ const adviceOnEmptyUploads = "Orthanc keeps sending uploads without images, so l
 func (f serverFacts) addEmptyUploads(n *Notice) {
 	switch {
 	case !f.server.Archive.GetsEmptyUploads, n.Level == LevelOK:
-	case strings.HasPrefix(n.Advice, AdviceNone):
-		n.Kind = NoticeRetrying
-		n.Level = LevelWarning
-		n.Advice = adviceOnEmptyUploads
+	case n.NoAction:
+		n.replaceAdvice(adviceOnEmptyUploads)
 	default:
 		n.Advice = strings.TrimSuffix(adviceOnEmptyUploads+"; "+n.Advice, "; ")
 	}

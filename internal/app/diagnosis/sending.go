@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 	"unicode/utf8"
 
 	"orthanc-oauth/internal/app/problem"
-	"orthanc-oauth/internal/app/transfers"
-	"orthanc-oauth/internal/util/phrase"
 )
+
+// DetailsFollow separates a cause from details that differ between instances, such as times.
+const DetailsFollow = ". Details: "
 
 // SendingState says whether an instance can send images.
 type SendingState string
@@ -74,7 +74,7 @@ func (p *ServerProblem) String() string {
 		text += "; " + p.Advice
 	}
 	if p.Detail != "" {
-		text += phrase.DetailsFollow + p.Detail
+		text += DetailsFollow + p.Detail
 	}
 	return text
 }
@@ -127,6 +127,7 @@ func SummarizeSending(servers []ServerStatus) *SendingSummary {
 			stopped = append(stopped, s)
 		}
 	}
+	lastFailed := slices.IndexFunc(servers, func(s ServerStatus) bool { return s.LastUploadFailure() != nil })
 	switch {
 	case len(servers) == 0:
 		return &SendingSummary{State: SendingUnknown, Text: "No server is configured.", Advice: "add an archive to Servers in the configuration, or run orthanc-oauth init"}
@@ -136,25 +137,17 @@ func SummarizeSending(servers []ServerStatus) *SendingSummary {
 		return summarizeStopped(SendingPartial, stopped)
 	case len(atRisk) > 0:
 		return summarizeFailing(SendingAtRisk, "Uploads to %s will fail "+describeFirstExpiry(atRisk)+".", atRisk)
+	case lastFailed >= 0: // Older instances know no state for this, and a single failure is no alarm.
+		n := DescribeLastFailure(&servers[lastFailed])
+		summary := &SendingSummary{State: SendingOK, Text: n.Text, Advice: n.Advice}
+		if idle == len(servers) {
+			summary.State = SendingUnknown
+		}
+		return summary
 	case idle == len(servers):
 		return &SendingSummary{State: SendingUnknown, Text: "Nothing has been sent since the start.", Advice: "use Test, or orthanc-oauth test " + ServerArgument(namesOf(servers)...) + ", to check the token and the connection"}
 	}
-	for _, s := range servers {
-		if f := s.LastFailedJob(); f != nil {
-			return &SendingSummary{State: SendingOK, Text: "The last job for " + s.Name + " failed in Orthanc. " + Capitalize(f.Cause) + ".", Advice: f.Advice}
-		}
-	}
 	return &SendingSummary{State: SendingOK, Text: "Uploads are working."}
-}
-
-// LastFailedJob returns the failure of a job that Orthanc failed although none of its uploads did,
-// unless an upload has succeeded since. Such a failure does not show in the archive's state.
-func (s *ServerStatus) LastFailedJob() *transfers.Failure {
-	lastSent, _ := time.Parse(time.RFC3339, s.LastSent) // It is the zero time if nothing was sent.
-	if f := cmp.Or(s.LastFailedUpload, s.LastFailure); f != nil && f.RequestID == "" && f.Job != "" && !f.Time.Before(lastSent) {
-		return f
-	}
-	return nil
 }
 
 // summarizeStopped summarizes servers whose requests fail. Failed uploads take precedence over

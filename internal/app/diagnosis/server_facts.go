@@ -64,9 +64,6 @@ func describeServer(f serverFacts) (notices []Notice) {
 		if n.textFor != nil {
 			n.Text = n.textFor(f.name(), n.at)
 		}
-		if n.Degrades && len(n.Reasons) == 0 {
-			n.Reasons = []string{"server " + cmp.Or(f.server.Name, resend.Unknown) + ": " + n.String()}
-		}
 		notices = append(notices, *n)
 	}
 	return notices

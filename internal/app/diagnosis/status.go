@@ -1,6 +1,7 @@
 package diagnosis
 
 import (
+	"slices"
 	"time"
 
 	"orthanc-oauth/internal/app/doctor"
@@ -43,6 +44,9 @@ type Status struct {
 	// Situation says whether studies reach each server, and what to do.
 	Situation []Notice `json:"situation,omitempty"`
 
+	// OtherNotices has the parts of OtherReasons, Notes and ExpiringCredentials that Situation does not explain.
+	OtherNotices []Notice `json:"other_notices,omitempty"`
+
 	Notes []string `json:"notes,omitempty"` // what an operator should know, although it does not affect Status
 
 	Backlog             *BacklogStatus     `json:"backlog,omitempty"`              // nil if the plugin is idle
@@ -64,7 +68,13 @@ type CredentialExpiry struct {
 	DaysLeft int       `json:"days_left"` // whole days; negative from a day after the expiry
 	Soon     bool      `json:"soon"`      // it expires within 30 days, or has expired
 	Text     string    `json:"text"`
-	Advice   string    `json:"do,omitempty"` // set if Soon is
+	Advice   string    `json:"do,omitempty"`       // set if Soon is
+	Commands []string  `json:"commands,omitempty"` // the commands that carry out Advice
+}
+
+// Notice returns the reminder of a credential that expires soon.
+func (e CredentialExpiry) Notice() Notice {
+	return Notice{Servers: []string{e.Server}, Kind: NoticeExpiry, Level: LevelWarning, Text: e.Text, Advice: e.Advice, Commands: e.Commands}
 }
 
 // BackendStatus describes the state of the shared token cache.
@@ -114,6 +124,7 @@ type ServerStatus struct {
 	// LastFailedUpload is the last failed upload or job, which a later failed query does not replace.
 	LastFailedUpload *transfers.Failure `json:"last_failed_upload,omitempty"`
 
+	State   ServerState             `json:"state"`
 	LastDay transfers.UploadsByHour `json:"uploads_last_day"`
 	Problem *ServerProblem          `json:"trouble,omitempty"` // nil if images can be sent
 
@@ -155,6 +166,8 @@ type TestResult struct {
 	// TokenCached says that a test has made no token request, and so has not sent the secret.
 	TokenCached bool `json:"token_cached,omitempty"`
 
+	State ServerState `json:"state,omitempty"` // the server's state after a test
+
 	// These two are set if the last upload failed; see ServerProblem.
 	ResentAutomatically bool `json:"resent_automatically,omitempty"`
 	NoneWaiting         bool `json:"none_waiting,omitempty"`
@@ -163,9 +176,17 @@ type TestResult struct {
 	Archive *proxy.ProbeResult `json:"archive,omitempty"` // nil if the archive was not probed
 }
 
-// AddServerProblem turns a successful result into a failure if the server's uploads are failing
-// although the probe succeeded. It must be called after AddProbe.
-func (t *TestResult) AddServerProblem(worst *ServerProblem) {
+// AddServerState turns a successful result into a failure if the server's uploads are failing
+// although the probe succeeded. A single failed upload is only mentioned. It must be called after AddProbe.
+func (t *TestResult) AddServerState(s ServerStatus) {
+	t.State = s.State
+	if f := s.LastFailedUpload; s.State == StateLastFailed && t.Status != "failure" {
+		t.Summary += ", but the last upload failed: " + f.Cause
+		if f.Advice != "" && !slices.Contains(t.Archive.Troubleshooting, f.Advice) {
+			t.Archive.Troubleshooting = append(t.Archive.Troubleshooting, f.Advice)
+		}
+	}
+	worst := s.Problem
 	if t.Status == "failure" || worst == nil || worst.StillWorks {
 		return
 	}

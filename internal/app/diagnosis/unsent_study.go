@@ -1,7 +1,6 @@
 package diagnosis
 
 import (
-	"strings"
 	"time"
 
 	"orthanc-oauth/internal/app/resend"
@@ -58,7 +57,6 @@ var adviceByHold = map[resend.Hold]string{
 	resend.HoldPaused:        "the job was paused; resend the study if it should still be sent, otherwise drop it",
 	resend.HoldCancelled:     "a job that may have been cancelled on purpose is not repeated automatically; resend the study if it should still be sent, otherwise drop it",
 	resend.HoldMigrated:      "the list from before an upgrade does not say whether these images were meant to be sent; resend the study if it should still be sent, otherwise drop it",
-	resend.HoldFailover:      "check with orthanc-oauth verify SERVER whether the archive has the study; resend it if it should still be sent and was not withheld on purpose, otherwise drop it",
 	resend.HoldURLChanged:    "resend the study if it should go to the new Url; otherwise restore the previous Url, or drop the study",
 	resend.HoldServerRemoved: "add the server to the configuration again with the same name and Url, or drop the study",
 }
@@ -87,8 +85,10 @@ func adviceFor(e resend.Entry, isSidecar bool) string {
 		return adviceOnSharedUID
 	case e.State == resend.StateHeld && e.Cause.Kind.AdviceIfHeld() != "":
 		return e.Cause.Kind.AdviceIfHeld()
+	case e.Hold == resend.HoldFailover:
+		return "check with " + verifyCommand(e.Server, e.Since) + " whether the archive has the study; resend it if it should still be sent and was not withheld on purpose, otherwise drop it"
 	case e.State == resend.StateHeld:
-		return strings.Replace(adviceByHold[e.Hold], "orthanc-oauth verify SERVER", verifyCommand(e.Server, e.Since), 1)
+		return adviceByHold[e.Hold]
 	case e.Sending:
 		return ""
 	case e.IsQueued:

@@ -43,7 +43,7 @@ func TestBacklog_DegradesOnlyIfAnOperatorIsNeeded(t *testing.T) {
 		"The list of unsent studies is incomplete":                  {resend.ServerSummary{HasFormerQueue: true}, doctor.StateNote},
 	} {
 		assessment := assessWith(c.server, nil)
-		findings := backlogFindings(assessment)
+		findings := diagnosis.ResendFindings(assessment)[1:] // The first says that Orthanc is starting.
 		if len(findings) != 1 || findings[0].State != c.state || !strings.HasPrefix(findings[0].Observed, want) {
 			t.Errorf("want %q as %s, got %+v", want, c.state, findings)
 		}
@@ -103,7 +103,7 @@ func TestBacklog_SaysThatResendingIsNotWorking(t *testing.T) {
 	if status.Status != diagnosis.Degraded || !strings.Contains(fmt.Sprint(status.OtherReasons), want) || !status.Backlog.NeedsAttention {
 		t.Errorf("status: %+v", status)
 	}
-	if findings := n.checkBacklog(n.assess(t.Context())); len(findings) != 1 || findings[0].State != doctor.StateFailed || !strings.HasPrefix(findings[0].Observed, want) {
+	if findings := diagnosis.ResendFindings(n.assess(t.Context())); len(findings) != 1 || findings[0].State != doctor.StateFailed || !strings.HasPrefix(findings[0].Observed, want) {
 		t.Errorf("doctor: %+v", findings)
 	}
 	registry := prometheus.NewRegistry()

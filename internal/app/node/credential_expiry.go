@@ -57,6 +57,9 @@ func describeExpiry(server string, e config.CredentialExpiry, now time.Time) dia
 	if status.Soon {
 		status.Advice = renewalAdvice(e)
 	}
+	if status.Soon && e.Kind == config.ClientSecretCredential {
+		status.Commands = []string{reloadCommand}
+	}
 	return status
 }
 
@@ -64,7 +67,7 @@ func renewalAdvice(e config.CredentialExpiry) string {
 	place := cmp.Or(e.File, "the configuration")
 	switch e.Kind {
 	case config.ClientSecretCredential:
-		return "create a new client secret at the identity provider and save it in " + place + ", then update " + config.SecretExpiryKey + " and run orthanc-oauth reload"
+		return "create a new client secret at the identity provider and save it in " + place + ", then update " + config.SecretExpiryKey + " and reload"
 	case config.AssertionCertificateCredential:
 		return "register a new certificate at the identity provider, then replace " + place + " and its private key"
 	}
@@ -75,7 +78,7 @@ func renewalAdvice(e config.CredentialExpiry) string {
 // out of date. If a credential has really expired, the token check fails.
 func (s *serverState) checkExpiries(context.Context) (findings []doctor.Finding) {
 	for _, e := range s.expiryStatus() {
-		f := doctor.Finding{Name: "credential expiry", State: doctor.StateOK, Observed: e.Text, Fix: e.Advice}
+		f := doctor.Finding{Name: "credential expiry", State: doctor.StateOK, Observed: e.Text}.WithSteps(e.Notice().Steps())
 		if e.Soon {
 			f.State = doctor.StateNote
 		}

@@ -102,15 +102,16 @@ func (n *Node) compareConfigFiles() doctor.Finding {
 		return failed("the files cannot be loaded now, so the next start would fail: "+ErrorLine(err), reloadAdvice(err))
 	}
 	const notInUse = "the files have changes that are not in use, so the other checks used the previous settings; changed: "
+	reload := doctor.Steps{Commands: []string{reloadCommand}}
 	inUse := n.currentState().conf
 	switch change := inUse.Compare(conf); {
 	case len(change.Restart) > 0:
 		return failed(notInUse+strings.Join(change.Restart, ", "), "restart Orthanc (or the sidecar), or undo the changes")
 	case !change.IsZero():
 		servers := slices.Concat(change.Added, change.Changed, change.Removed)
-		return failed(notInUse+"server "+diagnosis.AbbreviateNames(servers), "run orthanc-oauth reload")
+		return failed(notInUse+"server "+diagnosis.AbbreviateNames(servers), "").WithSteps(reload)
 	case conf.Resend != inUse.Resend:
-		return failed(notInUse+"Resend", "run orthanc-oauth reload")
+		return failed(notInUse+"Resend", "").WithSteps(reload)
 	}
 	return doctor.Finding{}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 )
 
@@ -18,7 +19,7 @@ func (n *Node) jobSettingChecks() []doctor.Check {
 	var findings []doctor.Finding
 	addNote := func(r config.Recommendation, isNeeded bool) {
 		if isNeeded {
-			findings = append(findings, doctor.Finding{Name: findingForward, State: doctor.StateNote, Observed: r.Reason, Fix: r.Change})
+			findings = append(findings, doctor.Finding{Name: diagnosis.FindingForward, State: doctor.StateNote, Observed: r.Reason, Fix: r.Change})
 		}
 	}
 	addNote(n.jobSettings.RecommendWorkers(servers))
@@ -26,5 +27,5 @@ func (n *Node) jobSettingChecks() []doctor.Check {
 	if len(findings) == 0 {
 		return nil
 	}
-	return []doctor.Check{{Group: findingForward, Name: "job settings", Run: func(context.Context) []doctor.Finding { return findings }}}
+	return []doctor.Check{{Group: diagnosis.FindingForward, Name: "job settings", Run: func(context.Context) []doctor.Finding { return findings }}}
 }

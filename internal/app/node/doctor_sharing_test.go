@@ -187,7 +187,7 @@ func TestExcuseForNotSharing_AdvisesNoUpgradeOfAGoProgram(t *testing.T) {
 	t.Parallel()
 	for _, version := range []string{"", "0.3.1", "1.8.0"} {
 		note, isExcused := excuseForNotSharing(cluster.Member{Name: "viewer", Meta: cluster.Meta{Version: version}}, "pacs", "1.8.0")
-		if !isExcused || strings.Contains(note.Fix, "upgrade") || !strings.Contains(note.Fix, doctor.AdviseOnSameSettings("pacs")) {
+		if !isExcused || strings.Contains(note.Fix, "upgrade") || !strings.Contains(note.Fix, adviseOnSameSettings("pacs")) {
 			t.Errorf("version %q: %+v", version, note)
 		}
 	}

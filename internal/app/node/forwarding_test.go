@@ -21,7 +21,7 @@ func TestForwarding_DegradesOnlyIfAnImageIsOverdue(t *testing.T) {
 		dueAt := time.Now().Add(-overdue)
 		queue := diagnosis.StatusOfForwarding(forward.Status{IsWorking: true, Images: 3, OldestAt: time.Now().Add(-time.Hour), DueAt: dueAt})
 		assessment := assessWith(resend.ServerSummary{IsAutomatic: true, Unlisted: resend.Counts{Studies: 1, Instances: 3, OldestAt: dueAt}}, queue)
-		status, findings := n.statusOf(assessment), checkForwarding(assessment)
+		status, findings := n.statusOf(assessment), diagnosis.ForwardFindings(assessment)
 		isOverdue := want == doctor.StateFailed
 		if (status.Status == diagnosis.Degraded) != isOverdue || (len(status.OtherReasons) == 1) != isOverdue || (queue.Problem != "") != isOverdue {
 			t.Errorf("overdue by %v: the status is %+v, and the queue %+v", overdue, status, queue)
@@ -42,7 +42,7 @@ func TestForwarding_DeletedImagesAreANoteOnlyIfNoneWasForwarded(t *testing.T) {
 	n, _ := startNode(t, newTestEnv(t).configSection(secretFile(t, oldSecret), nil))
 	for hasForwarded, want := range map[bool]doctor.State{true: doctor.StateOK, false: doctor.StateNote} {
 		assessment := assessWith(resend.ServerSummary{}, diagnosis.StatusOfForwarding(forward.Status{IsWorking: true, DeletedImages: 72, HasForwarded: hasForwarded}))
-		findings := checkForwarding(assessment)
+		findings := diagnosis.ForwardFindings(assessment)
 		i := slices.IndexFunc(findings, func(f doctor.Finding) bool { return strings.Contains(f.Observed, "72 new images were deleted") })
 		if status := n.statusOf(assessment); i < 0 || findings[i].State != want || status.Status != diagnosis.Healthy {
 			t.Errorf("forwarded %t: the status is %s, and the doctor says %+v", hasForwarded, status.Status, findings)
@@ -61,7 +61,7 @@ func TestForwarding_ASidecarSaysThatItCannot(t *testing.T) {
 	if status := n.status(t.Context()); status.Status != diagnosis.Degraded || !strings.Contains(fmt.Sprint(status.OtherReasons), config.SidecarCannotForward) {
 		t.Errorf("status: %+v", status)
 	}
-	if findings := checkForwarding(n.assess(t.Context())); len(findings) != 1 || findings[0].State != doctor.StateFailed {
+	if findings := diagnosis.ForwardFindings(n.assess(t.Context())); len(findings) != 1 || findings[0].State != doctor.StateFailed {
 		t.Errorf("doctor: %+v", findings)
 	}
 }

@@ -29,7 +29,7 @@ func TestOfflineMembers_NamesAPeerThatHasStopped(t *testing.T) {
 		}
 		return nil
 	})
-	if found := checkFleet(a.assess(t.Context())); len(found) != 1 || found[0].Name != doctor.FindingAttention {
+	if found := diagnosis.FleetFindings(a.assess(t.Context())); len(found) != 1 || found[0].Name != doctor.FindingAttention {
 		t.Errorf("the doctor says of a peer that is not in Peers: %+v", found)
 	}
 }

@@ -153,6 +153,8 @@ func configurationNotes(conf *config.Config) (notes []string) {
 	return notes
 }
 
+const reloadCommand = "orthanc-oauth reload"
+
 func describeReloadError(err error) string {
 	return "the changed configuration has not been applied: " + ErrorLine(err)
 }

@@ -4,7 +4,6 @@ import (
 	"os"
 
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/util/phrase"
 	"orthanc-oauth/tokens/provider/aws"
 )
 
@@ -27,7 +26,7 @@ func (c *oauthClients) sharingPolicyFor(conf config.Server) (sharingPolicy, erro
 		if err != nil {
 			return s, err
 		}
-		s = sharingPolicy{secret, true, phrase.Shared + " with every instance that has this " + secretKind(conf) + c.fleetSecret.descriptionSuffix}
+		s = sharingPolicy{secret, true, "shared with every instance that has this " + secretKind(conf) + c.fleetSecret.descriptionSuffix}
 	case conf.Account.AWS.UseInstanceProfile && aws.IsPod(os.Getenv):
 		s.description = "not shared: EKS Pod Identity does not report the IAM role; to share tokens, use IAM roles for service accounts (IRSA)"
 	case c.hasEmptyCredentialsFile(conf) && conf.Account.Email == "":
@@ -90,7 +89,7 @@ func selectFleetSecret(conf *config.Config) fleetSecret {
 				key, err := conf.EncryptionKey.LoadKey()
 				return config.NewSecret(string(key)), err
 			},
-			description: phrase.Shared + " with every instance that has this EncryptionKey", descriptionSuffix: " and EncryptionKey",
+			description: "shared with every instance that has this EncryptionKey", descriptionSuffix: " and EncryptionKey",
 		}
 	case conf.Backend == config.BackendRedis:
 		return fleetSecret{description: "not shared: to share this server's tokens through Redis, set EncryptionKey"}
@@ -105,7 +104,7 @@ func selectFleetSecret(conf *config.Config) fleetSecret {
 				}
 				return config.NewSecret(string(secrets[0])), nil
 			},
-			description: phrase.Shared + " with every instance that has the gossip secret; to share with fewer instances, give only those an EncryptionKey",
+			description: "shared with every instance that has the gossip secret; to share with fewer instances, give only those an EncryptionKey",
 		}
 	}
 }

@@ -19,7 +19,7 @@ func TestCapabilities_FollowTheVersionOfTheDICOMwebPlugin(t *testing.T) {
 			if err != nil || m.lastPolicy().WillBeResent == old || m.engine.Capabilities().UsesProxyList() != old || (summary.Unsent == 0) != old {
 				m.Errorf("%s: %v, %+v, %+v", version, err, m.lastPolicy(), summary)
 			}
-			if advises := strings.Contains(fmt.Sprint(limits), "verify SERVER --since 7d"); advises != old { // It has several servers.
+			if advises := strings.Contains(fmt.Sprint(limits), "verify finds them"); advises != old {
 				m.Errorf("%s: %+v", version, limits)
 			}
 			if failures := m.reportedFailures(); len(failures) != 1 || len(failures[0].Requests) != 1 {

@@ -62,6 +62,9 @@ type ResultHeader struct {
 	// instead of URL, because it also provides the token.
 	SidecarFlag string `json:"-"`
 
+	// IsWrongProgram says that another program has responded.
+	IsWrongProgram bool `json:"-"`
+
 	label string // summarizes Error if the instance did respond
 }
 

@@ -11,36 +11,38 @@ import (
 // or gossip secret. If it could be one of the instances that have just responded, a report therefore says only
 // what is certain.
 
-// rewordOfflineFindings applies rewordOffline to the findings of all reports.
+// rewordOfflineFindings rewords the findings about peers that may be running.
 func rewordOfflineFindings(results []DoctorResult) {
 	instances := instancesOf(results)
 	for _, result := range results {
 		for _, f := range result.findings() {
-			f.Observed, f.Peers = rewordOffline(f.Observed, f.Peers, instances)
+			completeFinding(f)
+			if mayBeRunning(f.Peers, instances) {
+				f.MarkRunning()
+			}
 		}
 	}
 }
 
-// rewordOfflineNotices applies rewordOffline to the situations of all instances.
+// rewordOfflineNotices rewords the notices about peers that may be running.
 func rewordOfflineNotices(instances []StatusResult) {
 	for _, instance := range instances {
 		if instance.Status == nil {
 			continue
 		}
 		for i := range instance.Status.Situation {
-			n := &instance.Status.Situation[i]
-			n.Text, n.Peers = rewordOffline(n.Text, n.Peers, instances)
+			if n := &instance.Status.Situation[i]; mayBeRunning(n.Peers, instances) {
+				completeOffline(n.Text, &n.IfRunning, n.Peers)
+				n.Text = n.IfRunning
+				n.Peers = doctor.MarkRunning(n.Peers)
+			}
 		}
 	}
 }
 
-// rewordOffline returns a text and the peers that it is about. It leaves both unchanged, unless one of the peers
-// may be among the instances.
-func rewordOffline(text string, peers []doctor.Peer, instances []StatusResult) (string, []doctor.Peer) {
-	if !slices.ContainsFunc(instances, func(r StatusResult) bool { return slices.ContainsFunc(peers, r.mayBe) }) {
-		return text, peers
-	}
-	return doctor.RewordAsDisconnected(text, peers)
+// mayBeRunning reports whether one of the peers may be among the instances.
+func mayBeRunning(peers []doctor.Peer, instances []StatusResult) bool {
+	return slices.ContainsFunc(instances, func(r StatusResult) bool { return slices.ContainsFunc(peers, r.mayBe) })
 }
 
 // mayBe reports whether an instance has responded and could be the given peer. Without gossip, an instance has

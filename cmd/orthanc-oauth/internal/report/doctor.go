@@ -83,7 +83,7 @@ func failureLabel(result DoctorResult) string {
 	if result.IsRefused() {
 		return result.FailureLabel()
 	}
-	if strings.Contains(result.Error, apiclient.WrongProgram) {
+	if result.IsWrongProgram {
 		return "wrong address"
 	}
 	return "no response"

@@ -28,8 +28,9 @@ type notice struct {
 	commands    []string // They carry out the fix.
 	listCommand string
 
-	isAboutPeers bool // The instances only report the problem.
-	isGoodNews   bool
+	isAboutPeers  bool // The instances only report the problem.
+	isGoodNews    bool
+	needsNoAction bool
 }
 
 func newReportScreen(w io.Writer, instanceCount int) *reportScreen {
@@ -76,13 +77,9 @@ func (s *reportScreen) flushNotices() {
 		slices.Reverse(groups)
 	}
 	for _, n := range slices.Concat(groups...) {
-		if s.hasSeveralInstances && !n.isAboutPeers {
-			n.text = addAddresses(n.text, nil, n.instances)
-			n.fix = addAddresses(n.fix, nil, n.instances)
-		}
 		s.AddParagraph(AddOrthancAddress(n.text, n.instances...))
 		s.AddDetail(n.instancesLabel(), s.instanceCell(strings.Join(n.instances, ", ")))
-		s.addFix(AddOrthancAddress(n.fix, n.instances...))
+		s.addAdvice(AddOrthancAddress(n.fix, n.instances...), n.needsNoAction)
 		for _, command := range n.commands {
 			s.addCommandFor(command, n.instances)
 		}
@@ -137,12 +134,19 @@ func (s *reportScreen) addCommandFor(command string, urls []string) {
 	}
 }
 
+// addAdvice is like addFix, but does not call it a fix that nothing has to be done.
+func (s *reportScreen) addAdvice(advice string, needsNoAction bool) {
+	if needsNoAction {
+		s.AddDetail("", diagnosis.Capitalize(advice)+".")
+		return
+	}
+	s.addFix(advice)
+}
+
 // addFix adds advice to the current block, or refers to the same advice in an earlier one.
 func (s *reportScreen) addFix(fix string) {
 	switch {
 	case fix == "":
-	case strings.HasPrefix(fix, diagnosis.AdviceNone):
-		s.AddDetail("", diagnosis.Capitalize(fix)+".")
 	case slices.Contains(s.shownFixes, fix):
 		s.AddDetail("Fix: ", "as above")
 	default:

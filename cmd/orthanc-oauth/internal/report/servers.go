@@ -9,8 +9,6 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/problem"
-	"orthanc-oauth/internal/app/transfers"
 	"orthanc-oauth/internal/util/sanitize"
 )
 
@@ -28,6 +26,11 @@ func (s ServersResult) Succeeded() bool { return s.ResultHeader.Succeeded() && !
 func FetchServers(ctx context.Context, c *apiclient.Client, url string) ServersResult {
 	var data struct{ Servers []diagnosis.ServerStatus }
 	header := c.Get(ctx, url, "servers", &data)
+	for i, s := range data.Servers {
+		if s.State == "" { // 1.9.4 reports only the facts.
+			data.Servers[i].State = diagnosis.StateOf(&s, nil)
+		}
+	}
 	return ServersResult{ResultHeader: header, Servers: data.Servers}
 }
 
@@ -41,18 +44,10 @@ func showServers(w io.Writer, instances []ServersResult) error {
 		}
 		screen.addServerProblems(i.URL, i.Servers)
 		for _, s := range i.Servers {
-			state := transferState(s)
-			if state == notSendingInPipe {
-				state = cannotSend
+			if s.Problem == nil && s.LastUploadFailure() != nil {
+				screen.addSituation(i.URL, []diagnosis.Notice{diagnosis.DescribeLastFailure(&s)})
 			}
-			if mayBeOver(s) {
-				state = "last one failed"
-			}
-			if failure := unclearedUploadFailure(s); failure != nil {
-				state = "last one failed"
-				screen.addNotice(i.URL, "The last upload failed ("+s.Name+"): "+failure.Cause, failure.Advice)
-			}
-			grid.AddRow(state, s.Name, screen.instanceCell(i.URL), formatLocalTime(s.LastSuccess), s.URL)
+			grid.AddRow(stateLabel(s.State), s.Name, screen.instanceCell(i.URL), formatLocalTime(s.LastSuccess), s.URL)
 		}
 	}
 	screen.flushNotices()
@@ -72,48 +67,40 @@ func PrintServers(w io.Writer, instances []ServersResult) error {
 			t.AddRow(i.URL, "none", "", "", "", "no server is configured")
 		}
 		for _, s := range i.Servers {
-			problem := s.Problem
-			if problem == nil {
-				problem = new(diagnosis.ServerProblem)
+			var cause, advice string
+			if p := s.Problem; p != nil {
+				cause, advice = p.Cause, p.Advice
+			} else if f := s.LastUploadFailure(); f != nil {
+				cause, advice = f.Cause, f.Advice
 			}
-			t.AddRow(i.URL, s.Name, s.URL, transferState(s), formatLocalTime(s.LastSuccess), problem.Cause)
-			todo.Add(problem.Cause, AddOrthancAddress(problem.Advice, i.URL))
+			label := stateLabel(s.State)
+			if s.State == diagnosis.StateStopped {
+				label = "not sending" // Scripts rely on this term.
+			}
+			t.AddRow(i.URL, s.Name, s.URL, label, formatLocalTime(s.LastSuccess), cause)
+			todo.Add(cause, AddOrthancAddress(advice, i.URL))
 		}
 	}
 	return t.Print(todo)
 }
 
-// A terminal and the web page have one term for a server whose uploads fail. Scripts rely on the
-// term in a pipe.
-const (
-	cannotSend       = "cannot send"
-	notSendingInPipe = "not sending"
-)
+const cannotSend = "cannot send"
 
-// transferState describes whether images are being sent to a server.
-func transferState(s diagnosis.ServerStatus) string {
-	switch {
-	case s.Problem != nil && s.Problem.StillWorks:
-		return "sending for now"
-	case s.Problem != nil && s.Problem.QueriesOnly:
-		return "queries fail"
-	case s.Problem != nil:
-		return notSendingInPipe
-	case s.LastSent != "":
-		return "sending"
-	}
-	return "nothing sent yet"
-}
-
-// unclearedUploadFailure returns the failure of the last upload to a server that has no problem. An
-// archive that rejects one or two studies for their content does not count as failing yet.
-func unclearedUploadFailure(s diagnosis.ServerStatus) *transfers.Failure {
-	lastSentAt, _ := time.Parse(time.RFC3339Nano, s.LastSent) // It is zero if nothing was sent.
-	f := s.LastFailedUpload
-	if s.Problem != nil || f == nil || f.Side != problem.SideArchive || !f.Time.Truncate(time.Second).After(lastSentAt) {
-		return nil
-	}
-	return f
+// stateLabel names a state. One of a later release is shown as it is.
+func stateLabel(state diagnosis.ServerState) string {
+	return cmp.Or(map[diagnosis.ServerState]string{
+		diagnosis.StateKeepsFailing: "some studies fail",
+		diagnosis.StateMayBeOver:    "last one failed",
+		diagnosis.StateQueriesFail:  "queries fail",
+		diagnosis.StateAtRisk:       "sending for now",
+		diagnosis.StateStopped:      cannotSend,
+		diagnosis.StateLastFailed:   "last one failed",
+		diagnosis.StateNoResponse:   "no response",
+		diagnosis.StateNotShrinking: "sending",
+		diagnosis.StateCatchingUp:   "sending",
+		diagnosis.StateSending:      "sending",
+		diagnosis.StateUnknown:      "nothing sent yet",
+	}[state], string(state))
 }
 
 // formatLocalTime converts an RFC 3339 timestamp to local time. Other text is shown unchanged, and

@@ -1,33 +1,31 @@
-package node
+package diagnosis
 
 import (
 	"fmt"
 	"slices"
 
-	"orthanc-oauth/internal/app/catchup"
-	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/resend"
 )
 
 // The doctor's heading and the names of its findings about unsent studies.
 const (
-	groupResend   = "resend"
+	GroupResend   = "resend"
 	findingResend = "resend"
 	findingUnsent = "unsent studies"
 )
 
-// checkBacklog reports which parts of resending work with this Orthanc, and the unsent studies.
-func (n *Node) checkBacklog(assessment diagnosis.Assessment) []doctor.Finding {
+// ResendFindings reports which parts of resending work with this Orthanc, and the unsent studies.
+func ResendFindings(assessment Assessment) []doctor.Finding {
 	summary := assessment.Backlog
 	findings := backlogFindings(assessment)
 	if summary.JobsBeingRead > 0 {
-		findings = append(findings, doctor.Finding{Name: findingUnsent, State: doctor.StateNote, Observed: diagnosis.DescribeJobsBeingRead(summary.JobsBeingRead)})
+		findings = append(findings, doctor.Finding{Name: findingUnsent, State: doctor.StateNote, Observed: DescribeJobsBeingRead(summary.JobsBeingRead)})
 	}
 	if summary.Fault != nil { // The list may be out of date, so nothing is reported as working.
-		return append([]doctor.Finding{n.faultFinding(summary.Fault)}, findings...)
+		return append([]doctor.Finding{assessment.faultFinding()}, findings...)
 	}
-	capabilities := n.backlog.Capabilities()
+	capabilities := assessment.site
 	unlisted := "studies that never got a job"
 	if capabilities.IsSidecar {
 		unlisted = "the studies of uploads that never reached the sidecar"
@@ -35,21 +33,22 @@ func (n *Node) checkBacklog(assessment diagnosis.Assessment) []doctor.Finding {
 	if len(findings) == 0 && summary.Total.Waiting.Studies == 0 && capabilities.Known {
 		findings = []doctor.Finding{{Name: findingUnsent, State: doctor.StateOK, Observed: "none known; orthanc-oauth verify " + assessment.ServerArgument() + " also finds " + unlisted}}
 	}
-	return append(capabilityFindings(capabilities, n.currentState().conf.CountForwarding() > 0, hasFailedUploads(assessment)), findings...)
+	return append(capabilityFindings(capabilities, assessment.Flags().Forwards, hasFailedUploads(assessment)), findings...)
 }
 
 // hasFailedUploads reports whether an upload has failed since the start, or a study is unsent from before.
-func hasFailedUploads(assessment diagnosis.Assessment) bool {
+func hasFailedUploads(assessment Assessment) bool {
 	total := assessment.Backlog.Total
 	if total.Waiting.Studies+total.Held.Studies+total.Lost.Studies > 0 {
 		return true
 	}
-	return slices.ContainsFunc(assessment.Servers, func(s diagnosis.ServerStatus) bool { return s.LastFailedUpload != nil })
+	return slices.ContainsFunc(assessment.Servers, func(s ServerStatus) bool { return s.LastFailedUpload != nil })
 }
 
 // faultFinding says that a part of resending keeps failing.
-func (n *Node) faultFinding(fault *resend.Fault) doctor.Finding {
-	if n.cfg.Resend == nil {
+func (a Assessment) faultFinding() doctor.Finding {
+	fault := a.Backlog.Fault
+	if a.site.IsSidecar {
 		return doctor.Finding{
 			Name: findingResend, State: doctor.StateFailed,
 			Observed: "uploads work, but a restart would forget the unsent studies: " + fault.Error,
@@ -98,45 +97,19 @@ func limitationNotes(c resend.Capabilities, needsResending bool) (notes []doctor
 	if c.TracksFailedJobs {
 		oldPlugin.Brief = "Let the job queue empty before a restart, which drops queued uploads."
 	} else {
-		oldPlugin.Brief = "After a restart, run " + catchup.Command(c.OnlyServer)
-		oldPlugin.Fix += "; until then, let the job queue empty before a restart"
+		oldPlugin.Brief = "After a restart, run " + catchUpCommand(c.OnlyServer)
+		*oldPlugin = oldPlugin.WithSteps(doctor.Steps{Advice: oldPlugin.Fix, Commands: []string{catchUpCommand(c.OnlyServer)}})
 	}
 	return notes
 }
 
-// backlogFindings describes the unsent studies that checkForwarding does not cover.
-func backlogFindings(assessment diagnosis.Assessment) (findings []doctor.Finding) {
+// backlogFindings describes the unsent studies that ForwardFindings does not cover.
+func backlogFindings(assessment Assessment) (findings []doctor.Finding) {
 	for _, notice := range assessment.Notices {
-		isNews := notice.Level != diagnosis.LevelOK || notice.Kind == diagnosis.NoticeUnfinishedJobs
+		isNews := notice.Level != LevelOK || notice.Kind == NoticeUnfinishedJobs
 		if isNews && isAboutStudies(notice) && !isAboutForwarding(notice, assessment.Servers) {
 			findings = append(findings, findingOf(findingUnsent, notice))
 		}
 	}
 	return findings
-}
-
-// isAboutStudies reports whether a notice says more than the checks of the token and the archive do.
-func isAboutStudies(notice diagnosis.Notice) bool {
-	switch notice.Kind {
-	case diagnosis.NoticeQueriesFail, diagnosis.NoticeTokenAtRisk:
-		return false
-	case diagnosis.NoticeCannotSend:
-		return notice.HasWaitingStudies()
-	}
-	return !notice.IsAboutPeers()
-}
-
-// findingOf converts a notice. The finding fails if the notice degrades the status.
-func findingOf(name string, notice diagnosis.Notice) doctor.Finding {
-	finding := doctor.Finding{Name: name, State: doctor.StateNote, Observed: notice.Text, Fix: notice.AdviceLine(), Commands: notice.AllCommands()}
-	switch {
-	case notice.Degrades:
-		finding.State = doctor.StateFailed
-	case notice.Level == diagnosis.LevelOK:
-		finding.State = doctor.StateOK
-		finding.IsOff = notice.Kind == diagnosis.NoticeForwardOff
-	default:
-		finding.NeedsAttention = notice.HasDelayedStudies()
-	}
-	return finding
 }

@@ -1,10 +1,9 @@
-package node
+package diagnosis
 
 import (
 	"cmp"
 
 	"orthanc-oauth/internal/app/doctor"
-	"orthanc-oauth/internal/util/phrase"
 	"orthanc-oauth/tokens"
 )
 
@@ -21,14 +20,9 @@ func adviceForOwnRefusal(e *tokens.Error) string {
 	return ownRefusalAdvice + "; " + cmp.Or(e.Hint, "the identity provider's log may name the reason")
 }
 
-// ownRefusalReason returns the reason why the refusal makes the instance degraded.
-func ownRefusalReason(e *tokens.Error) string {
-	return "server " + e.Server + ": " + ownRefusalText + "; run orthanc-oauth doctor on it"
-}
-
-// ownRefusalFinding returns the failed check for the refusal, with its cause.
-func ownRefusalFinding(e *tokens.Error) doctor.Finding {
+// OwnRefusalFinding returns the failed check for the refusal, with its cause.
+func OwnRefusalFinding(e *tokens.Error) doctor.Finding {
 	return doctor.Finding{
-		Name: "token", State: doctor.StateFailed, Observed: ownRefusalText + phrase.DetailsFollow + e.Err.Error(), Fix: adviceForOwnRefusal(e),
+		Name: "token", State: doctor.StateFailed, Cause: ownRefusalText, Observed: ownRefusalText + DetailsFollow + e.Err.Error(), Fix: adviceForOwnRefusal(e),
 	}
 }

@@ -1,0 +1,100 @@
+package diagnosis
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"orthanc-oauth/internal/app/resend/upload"
+	"orthanc-oauth/internal/app/transfers"
+)
+
+// ServerState says whether images reach a server. Every view shows it, and none derives a state of its own.
+type ServerState string
+
+// The values of ServerState. They are part of the API.
+const (
+	StateKeepsFailing ServerState = "keeps_failing" // some studies fail although others arrive
+	StateMayBeOver    ServerState = "may_be_over"   // the last request failed, and nothing will repeat it
+	StateQueriesFail  ServerState = "queries_fail"
+	StateAtRisk       ServerState = "at_risk" // uploads work only until the token expires
+	StateStopped      ServerState = "no"
+	StateLastFailed   ServerState = "last_failed" // the last upload failed, which does not yet show that the next will
+	StateNoResponse   ServerState = "no_response"
+	StateNotShrinking ServerState = "not_shrinking"
+	StateCatchingUp   ServerState = "catching_up"
+	StateSending      ServerState = "yes"
+	StateUnknown      ServerState = "unknown" // nothing has been sent yet
+)
+
+// StateOf decides the state of a server, given its notices.
+func StateOf(s *ServerStatus, notices []Notice) ServerState {
+	has := func(kind NoticeKind) bool {
+		return slices.ContainsFunc(notices, func(n Notice) bool { return n.Kind == kind })
+	}
+	switch p := s.Problem; {
+	case has(NoticeKeepsFailing):
+		return StateKeepsFailing
+	case p != nil && p.MayBeOver:
+		return StateMayBeOver
+	case p != nil && p.QueriesOnly:
+		return StateQueriesFail
+	case p != nil && p.StillWorks:
+		return StateAtRisk
+	case p != nil:
+		return StateStopped
+	case s.LastUploadFailure() != nil:
+		return StateLastFailed
+	case has(NoticeNoResponse):
+		return StateNoResponse
+	case has(NoticeNotShrinking):
+		return StateNotShrinking
+	case has(NoticeCatchingUp):
+		return StateCatchingUp
+	case s.LastSent != "":
+		return StateSending
+	}
+	return StateUnknown
+}
+
+// LastUploadFailure is the one rule for whether the last upload has failed, whichever side was at fault. It returns
+// the failure of an upload or a job, unless the archive has stored an upload since.
+func (s *ServerStatus) LastUploadFailure() *transfers.Failure {
+	lastSentAt, _ := time.Parse(time.RFC3339Nano, s.LastSent) // It is zero if nothing was sent.
+	if f := s.LastFailedUpload; f != nil && !f.Time.Before(lastSentAt) {
+		return f
+	}
+	return nil
+}
+
+// DescribeLastFailure returns the notice about a server whose last upload has failed.
+func DescribeLastFailure(s *ServerStatus) Notice {
+	f := s.LastFailedUpload
+	headline := "The last upload to %s failed. "
+	if f.RequestID == "" && f.Job != "" { // None of the job's uploads failed.
+		headline = "The last job for %s failed in Orthanc. "
+	}
+	n := Notice{Servers: []string{s.Name}, Kind: NoticeLastFailed, Level: LevelWarning, Cause: f.Cause, Advice: f.Advice}
+	if f.CauseKind == upload.KindUnreadableResponse { // See addServerReasons.
+		n.Reasons = []string{"server " + s.Name + ": " + f.Cause + "; " + f.Advice}
+	}
+	n.textFor = func(names string, _ time.Time) string { return fmt.Sprintf(headline, names) + asSentence(f.Cause) }
+	n.Text = n.textFor(s.Name, time.Time{})
+	return n
+}
+
+// addLastFailure adds the notice for StateLastFailed. If another notice already names the cause, that one gets the
+// advice on the cause instead.
+func addLastFailure(notices []Notice, s *ServerStatus) []Notice {
+	last := DescribeLastFailure(s)
+	i := slices.IndexFunc(notices, func(n Notice) bool { return n.Cause != "" && n.Cause == last.Cause })
+	switch {
+	case i < 0:
+		return slices.Insert(notices, 0, last)
+	case notices[i].NoAction:
+		notices[i].replaceAdvice(last.Advice)
+	case last.Advice != "" && last.Advice != notices[i].Advice:
+		notices[i].Advice = last.Advice + "; " + notices[i].Advice
+	}
+	return notices
+}
