@@ -97,7 +97,7 @@ func TestSummarizeSending_MentionsAJobThatFailedAfterItsUploadSucceeded(t *testi
 		"2030-01-01T11:59:59.5Z": "The last job for a failed in Orthanc. Unreadable response.",
 		"2030-01-01T12:00:00.5Z": "Uploads are working.",
 	} {
-		server := ServerStatus{Name: "a", LastSent: lastSent, LastFailure: &transfers.Failure{Time: failedAt, Job: "7f2d", Cause: "unreadable response"}}
+		server := ServerStatus{Name: "a", LastSent: lastSent, LastFailedUpload: &transfers.Failure{Time: failedAt, Job: "7f2d", Cause: "unreadable response"}}
 		wantEqual(t, lastSent, SummarizeSending([]ServerStatus{server}).Text, want)
 	}
 }

@@ -17,9 +17,9 @@ func TestOwnRefusal_DegradesOnlyTheRefusedInstanceAndFailsItsDoctor(t *testing.T
 	leader, other := startGossipPair(t, env)
 	reportsRefusal := func(n *Node) (inStatus, inDoctor bool) {
 		status := n.status(t.Context())
-		inStatus = status.Status == diagnosis.Degraded && strings.Contains(strings.Join(status.OtherReasons, "\n"), ownRefusalText)
+		inStatus = status.Status == diagnosis.Degraded && strings.Contains(strings.Join(status.OtherReasons, "\n"), "refuses this instance")
 		inDoctor = slices.ContainsFunc(n.checkServer(t.Context(), n.currentState().servers[0], newProbeRound(n, 1)), func(f doctor.Finding) bool {
-			return f.State == doctor.StateFailed && strings.Contains(f.Observed, "status 451") && strings.HasPrefix(f.Fix, ownRefusalAdvice)
+			return f.State == doctor.StateFailed && strings.Contains(f.Observed, "status 451") && strings.HasPrefix(f.Fix, "compare its key")
 		})
 		return inStatus, inDoctor
 	}

@@ -99,7 +99,7 @@ func TestPrintUnsent_SaysOnceThatTheListIsEmptyAndNamesTheOnlyServer(t *testing.
 		for _, width := range []int{0, 80} {
 			var result UnsentResult
 			for _, name := range servers {
-				result.Situation = append(result.Situation, diagnosis.Notice{Kind: diagnosis.NoticeUpToDate, Servers: []string{name}, Text: "No study is waiting for " + name + "."})
+				result.Situation = append(result.Situation, diagnosis.Notice{Kind: diagnosis.NoticeUpToDate, NoneWaiting: true, Servers: []string{name}, Text: "No study is waiting for " + name + "."})
 			}
 			var text strings.Builder
 			if err := PrintUnsent(terminal.Screen{Writer: &text, Width: width}, []UnsentResult{result}, false); err != nil {

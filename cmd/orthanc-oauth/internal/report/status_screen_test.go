@@ -15,7 +15,7 @@ func TestPrintStatus_FitsThreeInstancesOnOneScreen(t *testing.T) {
 		instance.Status.Backend.State = "unreachable"
 		instance.Status.OtherReasons = []string{"redis: unreachable"}
 		instance.Status.Situation = []diagnosis.Notice{
-			{Kind: diagnosis.NoticeUpToDate, Level: diagnosis.LevelOK, Servers: []string{"archive"}, Text: fmt.Sprintf("No study is waiting for archive on this instance; the last upload was %d s ago.", i)},
+			{Kind: diagnosis.NoticeUpToDate, NoneWaiting: true, Level: diagnosis.LevelOK, Servers: []string{"archive"}, Text: fmt.Sprintf("No study is waiting for archive on this instance; the last upload was %d s ago.", i)},
 			{Kind: diagnosis.NoticeForwardOff, Level: diagnosis.LevelOK, Text: "Forward is off for archive."},
 		}
 	}
