@@ -199,7 +199,7 @@ func TestScreens_ShowWhatDiffersBetweenRows(t *testing.T) {
 		},
 	}))
 	t.Cleanup(s.Close)
-	for command, want := range map[string]string{"servers": "The last upload failed (pacs): the archive rejects", "failures": "STOW  0.0 MB  fourth", "members": "1.1.0"} {
+	for command, want := range map[string]string{"servers": "The last upload to pacs failed. The archive rejects", "failures": "STOW  0.0 MB  fourth", "members": "1.1.0"} {
 		got := runAtWidth(t, 72, command, s.URL).out
 		if wantToFit(t, got, 72); !strings.Contains(got, want) {
 			t.Errorf("%s lacks %q:\n%s", command, want, got)

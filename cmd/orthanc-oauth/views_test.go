@@ -23,13 +23,14 @@ import (
 // viewLab is a real Orthanc that sends to the server "pacs", through the plugin or a sidecar. The archive and the
 // identity provider fail on command.
 type viewLab struct {
-	t       *testing.T
-	orthanc *proctest.Orthanc
-	sidecar *proctest.Sidecar // It is nil at a site with the plugin.
-	login   []string          // These arguments reach the instance.
-	get     func(ctx context.Context, path string, into any) error
-	fetch   func(ctx context.Context, method, path, contentType string, body io.Reader) ([]byte, error)
-	fault   atomic.Pointer[viewFault]
+	t        *testing.T
+	orthanc  *proctest.Orthanc
+	sidecar  *proctest.Sidecar // It is nil at a site with the plugin.
+	login    []string          // These arguments reach the instance.
+	get      func(ctx context.Context, path string, into any) error
+	fetch    func(ctx context.Context, method, path, contentType string, body io.Reader) ([]byte, error)
+	imageUID atomic.Value // The archive confirms this image.
+	fault    atomic.Pointer[viewFault]
 }
 
 // viewFault is a kind of failure, and what the views must say about it.
@@ -49,7 +50,7 @@ func (l *viewLab) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		status, body = fault.token, `{"access_token": "token", "token_type": "Bearer", "expires_in": 3600}`
 	case r.Method == http.MethodPost:
-		status, body = fault.upload, `{"00081199": {"vr": "SQ", "Value": [{}]}}`
+		status, body = fault.upload, fmt.Sprintf(`{"00081199": {"vr": "SQ", "Value": [{"00081155": {"vr": "UI", "Value": [%q]}}]}}`, l.imageUID.Load())
 	}
 	if status != 0 {
 		w.WriteHeader(status)
@@ -97,7 +98,9 @@ func startViewLab(t *testing.T, site string) *viewLab {
 }
 
 func (l *viewLab) send(study int) error {
-	stored, err := l.orthanc.ImportInstances(l.t.Context(), proctest.SyntheticStudy(study, 1))
+	images := proctest.SyntheticStudy(study, 1)
+	l.imageUID.Store(images[0].SOP)
+	stored, err := l.orthanc.ImportInstances(l.t.Context(), images)
 	must(l.t, err)
 	return l.orthanc.Post(l.t.Context(), "/dicom-web/servers/pacs/stow", resources(stored[0].ParentStudy), nil)
 }
@@ -111,13 +114,14 @@ func (l *viewLab) meet(fault *viewFault) {
 	if fault.isCutOff {
 		body, writer := io.Pipe()
 		go func() {
-			writer.Write(make([]byte, 1<<20))
+			writer.Write(make([]byte, 32<<20)) // That is more than the sockets buffer, so the sidecar has begun to read.
 			writer.CloseWithError(errors.New("the client has stopped"))
 		}()
 		_, err = l.sidecar.Data.Do(l.t.Context(), http.MethodPost, "/pacs/studies", `multipart/related; type="application/dicom"; boundary=b`, body)
 	} else {
 		err = l.send(2)
 	}
+	l.t.Log("the second upload:", err)
 	if (err == nil) != (fault.state == diagnosis.StateSending) {
 		l.t.Fatalf("the second upload has ended with %v", err)
 	}
@@ -171,15 +175,15 @@ func (l *viewLab) compareViews(state diagnosis.ServerState) error {
 	}
 	isStopped := state == diagnosis.StateStopped
 	check((cause != "" && step != "") == (state != diagnosis.StateSending), "the cause is %q, and the step %q", cause, step)
-	check(cause == "" || slices.ContainsFunc(page.Data.Situation, func(n diagnosis.Notice) bool { return n.Cause == cause && strings.Contains(n.Advice, step) }),
-		"the page has no notice with %q and %q: %+v", cause, step, page.Data.Situation)
+	banner := unwrapped(strings.ToLower(fmt.Sprint(page.Data.Situation)))
+	check(cause == "" || strings.Count(banner, strings.ToLower(cause)) == 1 && strings.Contains(banner, strings.ToLower(step)), "the page has %s", banner)
 	for _, command := range []string{"status", "doctor", "test pacs", "servers", "unsent"} {
 		for form, view := range l.view(command) {
-			check(says(view, form, cause), "%s (%s) lacks the cause %q:\n%s", command, form, cause, view.out)
-			// At a terminal, test cannot tell whether the cause of failing uploads remains, and refers to failures.
-			refersToFailures := command == "test pacs" && form == "terminal" && isStopped && says(view, form, "orthanc-oauth failures") ||
-				command == "test pacs" && form == "terminal" && isStopped && says(view, form, "orthanc-oauth status")
-			check(says(view, form, step) || refersToFailures, "%s (%s) lacks the step %q:\n%s", command, form, step, view.out)
+			hasOwnCause := command == "test pacs" && l.fault.Load().query != 0 // Its query has failed too.
+			check(says(view, form, cause) || hasOwnCause, "%s (%s) lacks the cause %q:\n%s", command, form, cause, view.out)
+			// A test cannot tell whether the cause of failing uploads remains, so a terminal refers to another view.
+			refersOn := command == "test pacs" && form == "terminal" && isStopped && (says(view, form, "orthanc-oauth failures") || says(view, form, "orthanc-oauth status"))
+			check(says(view, form, step) || refersOn, "%s (%s) lacks the step %q:\n%s", command, form, step, view.out)
 			if command == "status" || command == "test pacs" {
 				check((view.code == exitFailed) == isStopped, "%s (%s) exits with %d", command, form, view.code)
 			}
@@ -209,7 +213,7 @@ var serverLabels = map[diagnosis.ServerState]map[string]string{
 var viewFaults = map[string]*viewFault{
 	"nothing fails":         {state: diagnosis.StateSending},
 	"a rejected upload":     {upload: http.StatusConflict, state: diagnosis.StateLastFailed},
-	"one server error":      {upload: http.StatusInternalServerError, state: diagnosis.StateLastFailed},
+	"a server error":        {upload: http.StatusInternalServerError, state: diagnosis.StateStopped},
 	"a disconnect":          {isCutOff: true, state: diagnosis.StateLastFailed},
 	"a full archive":        {upload: http.StatusInsufficientStorage, state: diagnosis.StateStopped},
 	"a missing permission":  {upload: http.StatusForbidden, state: diagnosis.StateStopped},

@@ -83,18 +83,17 @@ func DescribeLastFailure(s *ServerStatus) Notice {
 	return n
 }
 
-// addLastFailure adds the notice for StateLastFailed. If another notice already names the cause, that one gets the
-// advice on the cause instead.
+// addLastFailure adds the notice for StateLastFailed. It neither repeats a cause that another notice names, nor
+// contradicts one that says to await a retry.
 func addLastFailure(notices []Notice, s *ServerStatus) []Notice {
 	last := DescribeLastFailure(s)
-	i := slices.IndexFunc(notices, func(n Notice) bool { return n.Cause != "" && n.Cause == last.Cause })
-	switch {
-	case i < 0:
-		return slices.Insert(notices, 0, last)
-	case notices[i].NoAction:
-		notices[i].replaceAdvice(last.Advice)
-	case last.Advice != "" && last.Advice != notices[i].Advice:
-		notices[i].Advice = last.Advice + "; " + notices[i].Advice
+	if slices.ContainsFunc(notices, func(n Notice) bool { return n.Cause == last.Cause }) {
+		last.Text = "The last upload to " + s.Name + " failed."
+		last.Cause = ""
+		last.textFor = nil
 	}
-	return notices
+	if last.Advice != "" && slices.ContainsFunc(notices, func(n Notice) bool { return n.NoAction }) {
+		last.Advice = "if that happens again, " + last.Advice
+	}
+	return append(notices, last)
 }

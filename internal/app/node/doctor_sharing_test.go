@@ -154,7 +154,16 @@ func TestDoctor_CallsAPeerOfflineOnlyWhileItDoesNotRespond(t *testing.T) {
 		t.Helper()
 		eventually(t, func() error {
 			report := n.doctor.RunChecks(t.Context())
-			if text := fmt.Sprint(report.Groups); report.OK || !strings.Contains(text, want) || strings.Contains(text, unwanted) {
+			var text string
+			for _, group := range report.Groups {
+				for _, f := range group.Findings {
+					text += fmt.Sprintln(f.Observed, f.Fix)
+					for _, peer := range f.Peers {
+						text += fmt.Sprintln(peer.Attention)
+					}
+				}
+			}
+			if report.OK || !strings.Contains(text, want) || strings.Contains(text, unwanted) {
 				return fmt.Errorf("want a failure with %q and without %q: %s", want, unwanted, text)
 			}
 			return nil
