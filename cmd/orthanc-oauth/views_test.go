@@ -12,7 +12,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/testkit/fleettest"
@@ -75,7 +74,7 @@ func startViewLab(t *testing.T, site string) *viewLab {
 		const token = "an-admin-token-that-is-long-enough-to-be-accepted"
 		users, err := fleettest.UsersLine("orthanc", "password")
 		must(t, err)
-		l.sidecar, err = fleet.StartSidecar(t.Context(), proctest.SidecarConfig{Binary: binary, Name: "sidecar", Users: users, Token: token, Section: section})
+		l.sidecar, err = fleet.StartSidecar(t.Context(), proctest.SidecarConfig{Binary: binary, Name: "sidecar", Users: users, User: "orthanc", Password: "password", Token: token, Section: section})
 		must(t, err)
 		config.Settings = map[string]any{"DicomWeb": map[string]any{"Servers": map[string]any{"pacs": []string{l.sidecar.Data.Base + "/pacs/", "orthanc", "password"}}}}
 		tokenFile, err := fleet.WriteFile("token", []byte(token))
@@ -234,7 +233,7 @@ func TestViews_AgreeOnTheStateAndTheNextStep(t *testing.T) {
 				t.Parallel()
 				l := startViewLab(t, site)
 				l.meet(fault)
-				waitfor.Success(t, 4*time.Second, func() error { return l.compareViews(fault.state) })
+				waitfor.Success(t, waitfor.HangTimeout, func() error { return l.compareViews(fault.state) })
 			})
 		}
 	}
