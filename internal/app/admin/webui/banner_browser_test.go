@@ -3,6 +3,7 @@
 package webui_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"orthanc-oauth/internal/app/forward"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/app/why"
 )
 
 func (b *browserTab) bannerLevel() string { return eval[string](b, "byId('banner').dataset.level") }
@@ -28,14 +30,14 @@ func TestBanner_IsGreenOnlyIfNothingNeedsAttention(t *testing.T) {
 		"waiting study":  {func(s *nodeScene) { s.backlog.entries = undelivered[2:] }, "warning", "1 study (212 images) for azure failed earlier"},
 		"job being read": {func(s *nodeScene) { s.backlog.jobsBeingRead = 1 }, "warning", "1 failed job is still being read."},
 		"offline peer":   {func(s *nodeScene) { s.takeLastMemberOffline(time.Hour) }, "warning", "orthanc-3 has been offline since "},
-		"note":           {func(s *nodeScene) { s.status.Notes = []string{"server pacs: new images are not forwarded; enable it"} }, "warning", "Server pacs: new images are not forwarded."},
+		"note":           {func(s *nodeScene) { s.status.Notes = []string{"server pacs: new images are not forwarded; enable it"} }, "idle", "Server pacs: new images are not forwarded; enable it."},
 		"failing peer":   {func(s *nodeScene) { s.cluster.Members[1].Sending = diagnosis.SendingStopped }, "warning", "orthanc-2 needs attention: cannot send."},
 		"held on a peer": {func(s *nodeScene) { s.cluster.Members[1].Flags.Held = true }, "warning", "orthanc-2 needs attention: studies are held."},
 		"expiring":       {(*nodeScene).expireSecretSoon, "warning", "The client secret of server azure expires in 12 days"},
-		"other reason":   {func(s *nodeScene) { s.status.OtherReasons = []string{"audit.log is full; free space"} }, "warning", "audit.log is full."},
+		"other reason":   {func(s *nodeScene) { s.degrade = degradeBy("the log is full; events are lost") }, "warning", "The log is full; events are lost."},
 		"reason and expiry": {func(s *nodeScene) {
 			s.expireSecretSoon()
-			s.status.OtherReasons = []string{"the configuration has not been applied; correct it"}
+			s.degrade = degradeBy("the configuration has not been applied")
 		}, "warning", "The configuration has not been applied."},
 		"missing peer": {func(s *nodeScene) {
 			s.cluster.Joined = true
@@ -43,8 +45,7 @@ func TestBanner_IsGreenOnlyIfNothingNeedsAttention(t *testing.T) {
 		}, "warning", "No response from orthanc-4 in Gossip.Peers."},
 		"backend": {func(s *nodeScene) {
 			s.status.Backend.State = "alone"
-			s.status.Backend.Summary = "gossip: alone; check the port"
-			s.status.OtherReasons = []string{s.status.Backend.Summary}
+			s.degrade = func(status *diagnosis.Status) { status.AddSharingProblem("gossip", true) }
 		}, "warning", "Token sharing through gossip has a problem."},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -102,15 +103,12 @@ func TestBanner_ShowsTheSituationOfAServerWithForward(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			b, s := openTab(t), forwardingOutageScene()
 			c.change(s)
-			for _, notice := range diagnosis.Assess(&s.backlog, diagnosis.Fleet{Cluster: s.cluster}, s.serversWithProblems).Notices {
-				s.status.OtherReasons = append(s.status.OtherReasons, notice.Reasons...)
-			}
 			origin, at := serveScene(t, s)
 			b.loadPage(at, desktop)
 			if level, text := b.bannerLevel(), b.text("#banner"); level != c.wantLevel || !strings.Contains(text, c.wantText) || b.visible("#warnings li") != "" {
 				t.Errorf("the banner is %s and says %q", level, text)
 			}
-			if card := b.visible("#servers :is([data-is=state], [data-is=situation])"); !strings.HasPrefix(card, c.wantState+"|") || !strings.Contains(card, c.wantText) {
+			if card := b.visible("#servers :is([data-is=state], [data-is=cause], [data-is=situation])"); card != c.wantState {
 				t.Errorf("the server's row says %q", card)
 			}
 			page := b.visible("main")
@@ -171,8 +169,7 @@ func TestBanner_WarnsIfTheLastUploadFailed(t *testing.T) {
 		"after a success":     {ago(time.Minute), []transfers.Failure{upload}, 1, warning + " The upload is too large."},
 		"first upload":        {"", []transfers.Failure{upload}, 1, warning + " The upload is too large."},
 		"then a failed query": {ago(time.Minute), []transfers.Failure{query, upload}, 1, warning + " The upload is too large."},
-		"no longer listed":    {"", []transfers.Failure{query}, 1, warning},
-		"failed in Orthanc":   {ago(time.Minute), []transfers.Failure{job}, 0, warning + " A file is missing."},
+		"failed in Orthanc":   {ago(time.Minute), []transfers.Failure{job}, 0, "The last job for azure failed in Orthanc. A file is missing."},
 		"then a success":      {ago(-time.Second), []transfers.Failure{upload}, 1, "Uploads are working."},
 		"only a query":        {ago(time.Minute), []transfers.Failure{query}, 0, "Uploads are working."},
 	} {
@@ -180,13 +177,16 @@ func TestBanner_WarnsIfTheLastUploadFailed(t *testing.T) {
 		s.servers, s.failures = s.servers[:1], c.failures
 		azure := &s.servers[0]
 		azure.LastSent, azure.LastFailure, azure.LastDay.Failed[23] = c.lastSent, &c.failures[0], c.failedToday
+		if i := slices.IndexFunc(c.failures, func(f transfers.Failure) bool { return f.Operation == "STOW" }); i >= 0 {
+			azure.LastFailedUpload = &c.failures[i]
+		}
 		if c.lastSent == "" {
 			clear(azure.LastDay.Sent[:])
 		}
 		_, at := serveScene(t, s)
 		b.loadPage(at, desktop)
 		want := "good|" + c.wantText + "|Sending|Sending"
-		if strings.HasPrefix(c.wantText, warning) {
+		if c.wantText != "Uploads are working." {
 			want = "warning|" + c.wantText + "|Last upload failed|Last upload failed"
 		}
 		if got := b.bannerLevel() + "|" + b.visible("#sentence, #warnings li, :is(#servers, #members) tr:first-child [data-is=state]"); got != want {
@@ -215,13 +215,12 @@ func TestBanner_NamesTheCauseOfAHeldStudyOnce(t *testing.T) {
 	const cause = "the image is corrupt"
 	b, s := openTab(t), healthyScene()
 	s.failures = []transfers.Failure{{Time: time.Now(), Server: "azure", Operation: "STOW", RequestID: "1", Cause: cause}}
-	s.backlog.entries = []resend.Entry{{Server: "azure", Study: heldStudy, State: resend.StateHeld, Cause: cause}}
-	s.backlog.changeAzure = func(azure *resend.ServerSummary) { azure.HeldCause = cause }
+	s.backlog.entries = []resend.Entry{{Server: "azure", Study: heldStudy, State: resend.StateHeld, Cause: why.Text(cause)}}
+	s.backlog.changeAzure = func(azure *resend.ServerSummary) { azure.HeldCause = why.Text(cause) }
+	s.servers[0].LastFailedUpload = &s.failures[0]
 	_, at := serveScene(t, s)
 	b.loadPage(at, desktop)
-	for _, section := range []string{"#banner", "#servers"} {
-		if text := b.text(section); strings.Count(text, "is corrupt") != 1 {
-			t.Errorf("%s says %q", section, text)
-		}
+	if text := b.text("#banner") + b.text("#servers"); strings.Count(text, "is corrupt") != 1 {
+		t.Errorf("the banner and the row say %q", text)
 	}
 }

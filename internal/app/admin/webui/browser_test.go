@@ -61,6 +61,7 @@ var chromium context.Context
 
 func TestMain(m *testing.M) {
 	testenv.ClearEnvironment()
+	time.Local = time.FixedZone("IST", 19800) // The instance is not in the zone of the browser, and not in UTC.
 	flag.Parse()
 	flags := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath("chromium"), chromedp.NoSandbox,
 		chromedp.Flag("host-resolver-rules", "MAP *.example 127.0.0.1"))
@@ -140,6 +141,13 @@ func (b *browserTab) loadPage(at string, v viewport) {
 func (b *browserTab) waitUntil(expression string) {
 	b.t.Helper()
 	run(b, chromedp.Poll[bool](expression, chromedp.WithPollingInterval(20*time.Millisecond)))
+}
+
+// refresh waits until the page shows data that it has requested after the call.
+func (b *browserTab) refresh() {
+	b.t.Helper()
+	b.waitUntil("!polling && (window.staleData = shownData, poll(), true)")
+	b.waitUntil("!polling && shownData !== staleData")
 }
 
 // eval returns the value of a JavaScript expression in the page.

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -74,12 +75,15 @@ func TestPage_WorksByPlainHTTPBehindAProxy(t *testing.T) {
 	b.loadPage(at+"/dicomweb-oauth/ui/", desktop)
 	run(b, chromedp.Evaluate[chromedp.Void]("document.querySelector('#leave').click()"))
 	b.waitUntil("document.querySelector('#sentence').textContent === 'This instance requires a login.' && document.querySelector('#leave').hidden")
+	if got := b.visible("#banner code"); got != "orthanc-oauth ui --sidecar" {
+		t.Errorf("after the logout, the page names the command %q", got)
+	}
 	if got := b.text("body"); strings.Contains(got, "azure") || strings.Contains(got, "orthanc-1") {
 		t.Errorf("after the logout, the page still contains %q", got)
 	}
 	for path, want := range map[string]string{response.Data.Link: "This login link has already been used", "": "You are not logged in."} {
 		run(b, chromedp.Navigate(at+"/dicomweb-oauth/ui/"+path))
-		if got := b.text("body"); !strings.HasPrefix(got, want) || !strings.Contains(got, "orthanc-oauth ui") {
+		if got := b.text("body"); !strings.HasPrefix(got, want) || !strings.Contains(got, "orthanc-oauth ui --sidecar") {
 			t.Errorf("ui/%s shows %q", path, got)
 		}
 	}
@@ -89,3 +93,18 @@ func TestPage_WorksByPlainHTTPBehindAProxy(t *testing.T) {
 }
 
 func portOf(host string) string { return host[strings.LastIndex(host, ":")+1:] }
+
+// Without --sidecar, a command calls Orthanc's port.
+func TestPage_OfASidecarNamesCommandsThatCallTheSidecar(t *testing.T) {
+	b, s := openTab(t), outageScene()
+	s.backlog.isSidecar = true
+	s.backlog.hasProxyList = true
+	s.backlog.entries = slices.Repeat(s.backlog.entries, 13) // The page names the command that lists the rest.
+	_, at := serveScene(t, s)
+	b.loadPage(at, desktop)
+	const want = "orthanc-oauth resend azure --sidecar|orthanc-oauth resend azure --sidecar|orthanc-oauth unsent --wide --sidecar"
+	if got := b.visible("code"); got != want {
+		t.Errorf("the commands are %s", got)
+	}
+	b.saveScreenshot("sidecar")
+}

@@ -21,7 +21,9 @@ import (
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/app/why"
 )
 
 var (
@@ -80,10 +82,10 @@ func TestPage_ShowsWhetherImagesAreSent(t *testing.T) {
 }
 
 func TestPage_SaysSinceWhenItCountsTokenRequests(t *testing.T) {
-	start := time.Now().UTC().Add(-72 * time.Hour)
+	start := time.Now().Add(-72 * time.Hour)
 	for name, c := range map[string]struct{ since, wantPeriod string }{
 		"the whole month": {"", "this month"},
-		"after a restart": {start.Format(time.RFC3339), start.Format(`since 2 \w+ 15:04`)},
+		"after a restart": {start.Format(time.RFC3339), start.Format(`since 2 \w+ 15:04 MST`)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := healthyScene()
@@ -93,7 +95,6 @@ func TestPage_SaysSinceWhenItCountsTokenRequests(t *testing.T) {
 			s.servers[3].TokenUsage.Since = ago(time.Hour) // A server that was added later does not shorten the total's period.
 			origin, at := serveScene(t, s)
 			b := openTab(t)
-			callDevTools(b, emulation.SetTimezoneOverride, emulation.SetTimezoneOverrideParams{TimezoneID: "UTC"})
 			b.loadPage(at, phone)
 			text := b.text("main")
 			for _, count := range []string{"431 of 1,000 requests ", "431 requests ", "1,724 token requests "} {
@@ -108,16 +109,18 @@ func TestPage_SaysSinceWhenItCountsTokenRequests(t *testing.T) {
 }
 
 func TestPage_GivesEachAdviceOnce(t *testing.T) {
-	b, s := openTab(t), failingScene()
-	s.failures[2].Resolved = false
-	s.failures = append(s.failures, s.failures[2])
-	s.failures[3].RequestID = "another"
-	_, at := serveScene(t, s)
-	b.loadPage(at, desktop)
-	text := strings.ToLower(b.text("main"))
-	for _, f := range s.failures {
-		if n := strings.Count(text, strings.ToLower(f.Advice)); n != 1 {
-			t.Errorf("%d times: %s", n, f.Advice)
+	b, failing := openTab(t), failingScene()
+	failing.failures[2].Resolved = false
+	failing.failures = append(failing.failures, failing.failures[2])
+	failing.failures[3].RequestID = "another"
+	for _, s := range []*nodeScene{failing, outageScene()} { // In the outage, the banner adds a step to the advice.
+		_, at := serveScene(t, s)
+		b.loadPage(at, desktop)
+		text := strings.ToLower(b.text("main"))
+		for _, f := range s.failures {
+			if n := strings.Count(text, strings.ToLower(f.Advice)); n != 1 {
+				t.Errorf("%d times: %s", n, f.Advice)
+			}
 		}
 	}
 }
@@ -126,7 +129,6 @@ func TestPage_ShowsSuccessesAndFailuresOfEachHour(t *testing.T) {
 	b, s := openTab(t), healthyScene()
 	s.servers[0].LastDay = transfers.UploadsByHour{Sent: [24]int{20: 3, 22: 5000}, Failed: [24]int{22: 1, 23: 4}}
 	origin, at := serveScene(t, s)
-	callDevTools(b, emulation.SetTimezoneOverride, emulation.SetTimezoneOverrideParams{TimezoneID: "Asia/Kolkata"})
 	b.loadPage(at, desktop)
 	const row = "#servers tbody tr:first-child "
 	b.wantText(row+"[data-is=day]", "5,003 succeeded, 5 failed")
@@ -158,13 +160,10 @@ func TestPage_ClaimsNothingAboutTheTimeBeforeARestart(t *testing.T) {
 
 func TestPage_ShowsCommandsInCodeTypeAndBreaksNoWord(t *testing.T) {
 	b, s := openTab(t), healthyScene()
-	s.status.OtherReasons = []string{
-		"a problem; run orthanc-oauth unsent acknowledge --server NAME --all, and orthanc-oauth test my-archive. Then run orthanc-oauth doctor again",
-		"another problem; run chmod 600 /etc/orthanc/a.secret, or edit /etc/orthanc/dicomweb-oauth.json",
-	}
+	s.backlog.entries = []resend.Entry{{Server: "azure", State: resend.StateLost, UnknownJobs: 1, Since: time.Now(), Cause: why.Text("orthanc-oauth doctor is no command here")}}
 	_, at := serveScene(t, s)
 	b.loadPage(at, phone)
-	const want = "orthanc-oauth unsent acknowledge --server NAME --all|orthanc-oauth test my-archive|orthanc-oauth doctor|chmod 600 /etc/orthanc/a.secret|/etc/orthanc/dicomweb-oauth.json"
+	const want = "orthanc-oauth verify azure|orthanc-oauth unsent acknowledge --server azure --study unknown"
 	if got := b.visible("code"); got != want {
 		t.Errorf("the code is %s", got)
 	}
@@ -246,7 +245,7 @@ func TestPage_SaysThatAFailedRenewalKeepsTheToken(t *testing.T) {
 	b.loadPage(at, desktop)
 	b.click("#servers [data-act=renew]")
 	b.waitUntil("document.querySelector('#servers .error') !== null")
-	want := regexp.MustCompile(`^Not renewed\. The current token stays in use\. The credentials were refused; token requests are paused until [\d:]{8}\. Check the client secret\.$`)
+	want := regexp.MustCompile(`^Not renewed\. The current token stays in use\. The credentials were refused; token requests are paused until [\d:]{8} IST\. Check the client secret\.$`)
 	if got := b.text("#servers .error"); !want.MatchString(got) {
 		t.Errorf("says %q", got)
 	}
@@ -417,4 +416,46 @@ func TestPage_ClaimsNoSharingWhileRedisIsDown(t *testing.T) {
 	if text := b.visible("#servers"); strings.Contains(text, "shared") || strings.Contains(text, "Leader") || !strings.Contains(text, "Token sharing has a problem") {
 		t.Error(text)
 	}
+}
+
+// The instance's sentences contain times, so the page must not use another zone.
+func TestPage_ShowsAFailureAtOneTimeAndNamesTheZone(t *testing.T) {
+	b, s := openTab(t), outageScene()
+	s.backlog.entries = s.backlog.entries[:1]
+	s.failures = s.failures[len(s.failures)-1:]
+	failedAt := s.failures[0].Time
+	s.servers[0].Archive.Since = failedAt.Format(time.RFC3339)
+	_, at := serveScene(t, s)
+	callDevTools(b, emulation.SetTimezoneOverride, emulation.SetTimezoneOverrideParams{TimezoneID: "Pacific/Chatham"})
+	b.loadPage(at, desktop)
+	for _, selector := range []string{"#sentence", "#unsent [data-is=period]", "#failures [data-is=period]"} {
+		if got, want := b.text(selector), failedAt.Format("15:04 MST"); !strings.Contains(got, want) {
+			t.Errorf("%s says %q, want %s", selector, got, want)
+		}
+	}
+}
+
+func TestServers_DoNotRepeatTheBanner(t *testing.T) {
+	working := healthyScene()
+	working.servers[0].Forward = forwardingOutageScene().servers[0].Forward
+	working.servers[0].Forward.OverdueSeconds = 0
+	for name, s := range map[string]*nodeScene{"outage": forwardingOutageScene(), "two causes": failingScene(), "working": working} {
+		b := openTab(t)
+		_, at := serveScene(t, s)
+		b.loadPage(at, viewport{width: 1180, height: 1100})
+		banner, rows := b.text("#banner"), b.text("#servers")
+		for _, text := range eval[[]string](b, "shownData.status.situation.map((notice) => notice.text)") {
+			if strings.Contains(banner, text) && strings.Contains(rows, text) {
+				t.Errorf("%s: a row repeats %q", name, text)
+			}
+		}
+		b.saveScreenshot("rows-" + strings.ReplaceAll(name, " ", "-"))
+	}
+}
+
+func TestServers_NameTheCauseIfTheBannerLeavesServersOut(t *testing.T) {
+	b := openTab(t)
+	_, at := serveScene(t, largeScene())
+	b.loadPage(at, desktop)
+	b.wantText("#servers tbody tr:nth-child(7) [data-is=cause]", "The archive does not accept the token.")
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/app/why"
 )
 
 // sceneBacklog is the backlog of a scene. It records the actions that the page requests, and
@@ -23,6 +24,7 @@ type sceneBacklog struct {
 
 	changeAzure func(*resend.ServerSummary) // It adds the facts about that server that no entry shows.
 
+	isSlow        bool // a resend leaves waitingStudy in the list, as being sent
 	jobsBeingRead int
 	isManual      bool // the setting Resend is off
 	hasProxyList  bool // the DICOMweb plugin is that of Debian 12, or this is a sidecar
@@ -90,18 +92,23 @@ func (b *sceneBacklog) setProgress(p resend.Progress) {
 }
 
 func (b *sceneBacklog) Resend(_ context.Context, s resend.Selection) (resend.Selected, error) {
-	return b.apply("resend", s), nil
+	b.setProgress(resend.Progress{Requested: 1, Confirmed: 1})
+	if !b.isSlow {
+		return b.apply("resend", s)
+	}
+	b.changeEntry(waitingStudy, func(e *resend.Entry) { e.Sending = true })
+	return resend.Selected{Studies: 1, Instances: 1, Names: []resend.StudyName{{Server: s.Server, Study: waitingStudy}}}, nil
 }
 
 func (b *sceneBacklog) Drop(_ context.Context, s resend.Selection) (resend.Selected, error) {
-	return b.apply("drop", s), nil
+	return b.apply("drop", s)
 }
 
 func (b *sceneBacklog) Acknowledge(_ context.Context, s resend.Selection) (resend.Selected, error) {
-	return b.apply("acknowledge", s), nil
+	return b.apply("acknowledge", s)
 }
 
-func (b *sceneBacklog) apply(action string, s resend.Selection) resend.Selected {
+func (b *sceneBacklog) apply(action string, s resend.Selection) (resend.Selected, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	description := fmt.Sprintf("%s server=%s study=%s state=%s", action, s.Server, s.Study, s.State)
@@ -110,6 +117,7 @@ func (b *sceneBacklog) apply(action string, s resend.Selection) resend.Selected 
 	}
 	b.actions = append(b.actions, description)
 	var names []resend.StudyName
+	uploading := 0
 	b.entries = slices.DeleteFunc(b.entries, func(e resend.Entry) bool {
 		isOfServer := (s.Server == "" || s.Server == e.Server) && (s.State == "" || s.State == e.State) || slices.Contains(s.AlsoFor, e.Server)
 		matches := isOfServer && (s.Study == "" || s.Study == cmp.Or(e.Study, resend.Unknown)) &&
@@ -117,9 +125,28 @@ func (b *sceneBacklog) apply(action string, s resend.Selection) resend.Selected 
 		if matches {
 			names = append(names, resend.StudyName{Server: e.Server, Study: e.Study})
 		}
+		if matches && e.Sending {
+			uploading++
+		}
 		return matches
 	})
-	return resend.Selected{Studies: len(names), Instances: len(names), Names: names}
+	if len(names) == 0 && s.Study != "" {
+		return resend.Selected{}, resend.ErrNoMatch
+	}
+	return resend.Selected{Studies: len(names), Instances: len(names), Names: names, Uploading: uploading}, nil
+}
+
+func (b *sceneBacklog) changeEntry(study string, change func(*resend.Entry)) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	change(&b.entries[slices.IndexFunc(b.entries, func(e resend.Entry) bool { return e.Study == study })])
+}
+
+// deliver removes a study, as its arrival at the archive does.
+func (b *sceneBacklog) deliver(study string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.entries = slices.DeleteFunc(b.entries, func(e resend.Entry) bool { return e.Study == study })
 }
 
 // takeActions returns the actions since the last call.
@@ -142,15 +169,15 @@ func undeliveredScene() *nodeScene {
 	s.backlog.entries = []resend.Entry{
 		{
 			Server: "azure", Study: lostStudy, State: resend.StateLost, Instances: make([]string, 4), Since: time.Now().Add(-5 * time.Hour),
-			Cause: "the images were deleted, modified or recycled in Orthanc before the archive confirmed them",
+			Cause: why.Text("the images were deleted, modified or recycled in Orthanc before the archive confirmed them"),
 		},
 		{
 			Server: "research", Study: heldStudy, State: resend.StateHeld, Hold: resend.HoldRefused, Instances: make([]string, 12),
-			Since: time.Now().Add(-2 * time.Hour), Cause: "the archive does not support the SOP class",
+			Since: time.Now().Add(-2 * time.Hour), Cause: why.Text("the archive does not support the SOP class"),
 		},
 		{
 			Server: "azure", Study: waitingStudy, State: resend.StateWaiting, Instances: make([]string, 212), Since: time.Now().Add(-3 * time.Minute),
-			NextAttemptAt: time.Now().Add(150 * time.Second), Cause: "Entra ID: the client secret has expired",
+			NextAttemptAt: time.Now().Add(150 * time.Second), Cause: why.Text("Entra ID: the client secret has expired"),
 		},
 	}
 	return s

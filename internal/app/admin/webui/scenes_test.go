@@ -20,6 +20,7 @@ import (
 	"orthanc-oauth/internal/app/proxy"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/app/why"
 	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/tokens"
 )
@@ -36,6 +37,8 @@ type nodeScene struct {
 	report   doctor.Report
 	renewErr error  // the result of the renew route
 	version  string // the version in the header; empty for an invented one
+
+	degrade func(*diagnosis.Status) // It adds the problems that no server has.
 
 	tested, renewed atomic.Pointer[string]
 	statusRequests  atomic.Int64
@@ -57,6 +60,10 @@ func (s *nodeScene) config() admin.Config {
 			status.Situation = assessment.Notices
 			status.Sending = diagnosis.SummarizeSending(assessment.Servers)
 			status.Backlog = diagnosis.StatusOfBacklog(&s.backlog, assessment.Backlog)
+			if s.degrade != nil {
+				s.degrade(&status)
+			}
+			status.Complete(assessment)
 			return status
 		},
 		Servers: func(context.Context) []diagnosis.ServerStatus { return s.serversWithProblems() },
@@ -79,6 +86,10 @@ func (s *nodeScene) serversWithProblems() []diagnosis.ServerStatus {
 		all[i].Problem = diagnosis.WorstProblem(&all[i])
 	}
 	return all
+}
+
+func degradeBy(problem string) func(*diagnosis.Status) {
+	return func(status *diagnosis.Status) { status.Degrade(diagnosis.Degraded, problem, "correct it") }
 }
 
 func ago(d time.Duration) string { return time.Now().Add(-d).UTC().Format(time.RFC3339Nano) }
@@ -141,12 +152,11 @@ func (s *nodeScene) takeLastMemberOffline(d time.Duration) {
 
 func (s *nodeScene) expireSecretSoon() {
 	expires := time.Now().Add(300 * time.Hour)
-	s.status.ExpiringCredentials = []diagnosis.CredentialExpiry{{
+	s.servers[0].CredentialExpiries = []diagnosis.CredentialExpiry{{
 		Server: "azure", Kind: "client_secret", Expires: expires, DaysLeft: 12, Soon: true,
 		Text:   "the client secret of server azure expires in 12 days, on " + expires.Format(time.DateOnly),
 		Advice: "create a new client secret at the identity provider and save it in /etc/orthanc/azure.secret",
 	}}
-	s.servers[0].CredentialExpiries = s.status.ExpiringCredentials
 }
 
 func fleetOf(n int) diagnosis.ClusterStatus {
@@ -237,7 +247,7 @@ func outageScene() *nodeScene {
 	for i := range 41 {
 		study := fmt.Sprintf("%x-4f66fb14-03f4081b", sha256.Sum256([]byte{byte(i)}))[56:]
 		at := time.Now().Add(time.Duration(i-45) * time.Minute)
-		s.backlog.entries = append(s.backlog.entries, resend.Entry{Server: "azure", Study: study, State: resend.StateWaiting, Instances: make([]string, 30+i), Since: at, Cause: cause})
+		s.backlog.entries = append(s.backlog.entries, resend.Entry{Server: "azure", Study: study, State: resend.StateWaiting, Instances: make([]string, 30+i), Since: at, Cause: why.Text(cause)})
 		s.failures = slices.Insert(s.failures, 0, transfers.Failure{
 			Time: at, Server: "azure", Operation: "STOW", RequestID: study, Study: study, Job: fmt.Sprint("job-", i), Unsent: true, Cause: cause, Advice: advice,
 		})
@@ -267,7 +277,7 @@ func hostileScene() *nodeScene {
 		return `</td><img src=x onerror="window.harm=1"><script>window.harm=1</script>{{.}}` + "\u202e\x1b[2J\x00" + where + strings.Repeat("W", 300)
 	}
 	s := failingScene()
-	s.status.OtherReasons = []string{evil("reason")}
+	s.degrade = degradeBy(evil("reason"))
 	s.status.Backend = diagnosis.BackendStatus{Name: evil("backend"), State: evil("state")}
 	for i := range s.servers {
 		v := &s.servers[i]
@@ -291,7 +301,7 @@ func hostileScene() *nodeScene {
 	}
 	s.status.Instance, s.cluster.Offline[0].Name, s.cluster.Offline[0].Address = evil("instance"), evil("name"), evil("address")
 	s.status.ExpiringCredentials = []diagnosis.CredentialExpiry{{Text: evil("text"), Advice: evil("do")}}
-	s.backlog.entries = []resend.Entry{{Server: evil("server"), Study: evil("study"), State: resend.StateWaiting, Cause: evil("cause"), Label: evil("label")}}
+	s.backlog.entries = []resend.Entry{{Server: evil("server"), Study: evil("study"), State: resend.StateWaiting, Cause: why.Text(evil("cause")), Label: evil("label")}}
 	s.backlog.progress = resend.Progress{Requested: 2, Remaining: 1, Error: evil("error")}
 	s.report.Groups = []doctor.Group{{Name: evil("group"), Findings: []doctor.Finding{{Name: evil("name"), State: doctor.StateFailed, Observed: evil("seen"), Fix: evil("do")}}}}
 	return s

@@ -12,6 +12,7 @@ import (
 
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/app/why"
 )
 
 // panel returns the selector of the nth panel of unsent studies, followed by a descendant.
@@ -67,7 +68,6 @@ func TestUnsent_ActsOnSingleStudies(t *testing.T) {
 	b.click(panel(3, "li [data-act=resend]"))
 	b.awaitStudyRows(2)
 	wantActions(t, s, "resend server=azure study="+waitingStudy+" state=waiting")
-	b.wantText("#unsent-result", "1 unsent study is lost and cannot be resent.")
 
 	for action, question := range map[string]string{"drop": "Drop", "resend": "Resend"} {
 		b.click(panel(2, "li [data-act="+action+"]"))
@@ -173,7 +173,7 @@ func TestUnsent_ActsOnAllStudiesOfAServer(t *testing.T) {
 	b, s := openTab(t), undeliveredScene()
 	var older []resend.Entry
 	for i := range 600 { // The route returns at most 500 at once, so these hide all other studies.
-		older = append(older, resend.Entry{Server: "teleradiology", Study: fmt.Sprint("study-", i), State: resend.StateWaiting, Cause: fmt.Sprint("cause ", i%2)})
+		older = append(older, resend.Entry{Server: "teleradiology", Study: fmt.Sprint("study-", i), State: resend.StateWaiting, Cause: why.Text(fmt.Sprint("cause ", i%2))})
 	}
 	s.backlog.entries = slices.Concat(older, s.backlog.entries)
 	origin, at := serveScene(t, s)
@@ -298,7 +298,7 @@ func TestUnsent_DropsQueuedStudiesOnlyOneByOne(t *testing.T) {
 
 func TestUnsent_ExplainsAGapWithoutAJob(t *testing.T) {
 	b, s := openTab(t), healthyScene()
-	s.backlog.entries = []resend.Entry{{Server: "azure", State: resend.StateLost, UnknownJobs: 1, IsGap: true, Since: time.Now(), Cause: "the numbers repeat"}}
+	s.backlog.entries = []resend.Entry{{Server: "azure", State: resend.StateLost, UnknownJobs: 1, IsGap: true, Since: time.Now(), Cause: why.Text("the numbers repeat")}}
 	_, at := serveScene(t, s)
 	b.loadPage(at, desktop)
 	b.awaitStudyRows(1)

@@ -46,7 +46,7 @@ async function errorOf(response) {
 function describeTokenError({error, details}, timestamp) {
   if (!details.retry_after_seconds) return error;
   const retryAt = new Date(Date.parse(timestamp) + 1000 * details.retry_after_seconds);
-  return error + '; token requests are paused until ' + retryAt.toLocaleTimeString('en-GB');
+  return error + '; token requests are paused until ' + formatTime(retryAt, 'medium');
 }
 
 // describeError returns a sentence about a failed request.

@@ -35,15 +35,6 @@ function dismiss(keys) {
   poll();
 }
 
-// reasonNotice converts one of the reasons of a status. Its first clause names the problem.
-function reasonNotice(reason, backend) {
-  if (reason === backend.summary) {
-    return {level: 'warning', text: 'Token sharing through ' + backend.name + ' has a problem.', do: backend.reason || backend.state};
-  }
-  const [problem, ...details] = reason.split('; ');
-  return {level: 'warning', text: asSentence(problem), do: details.join('; ')};
-}
-
 const levelOfNotice = new Map([['error', 'bad'], ['warning', 'warning'], ['info', 'idle'], ['ok', 'good']]);
 const maxGoodNewsShown = 4; // The table of servers has the rest.
 
@@ -53,6 +44,9 @@ const situationOf = (status, server) => (status.situation || []).filter((notice)
 // isWorkingOffBacklog reports whether uploads to a server work, and its studies only wait for their turn.
 const isWorkingOffBacklog = (situation) => situation.some(({kind}) => kind === 'catching_up' || kind === 'not_shrinking') &&
     !situation.some(({kind}) => kind === 'keeps_failing' || kind === 'held' || kind === 'lost');
+
+// isAdvisedInBanner reports whether the banner has the advice for a cause, to which it may add further steps.
+const isAdvisedInBanner = (situation, cause) => situation.some((notice) => ['cannot_send', 'queries_fail'].includes(notice.kind) && notice.cause === cause);
 
 // situationNotices returns the instance's notices, except for good news.
 function situationNotices({situation = [], uptime_seconds: uptime}) {
@@ -68,18 +62,14 @@ function describeLastUpload(servers) {
   return last ? 'The last upload arrived at ' + last.name + ' ' + formatAge(last.last_sent) + '.' : '';
 }
 
-// describeGoodNews joins the notices about forwarding and unfinished jobs that need no attention.
-function describeGoodNews(status, servers) {
-  const forwarding = servers.filter((server) => server.forward);
-  const news = forwarding.flatMap((server) => situationOf(status, server.name))
-      .filter((notice) => notice.level === 'ok' && notice.kind !== 'unfinished_jobs');
-  const jobs = remarksOf(status, 'unfinished_jobs').slice(0, maxGoodNewsShown);
-  const first = forwarding.length === 0 ? describeLastUpload(servers) : 'New images are forwarded to ' + listNames(forwarding.map((server) => server.name)) + '.';
-  return [first, ...jobs, ...news.slice(0, maxGoodNewsShown).map((notice) => notice.text), ...remarksOf(status, 'forward_off')].join(' ').trim();
-}
+// remarksOf returns one kind of notices that need no attention.
+const remarksOf = ({situation = []}, kind) => situation.filter((notice) => notice.kind === kind && notice.level === 'ok');
 
-// remarksOf returns the texts of one kind of notices that need no attention.
-const remarksOf = ({situation = []}, kind) => situation.filter((notice) => notice.kind === kind && notice.level === 'ok').map((notice) => notice.text);
+// goodNewsOf returns the notices about forwarding and unfinished jobs that need no attention.
+function goodNewsOf(status, forwarding) {
+  const news = forwarding.flatMap((name) => situationOf(status, name)).filter((notice) => notice.level === 'ok' && notice.kind !== 'unfinished_jobs');
+  return [...remarksOf(status, 'unfinished_jobs').slice(0, maxGoodNewsShown), ...news.slice(0, maxGoodNewsShown), ...remarksOf(status, 'forward_off')];
+}
 
 // sendingNotice says whether this instance is sending, unless its situation says more. Good news must not
 // seem to cover studies that never got a job, or the unsent studies of other instances.
@@ -87,40 +77,32 @@ function sendingNotice(status, servers, situation) {
   const {sending, backlog} = status;
   const notice = {...sending, level: levelOfSending(sending.state)};
   if (servers.length === 0) return notice;
-  if (sending.state === 'last_failed') return namesCause(situation, sending.cause) || situation.some(({kind}) => kind === 'keeps_failing') ? undefined : notice;
   if (situation.length > 0) return undefined;
-  if (notice.level === 'idle') return {...notice, words: [describeGoodNews(status, servers), ...remarksOf(status, 'peer_unknown')].join(' ')};
-  notice.do = [asSentence(notice.do), describeGoodNews(status, servers)].filter(Boolean).join(' ');
-  notice.words = [describeEmptyList(backlog, servers), ...remarksOf(status, 'peer_unknown')].join(' ');
-  return notice;
+  const forwarding = servers.filter((server) => server.forward).map((server) => server.name);
+  notice.news = goodNewsOf(status, forwarding);
+  const first = forwarding.length === 0 ? describeLastUpload(servers) : 'New images are forwarded to ' + listNames(forwarding) + '.';
+  const news = [first, ...notice.news.map(({text}) => text)].join(' ').trim();
+  const peers = remarksOf(status, 'peer_unknown').map(({text}) => ' ' + text);
+  return notice.level === 'idle' ? {...notice, words: [news, peers]} : {...notice, do: news, words: [describeEmptyList(backlog, servers), peers]};
 }
 
 // collectNotices returns everything that the banner has to say, the most urgent first.
 function collectNotices(status, servers, fleet) {
   const situation = situationNotices(status).map((notice) => withOfflineDismissal(notice, fleet)).filter(Boolean);
-  const otherReasons = (status.other_reasons || []).filter((reason) => !situation.some((notice) => notice.reasons?.includes(reason)));
-  const notices = [
-    sendingNotice(status, servers, situation),
-    ...situation,
-    jobsBeingReadNotice(status.backlog),
-    ...otherReasons.map((reason) => reasonNotice(reason, status.backend)),
-    ...(status.notes || []).map((note) => reasonNotice(note, status.backend)),
-    ...doctorNotices(),
-    ...(status.expiring_credentials || []).map((credential) => ({level: 'warning', text: asSentence(credential.text), do: credential.do})),
-  ].filter(Boolean);
+  const others = (status.other_notices || []).map((notice) => ({...notice, level: levelOfNotice.get(notice.level)}));
+  const notices = [sendingNotice(status, servers, situation), ...situation, jobsBeingReadNotice(status.backlog), ...others, ...doctorNotices()].filter(Boolean);
   // Good news is shown only if there is no other news.
   const shown = notices.length > 1 ? notices.filter((notice) => notice.level !== 'good') : notices;
   return shown.sort((a, b) => levelRank[a.level] - levelRank[b.level]);
 }
 
-// adviceOf returns the advice of a notice with its commands, unless the page shows that advice already.
-function adviceOf({do: advice, commands = []}) {
-  return adviceIfNew(commands.length > 0 ? advice + ': ' + commands.join(', then ') : advice);
-}
+// noticesInBanner holds the good news of the instance that the banner shows, so that no server's row repeats it.
+let noticesInBanner = [];
 
 // showBanner shows the first notice as the headline and lists the others.
 function showBanner([headline, ...others]) {
-  adviceShown = [];
+  adviceShown.clear();
+  noticesInBanner = [headline, ...others].flatMap((notice) => notice.news || []);
   byId('banner').dataset.level = headline.level;
   setText(byId('sentence'), headline.text);
   setText(byId('do'), adviceOf(headline));

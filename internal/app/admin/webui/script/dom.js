@@ -15,14 +15,6 @@ function sanitize(text, maxLength = maxTextLength) {
   return text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, '\ufffd');
 }
 
-// codePattern matches the commands and the file names in a text. It affects only how they look.
-const codePattern = new RegExp('(' + [
-  /\borthanc-oauth (?:(?:test|resend|send|verify) [\w.-]*\w(?=[;,]|\.?$|\. | to | --since | --sidecar| on Orthanc)|unsent (?:resend|drop|acknowledge)|[a-z][a-z-]+)(?: --(?:server|study|since) [\w.-]*\w| --[a-z-]+| [A-Z]{3,}\b| \/[\w./-]*\w)*/,
-  /\b(?:chmod|chown|getent|dig) \S+ \S*[^\s.,;]/,
-  /\b(?:openssl|systemctl|timedatectl|icacls|certutil|w32tm) [^;,"]*[^;,". ]/,
-  /\B\/(?:etc|var|usr|run|opt|srv|home|tmp)\/[\w./-]*\w/,
-].map((pattern) => pattern.source).join('|') + ')');
-
 // asCode returns a command in code type. Each word and each part of a path is an element, so a line
 // cannot break at a hyphen.
 function asCode(command) {
@@ -32,12 +24,11 @@ function asCode(command) {
   return code;
 }
 
-// setText sets the text of an element. It skips an unchanged text, which a screen reader would
-// announce again.
+// setText sets the text of an element. That may be a list of parts, of which {command} appears in code type.
+// It skips an unchanged text, which a screen reader would announce again.
 function setText(element, text, maxLength = maxTextLength) {
-  text = text === undefined || text === null ? '' : sanitize(text, maxLength);
-  if (element.textContent === text) return;
-  element.replaceChildren(...text.split(codePattern).map((part, i) => i % 2 === 1 ? asCode(part) : part).filter(Boolean));
+  const parts = [text].flat(Infinity).filter(Boolean), texts = parts.map((part) => sanitize(part.command ?? part, maxLength));
+  if (element.textContent !== texts.join('')) element.replaceChildren(...texts.map((part, i) => parts[i].command ? asCode(part) : part));
 }
 
 // setLink sets the target of a link. Without a URL, the link becomes plain text.
@@ -55,6 +46,7 @@ function fillRow(row, texts) {
 // so that the focus and the selection are preserved. Each row keeps its item in row.item.
 function updateRows(container, template, items, keyOf, showRow) {
   const focused = document.activeElement;
+  const focusedIndex = Array.from(container.children).findIndex((row) => row.contains(focused));
   const unused = new Set(container.children), byKey = new Map(Array.from(unused, (row) => [row.key, row]));
   items.forEach((item, i) => {
     const key = keyOf(item, i);
@@ -64,7 +56,12 @@ function updateRows(container, template, items, keyOf, showRow) {
     showRow(row, item);
   });
   for (const row of unused) row.remove();
-  if (focused !== document.activeElement && focused.isConnected) focused.focus({preventScroll: true});
+  if (focusedIndex < 0 || document.activeElement !== document.body) return;
+  // If the focused row has left, its successor gets the focus, and not its button, which a second key press would trigger.
+  const successor = container.children[focusedIndex] || container.lastElementChild || container.closest('section');
+  const target = focused.isConnected ? focused : successor.querySelector(':scope > summary') || successor;
+  if (target.tabIndex < 0) target.setAttribute('tabindex', '-1');
+  target.focus({preventScroll: true});
 }
 
 // updateTable is like updateRows for the table of a section. It hides a section without items.
@@ -81,22 +78,25 @@ function onButton(container, handler) {
   });
 }
 
+// showResult shows the result of an action for a while. Only such a text may be longer than usual, up to maxLength.
+function showResult(element, text, {isError = false, maxLength} = {}) {
+  clearTimeout(element.timer);
+  element.classList.toggle('error', isError);
+  setText(element, text, maxLength);
+  element.timer = setTimeout(() => setText(element, ''), resultShownMs);
+}
+
 // runAction marks an element as busy while an action runs, shows the text that the action returns
 // or its error, and refreshes the page. It does nothing if the element is busy already.
-// Only that text may be longer than usual, up to maxLength.
-async function runAction(busyElement, resultElement, pendingText, action, maxLength = maxTextLength) {
+async function runAction(busyElement, resultElement, pendingText, action, maxLength) {
   if (busyElement.hasAttribute('aria-busy')) return;
   busyElement.setAttribute('aria-busy', 'true');
-  clearTimeout(resultElement.timer);
-  resultElement.classList.remove('error');
-  setText(resultElement, pendingText);
+  showResult(resultElement, pendingText);
   try {
-    setText(resultElement, asSentence(await action()), maxLength);
+    showResult(resultElement, asSentence(await action()), {maxLength});
   } catch (error) {
-    resultElement.classList.add('error');
-    setText(resultElement, describeError(error));
+    showResult(resultElement, describeError(error), {isError: true});
   }
-  resultElement.timer = setTimeout(() => setText(resultElement, ''), resultShownMs);
   busyElement.removeAttribute('aria-busy');
   poll();
 }
@@ -123,11 +123,15 @@ const selectedChoices = () => Array.from(byId('choice-list').children).filter((r
 onButton(byId('confirm'), (button) => byId('confirm').close(button.id));
 
 // adviceShown holds the advice that already appears higher on the page.
-let adviceShown = [];
+const adviceShown = new Set();
 
-// adviceIfNew returns the advice as a sentence, or "" if advice that starts with it is shown already.
-function adviceIfNew(advice = '') {
-  if (adviceShown.some((shown) => shown.startsWith(advice))) return '';
-  adviceShown.push(advice);
-  return asSentence(advice);
+// adviceOf returns some advice with its commands, unless the page shows the same already.
+function adviceOf({do: advice, commands = []} = {}) {
+  if (!advice || adviceShown.has(advice + commands)) return '';
+  adviceShown.add(advice + commands);
+  if (commands.length === 0) return asSentence(advice);
+  return [capitalize(advice), commands.map((command, i) => [i === 0 ? ': ' : ', then ', forThisInstance(command)]), '.'];
 }
+
+// forThisInstance returns a command for setText. Without the flag, it would call Orthanc instead of a sidecar.
+const forThisInstance = (command) => ({command: command + (isSidecar ? ' --sidecar' : '')});

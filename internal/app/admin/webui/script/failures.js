@@ -8,7 +8,7 @@ const operationNouns = new Map([
 ]);
 
 const discardStates = new Map([
-  ['dropped', {level: 'idle', label: 'Dropped', note: 'The images were dropped from the unsent studies, so they were not resent.'}],
+  ['dropped', {level: 'idle', label: 'Dropped', note: 'The study was dropped from the unsent studies, so no further upload was started.'}],
   ['acknowledged', {level: 'idle', label: 'Loss acknowledged', note: 'The archive never confirmed these images, and they could not be resent.'}],
 ]);
 
@@ -20,6 +20,7 @@ function describeResolution(failure) {
 }
 
 function stateOfFailure(failure, status) {
+  if (failure.may_have_arrived) return {level: 'warning', label: 'May have arrived', note: 'The study was dropped, but an upload was under way at that time. Check the archive.'};
   if (discardStates.has(failure.discarded)) return discardStates.get(failure.discarded);
   if (failure.resolved) return {level: 'good', label: 'Resolved', note: describeResolution(failure)};
   if (failure.operation === 'STOW' && failure.half !== 'caller' && isWorkingOffBacklog(situationOf(status, failure.server))) {
@@ -31,7 +32,7 @@ function stateOfFailure(failure, status) {
 function showFailure(row, failure) {
   const sent = failure.size_bytes >= 1e5 ? megabytes(failure.sent_bytes) + ' of ' + megabytes(failure.size_bytes) + ' MB sent' : '';
   fillRow(row, {time: formatAge(failure.time), sent, said: failure.said ? 'Message from the archive: ' + failure.said : ''});
-  fieldOf(row, 'time').title = new Date(failure.time).toLocaleString();
+  fieldOf(row, 'time').title = formatTime(failure.time, 'medium');
   // The job and the study become known shortly after the failure.
   setLink(fieldOf(row, 'study'), failure.discarded !== 'acknowledged' && studyURL(failure.study_id));
   setLink(fieldOf(row, 'job'), jobURL(failure.job_id));
@@ -45,7 +46,7 @@ function showFailureGroup(group, failures, status) {
     state: level === 'bad' && failures.every((failure) => failure.unsent) ? 'Unsent' : label,
     count: plural(failures.length, ...(operationNouns.get(newest.operation) || ['request'])) + ' to ' + newest.server,
     cause: asSentence(newest.cause),
-    do: note || adviceIfNew(newest.do),
+    do: note || !isAdvisedInBanner(situationOf(status, newest.server), newest.cause) && adviceOf(newest),
     period: describePeriod(failures.map((failure) => failure.time)),
   });
   showGroupRows(group, 'failure', failures, (failure) => failure.request_id + failure.time, showFailure);

@@ -4,18 +4,18 @@
 const offlineKey = (member) => 'offline ' + member.address;
 
 // fleetOf returns the offline instances and then the others, starting with those that have problems.
-function fleetOf(cluster, status) {
-  const online = (cluster.members || []).map((member) => {
-    return {...member, ...describeMember(member, status)};
-  });
+function fleetOf(cluster, status, servers) {
+  // The member list may lag behind this instance, and has no state for a single failed upload.
+  const hasFailedUpload = ['yes', 'unknown'].includes(status.sending.state) && servers.some(({state}) => state === 'last_failed');
+  const ownState = hasFailedUpload ? 'last_failed' : status.sending.state;
+  const online = (cluster.members || []).map((member) => ({...member, ...describeMember(member, member.self ? ownState : member.sending)}));
   online.sort((a, b) => levelRank[a.level] - levelRank[b.level] || a.name.localeCompare(b.name, 'en', {numeric: true}));
   const offline = (cluster.offline || []).filter((member) => !isDismissed(offlineKey(member), Date.parse(member.since)));
   return offline.map((member) => ({...member, offline: true, level: 'bad', label: 'Offline since ' + formatTime(member.since)})).concat(online);
 }
 
 // describeMember returns the level and the label of an instance that is online.
-function describeMember({self, sending, flags, attention}, status) {
-  const state = self ? status.sending.state : sending; // The member list may lag behind.
+function describeMember({self, flags, attention}, state) {
   const cannotSend = levelOfSending(state) === 'bad';
   if (attention) return {level: cannotSend || flags?.lost ? 'bad' : 'warning', label: capitalize(attention)};
   if (cannotSend && flags?.may_be_over) return {level: 'idle', label: sendingLabels.get('may_be_over')};

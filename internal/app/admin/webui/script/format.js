@@ -1,11 +1,11 @@
 
 // This file formats texts, numbers and times.
 
-// capitalize changes only a first word that is ordinary English. A command, a code or a host name
-// must stay as the user has to type it.
-const capitalize = (text = '') => text.replace(/^(?!ch(?:mod|own|grp) )[a-z](?=[a-z]*(?:[ :,;]|$))/, (letter) => letter.toUpperCase());
+// capitalize changes only a first word that consists of letters. A code, a file or a host name must
+// stay as the user has to type it.
+const capitalize = (text = '') => text.replace(/^[a-z](?=[a-z]*(?:[ :,;]|$))/, (letter) => letter.toUpperCase());
 
-const asSentence = (text) => text ? capitalize(text) + (/[.!?]$/.test(text) ? '' : '.') : '';
+const asSentence = (text) => text ? capitalize(text) + (/[.!?\u2026]$/.test(text) ? '' : '.') : '';
 const formatCount = (n) => n.toLocaleString('en');
 const plural = (n, one, many = one + 's') => formatCount(n) + ' ' + (n === 1 ? one : many);
 const countStudies = (n) => plural(n, 'study', 'studies');
@@ -26,17 +26,21 @@ function formatDuration(seconds) {
 
 const formatAge = (time) => formatDuration((instanceNow - Date.parse(time)) / 1000) + ' ago';
 
-const clockFormat = new Intl.DateTimeFormat('en-GB', {hour: '2-digit', minute: '2-digit'});
-const dayFormat = new Intl.DateTimeFormat('en-GB', {day: 'numeric', month: 'short'});
+// Times are shown in the instance's zone, because its sentences and its commands use that one.
+let instanceZone = {name: 'UTC', offset_seconds: 0};
 
-// formatTime returns the time of day in the browser's time zone, with the date unless it is today.
-function formatTime(time) {
-  const date = new Date(time), day = dayFormat.format(date);
-  return (day === dayFormat.format(instanceNow) ? '' : day + ' ') + clockFormat.format(date);
+const formatInZone = (time, parts) => new Date(+new Date(time) + 1000 * instanceZone.offset_seconds).toLocaleString('en-GB', {...parts, timeZone: 'UTC'});
+const formatClock = (time) => formatInZone(time, {timeStyle: 'short'});
+const formatDay = (time) => formatInZone(time, {day: 'numeric', month: 'short'});
+
+// formatTime returns the time of day and its zone, with the date unless it is today.
+function formatTime(time, timeStyle = 'short') {
+  return (formatDay(time) === formatDay(instanceNow) ? '' : formatDay(time) + ' ') + formatInZone(time, {timeStyle}) + ' ' + instanceZone.name;
 }
+
+const maxNamesShown = 5;
 
 // listNames joins the first few names, and adds how many are left out.
 function listNames(names) {
-  const shown = 5;
-  return names.slice(0, shown).join(', ') + (names.length > shown ? ' and ' + (names.length - shown) + ' more' : '');
+  return names.slice(0, maxNamesShown).join(', ') + (names.length > maxNamesShown ? ' and ' + (names.length - maxNamesShown) + ' more' : '');
 }

@@ -4,9 +4,9 @@
 const pollIntervalMs = 5000;
 
 async function fetchAll() {
+  await followResend();
   const [status, servers, cluster, failures] = await Promise.all(
       ['status?quiet', 'servers', 'cluster', 'failures?last=' + maxFailuresShown].map((path) => getJSON(path)));
-  markFailedUploads(status.data, servers.data.servers, failures.data.failures);
   return {
     now: Date.parse(status.timestamp), version: status.plugin_version, status: status.data, servers: servers.data.servers,
     cluster: cluster.data, failures: failures.data.failures, unsent: await fetchUnsent(status.data.backlog, servers.data.servers),
@@ -23,7 +23,9 @@ function showHeader(status, version) {
 // showAll goes from the top of the page to the bottom, because advice appears only the first time.
 function showAll({now, version, status, servers, cluster, failures, unsent}) {
   instanceNow = now;
-  const fleet = fleetOf(cluster, status);
+  instanceZone = status.time_zone;
+  isSidecar = status.backlog?.sidecar === true;
+  const fleet = fleetOf(cluster, status, servers);
   showHeader(status, version);
   showBanner(collectNotices(status, servers, fleet));
   showUnsent(status, servers, unsent, failures);
@@ -64,13 +66,14 @@ function clearPage() {
   setText(byId('instance'), 'orthanc-oauth');
   instanceNow = 0;
   showsStudyDetails = false;
+  followedResend = undefined;
   knownStudies.clear();
 }
 
 function showUnreachable(error) {
   if (error instanceof AccessDenied) {
     clearPage();
-    showBanner([{level: 'idle', text: 'This instance requires a login.', do: 'log in again. For a sidecar, the command orthanc-oauth ui prints a new link'}]);
+    showBanner([{level: 'idle', text: 'This instance requires a login.', do: 'log in again', words: ['For a sidecar, run ', {command: 'orthanc-oauth ui --sidecar'}, ' on its machine to get a new link.']}]);
     return;
   }
   showBanner([{
