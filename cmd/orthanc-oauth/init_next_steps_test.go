@@ -53,12 +53,18 @@ func TestInit_RetryCommandLeavesOutAValueThatItWarnedAbout(t *testing.T) {
 
 func TestInit_AdvisesItsOwnFlagForAPrivateCA(t *testing.T) {
 	t.Parallel()
-	e := newInitEnv(t)
-	provider := httptest.NewTLSServer(e.idp)
-	defer provider.Close()
-	e.token = provider.URL + "/token"
-	if got := e.runInit(initSecret, e.genericArgs()...); strings.Count(got.errOut+got.out, "--ca-file") != 1 || strings.Contains(got.errOut, "VerifySSL") {
-		t.Errorf("%+v", got)
+	for _, party := range []string{"provider", "archive"} {
+		e := newInitEnv(t)
+		untrusted := httptest.NewTLSServer(e.idp)
+		t.Cleanup(untrusted.Close)
+		if party == "provider" {
+			e.token = untrusted.URL + "/token"
+		} else {
+			e.archive = untrusted.URL + "/dicom-web/"
+		}
+		if got := e.runInit(initSecret, e.genericArgs()...); strings.Count(got.errOut+got.out, "--ca-file") != 1 || strings.Contains(got.errOut, "VerifySSL") {
+			t.Errorf("%s: %+v", party, got)
+		}
 	}
 }
 
