@@ -33,9 +33,8 @@ func AcceptExtraServers(results []DoctorResult) {
 
 // serverThatDiffers returns the server for which a finding reports members with different settings.
 func (r StatusResult) serverThatDiffers(f doctor.Finding) (_ diagnosis.ServerStatus, found bool) {
-	completeFinding(&f)
 	for _, server := range r.Servers {
-		if f.State == doctor.StateFailed && len(f.Peers) > 0 && f.Server == server.Name {
+		if f.State == doctor.StateFailed && len(f.Peers) > 0 && serverOfFinding(f) == server.Name {
 			return server, true
 		}
 	}

@@ -39,10 +39,17 @@ func completeFinding(f *doctor.Finding) {
 	if cause, _, found := strings.Cut(f.Observed, ". Details: "); found && f.Cause == "" {
 		f.Cause = cause
 	}
-	if rest, found := strings.CutPrefix(f.Fix, "configure server "); found && f.Server == "" {
-		f.Server, _, _ = strings.Cut(rest, " on all instances with ")
-	}
 	completeOffline(f.Observed, &f.IfRunning, f.Peers)
+}
+
+// serverOfFinding returns the server whose settings differ, according to a finding.
+func serverOfFinding(f doctor.Finding) string {
+	rest, isAboutSettings := strings.CutPrefix(f.Fix, "configure server ")
+	if f.Server != "" || !isAboutSettings {
+		return f.Server
+	}
+	server, _, _ := strings.Cut(rest, " on all instances with ")
+	return server
 }
 
 // completeOffline words a text about peers, and their Attention, for the case that they are running.

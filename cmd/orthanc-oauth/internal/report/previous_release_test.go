@@ -29,7 +29,7 @@ func TestCompleteFinding_RecoversTheFieldsThatAnOldReplyLacks(t *testing.T) {
 	}
 	completeFinding(&f)
 	f.MarkRunning()
-	got := [...]string{f.Server, f.Cause, f.Observed, f.Peers[0].Attention}
+	got := [...]string{serverOfFinding(f), f.Cause, f.Observed, f.Peers[0].Attention}
 	want := [...]string{"pacs", "east has been offline since noon", "east has been disconnected from gossip since noon. Details: at 12:00", "disconnected from gossip with unsent studies"}
 	if got != want {
 		t.Errorf("got %q", got)
