@@ -1,6 +1,7 @@
 package transfers
 
 import (
+	"cmp"
 	"time"
 
 	"orthanc-oauth/internal/app/dicomweb"
@@ -11,6 +12,8 @@ import (
 type Tracker struct {
 	health   *archiveHealth
 	failures *failureLog
+
+	earlierUploadAt time.Time // when an upload last succeeded at an earlier URL
 }
 
 // Record is a snapshot of the outcomes of the requests to one server.
@@ -33,7 +36,7 @@ func NewTracker() *Tracker {
 // ForNewURL returns the Tracker for the same server at another URL. It shares the failures and
 // the statistics with t, but not the health, which describes the old address.
 func (t *Tracker) ForNewURL() *Tracker {
-	return &Tracker{health: new(archiveHealth), failures: t.failures}
+	return &Tracker{health: new(archiveHealth), failures: t.failures, earlierUploadAt: cmp.Or(t.Record().LastUploadAt, t.earlierUploadAt)}
 }
 
 // RecordResponse records that the archive has responded with neither a rejection of the token nor
@@ -113,6 +116,8 @@ func (t *Tracker) Record() Record {
 	r.Archive.GetsEmptyUploads = f.failedUploads.hasRepeatedEmptyUploads()
 	r.LastFailureAt = h.lastFailureAt
 	r.LastFailure = copyOf(f.last)
-	r.LastFailedUpload = copyOf(f.failedUploads.newest())
+	if last := f.failedUploads.newest(); last != nil && !last.Time.Before(t.earlierUploadAt) { // LastUploadAt cannot show that it is over.
+		r.LastFailedUpload = copyOf(last)
+	}
 	return r
 }

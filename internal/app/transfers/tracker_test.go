@@ -4,6 +4,8 @@ import (
 	"net/http"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
@@ -54,4 +56,19 @@ func TestTracker_TellsWhetherOnlyQueriesFail(t *testing.T) {
 			t.Errorf("%s: %+v", name, status)
 		}
 	}
+}
+
+func TestForNewURL_DoesNotReviveAFailureThatAnUploadHasEnded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tracker := NewTracker()
+		tracker.RecordJobFailure(Failure{Job: "1"})
+		if tracker.ForNewURL().Record().LastFailedUpload == nil {
+			t.Error("the last upload has failed, but that is forgotten")
+		}
+		time.Sleep(time.Second)
+		tracker.RecordSuccess(true)
+		if f := tracker.ForNewURL().ForNewURL().Record().LastFailedUpload; f != nil {
+			t.Errorf("%+v", f)
+		}
+	})
 }
