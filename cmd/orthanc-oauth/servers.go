@@ -20,14 +20,14 @@ func newServersCommand() *cobra.Command {
 If uploads to a server fail, it shows why and what to do.
 
 UPLOADS is "sending", "cannot send", "sending for now" (the token cannot be renewed, so uploads
-will fail when it expires), "queries fail" (no upload has failed so far) or "nothing sent yet". At a
-terminal, "last one failed" shows a rejection that may concern only that study. In a pipe, the
+will fail when it expires), "last one failed" (the next may work), "some studies fail", "no response"
+(an upload hangs), "queries fail" (no upload has failed so far) or "nothing sent yet". In a pipe, the
 column is IMAGES, and "cannot send" is "not sending". LAST SUCCESS is the time of the last
 successful transfer, including queries.`,
 		Example: `  orthanc-oauth servers
   orthanc-oauth servers --user admin --password-file pw http://orthanc-1:8042 http://orthanc-2:8042
   orthanc-oauth servers --fail --token-file admin.token http://127.0.0.1:8044`,
-	}, apiclient.DefaultTimeout, `0 if every instance responds, otherwise 1. With --fail, also 1 for "cannot send" and "queries fail".`,
+	}, apiclient.DefaultTimeout, `0 if every instance responds, otherwise 1. With --fail, also 1 if uploads or queries fail, but not for a single rejection or disconnect.`,
 		func(ctx context.Context, c *apiclient.Client, url string) report.ServersResult {
 			s := report.FetchServers(ctx, c, url)
 			s.Failed = fail && slices.ContainsFunc(s.Servers, func(s diagnosis.ServerStatus) bool { return s.Problem != nil && !s.Problem.StillWorks })
