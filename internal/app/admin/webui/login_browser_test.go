@@ -106,5 +106,4 @@ func TestPage_OfASidecarNamesCommandsThatCallTheSidecar(t *testing.T) {
 	if got := b.visible("code"); got != want {
 		t.Errorf("the commands are %s", got)
 	}
-	b.saveScreenshot("sidecar")
 }

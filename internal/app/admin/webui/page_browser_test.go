@@ -449,7 +449,6 @@ func TestServers_DoNotRepeatTheBanner(t *testing.T) {
 				t.Errorf("%s: a row repeats %q", name, text)
 			}
 		}
-		b.saveScreenshot("rows-" + strings.ReplaceAll(name, " ", "-"))
 	}
 }
 

@@ -77,7 +77,6 @@ func TestResend_SaysWhatBecameOfTheStudy(t *testing.T) {
 			c.end(&s.backlog)
 			b.refresh()
 			b.wantResult(c.want, c.wantError)
-			b.saveScreenshot("resend-" + strings.ReplaceAll(name, " ", "-"))
 			b.wantNoErrors(origin)
 		})
 	}
@@ -107,7 +106,6 @@ func TestDrop_PromisesNothingAboutAStudyThatIsBeingSent(t *testing.T) {
 		if strings.Contains(got, "will not be sent") || strings.Contains(got, "being sent now") != isSending || !strings.Contains(got, "cannot stop an upload") {
 			t.Errorf("sending %v: the dialog says %q", isSending, got)
 		}
-		b.saveScreenshot(fmt.Sprint("drop-dialog-", isSending))
 		b.click("#confirmed")
 		b.awaitAction()
 		b.wantText("#failures [data-is=state]", wantState)
@@ -131,7 +129,6 @@ func TestDrop_ThatComesTooLateSaysThatTheStudyWasProbablySent(t *testing.T) {
 		if got := b.visible("#unsent-result.error"); !strings.Contains(got, "probably been sent") || strings.Contains(got, "select") {
 			t.Errorf("%s: the result is %q", button, b.text("#unsent-result"))
 		}
-		b.saveScreenshot("late-drop-" + button)
 	}
 }
 
@@ -164,7 +161,6 @@ func TestUnsent_KeepsTheResultAndTheFocusInViewInALongList(t *testing.T) {
 				t.Errorf("%s: the focus is on %s, want it in view on %s", action, focused, want)
 			}
 		}
-		b.saveScreenshot(fmt.Sprint("long-list-", view.width))
 		b.wantNoOverflow()
 		b.wantNoErrors(origin)
 	}

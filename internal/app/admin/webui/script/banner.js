@@ -83,7 +83,8 @@ function sendingNotice(status, servers, situation) {
   const first = forwarding.length === 0 ? describeLastUpload(servers) : 'New images are forwarded to ' + listNames(forwarding) + '.';
   const news = [first, ...notice.news.map(({text}) => text)].join(' ').trim();
   const peers = remarksOf(status, 'peer_unknown').map(({text}) => ' ' + text);
-  return notice.level === 'idle' ? {...notice, words: [news, peers]} : {...notice, do: news, words: [describeEmptyList(backlog, servers), peers]};
+  if (notice.level === 'idle') return {...notice, words: [news, peers]};
+  return {...notice, do: (asSentence(notice.do) + ' ' + news).trim(), words: [describeEmptyList(backlog, servers), peers]};
 }
 
 // collectNotices returns everything that the banner has to say, the most urgent first.
