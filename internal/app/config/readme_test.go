@@ -29,7 +29,6 @@ func TestReadme_ExamplesAreAccepted(t *testing.T) {
 		{"docs/install/kubernetes.md", 0},
 		{"docs/install/windows.md", 0},
 		{"docs/install/upgrading.md", 0},
-		{"docs/install/upgrading-older.md", 0},
 		{"docs/python-plugin.md", 0},
 		{"docs/operations/README.md", 0},
 		{"docs/operations/secrets.md", 0},
