@@ -143,7 +143,7 @@ func TestManual_SwitchFromTheScript(t *testing.T) {
 		slowStudy = append(slowStudy, image[0].SOP)
 	}
 	receiveImage()
-	r.follow("forwarding.md", "Switch from the script", map[string]func(){
+	r.follow("forwarding-script.md", "Switch from the script", map[string]func(){
 		"#turn-it-on": func() {
 			r.run(readCommands(t, "forwarding.md", "Turn it on"))
 			r.site.Servers[server].Forward = true // The next start writes the configuration again.

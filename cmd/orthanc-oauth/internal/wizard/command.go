@@ -160,7 +160,7 @@ func (d *configDraft) addSwitches() error {
 		}
 		d.answers[name] = flag.Value.String()
 		if d.Sidecar && d.answers[name] == "true" {
-			return fmt.Errorf("--%s needs the plugin, because a sidecar sees neither Orthanc's images nor its jobs; remove the flag, and see docs/operations/forwarding.md", name)
+			return fmt.Errorf("--%s needs the plugin, because a sidecar sees neither Orthanc's images nor its jobs; remove the flag, and see docs/operations/forwarding-script.md", name)
 		}
 	}
 	return nil
