@@ -17,7 +17,7 @@ import (
 )
 
 // contributorBenchmarks measure single mechanisms, so their results go into chaos/figures.md.
-var contributorBenchmarks = []string{"cached", "peer", "start"}
+var contributorBenchmarks = []string{"cached", "peer", "start", "cold", "cpu-limit", "recovery", "many-keys"}
 
 // publishSection writes the results of one benchmark into figures.md in the folder that -bench.docs
 // names. The sections of the other benchmarks stay as they are.
