@@ -5,6 +5,7 @@ package main
 import (
 	"fmt"
 	"maps"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/droprecord"
 	"orthanc-oauth/internal/testkit/proctest"
 	"orthanc-oauth/internal/testkit/testenv"
 )
@@ -249,9 +251,13 @@ func (l *forwardingLab) testFailureThatNoPluginLists() {
 	l.restartAndSweep(0, 0)
 	l.archive.accept(false)
 	l.study("failed")
-	l.awaitJobs(1, failure)
+	record := "/studies/" + l.study("dropped") + "/metadata/" + droprecord.Metadata
+	l.awaitJobs(2, failure)
+	if _, err := l.Do(l.t.Context(), http.MethodPut, record, "", strings.NewReader(`{"archive": ["11111111-aaaaaaaa"]}`)); err != nil {
+		l.t.Fatal(err)
+	}
 	l.archive.accept(true)
-	l.restartAndSweep(1, 1)
+	l.restartAndSweep(2, 1)
 	l.awaitStored("failed")
 }
 
