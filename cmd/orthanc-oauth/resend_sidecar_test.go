@@ -202,6 +202,30 @@ func TestResend_WithASidecarSendsExactlyTheListedImages(t *testing.T) {
 	l.run("unsent resend --study "+withheld, exitOK, 2)
 }
 
+func TestSend_WithASidecarLeavesOutItsHoldsAndNamesItsArchive(t *testing.T) {
+	t.Parallel()
+	l := startSidecarLab(t)
+	tenant := l.store(l.orthanc, proctest.SyntheticStudy(1, 2))
+	ordinary := l.store(l.orthanc, proctest.SyntheticStudy(2, 1))
+	l.failJob(map[string]any{"Resources": []string{tenant}, "HttpHeaders": map[string]string{"X-Tenant": "other"}})
+	l.wantList(tenant + " 2 headers")
+	l.must(l.orthanc.AwaitStable(t.Context(), ordinary))
+	// The headers of Orthanc's own entry are those of each job of send, so they hold nothing back.
+	entry := fmt.Sprintf(`{"Url": %q, "Username": "orthanc", "Password": "password", "HttpHeaders": {"X-Tenant": "own"}}`, l.sidecar.Data.Base+"/pacs/")
+	_, err := l.orthanc.Do(t.Context(), http.MethodPut, "/dicom-web/servers/cloud", "application/json", strings.NewReader(entry))
+	l.must(err)
+	send := func(texts ...string) {
+		t.Helper()
+		got := runCommand(t, "", "send", "cloud", "--all", "--yes", l.orthanc.Base, "--user", "alice", "--password-file", l.passwordFile)
+		wantTexts(t, got, exitFailed, append(texts, "1 study, held by the sidecar", tenant, l.gateway.URL+"/dicom-web/")...)
+	}
+	l.failWith(isFull)
+	send("0 arrived, 1 failed", "HTTP 507")
+	l.failWith(nil)
+	send("1 arrived, 0 failed")
+	l.wantList(tenant + " 2 headers")
+}
+
 func TestResend_WithASidecarAsksAboutWhatMayNotBeWanted(t *testing.T) {
 	t.Parallel()
 	l := startSidecarLab(t)

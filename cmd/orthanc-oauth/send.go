@@ -150,11 +150,20 @@ func (r *sendRun) compareAndSend(ctx context.Context) error {
 		return err
 	}
 	orthanc := send.Orthanc{API: comparison.API(), Server: comparison.ServerName(), ServerRoute: comparison.ServerRoute()}
+	sidecar := &send.Sidecar{Orthanc: orthanc}
+	var sender send.Sender = sidecar
+	if comparison.IsPluginsServer() {
+		sender = orthanc
+	}
 	transfer, err := send.New(ctx, send.Config{
-		Archive: comparison, Sender: orthanc, Wait: r.wait, OnProgress: r.showProgress, OnFailure: r.showFailure,
+		Archive: comparison, Sender: sender, Wait: r.wait, OnProgress: r.showProgress, OnFailure: r.showFailure,
 	}, comparison.Findings)
 	if err != nil {
 		return err
+	}
+	if archiveURL := sidecar.ArchiveURL(); archiveURL != "" {
+		r.report.ArchiveURL = archiveURL
+		r.report.HasSidecar = true
 	}
 	r.report.AddPlan(transfer, r.dryRun)
 	if err := r.showPlan(); err != nil || r.dryRun || r.report.ToSend.Studies == 0 {

@@ -69,6 +69,9 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request, t *transfer) {
 		p.respondWithProblem(w, t, f)
 		return
 	}
+	if p.serveHolds(w, r, t) {
+		return
+	}
 	p.cfg.Metrics.active.Inc()
 	defer p.cfg.Metrics.active.Dec()
 

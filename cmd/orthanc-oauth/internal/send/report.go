@@ -11,6 +11,7 @@ import (
 type Report struct {
 	Server     string `json:"server"`
 	ArchiveURL string `json:"archive_url,omitempty"`
+	HasSidecar bool   `json:"sidecar,omitempty"`
 	// Total counts all studies in Orthanc.
 	Total int `json:"total"`
 	// Selected leaves out the studies of the other kind, unless a file names them.

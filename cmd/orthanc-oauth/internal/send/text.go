@@ -121,6 +121,9 @@ func (r *Report) explain(state State, address string) string {
 	const onPurpose = "To send one on purpose, use Orthanc Explorer."
 	switch state {
 	case Held:
+		if r.HasSidecar {
+			return "held by the sidecar. To see why, and how to send one on purpose, run: " + terminal.CommandLine("unsent", "--sidecar")
+		}
 		command := terminal.CommandLine("unsent", "resend", "--server", terminal.ShellArg(r.Server, "server"), "--study", "STUDY")
 		return "held by the plugin. To send one on purpose, run: " + strings.TrimSpace(command+" "+address)
 	case Dropped:

@@ -63,6 +63,7 @@ type server struct {
 	name       string // This is the name under which the plugin records its holds and drops.
 	url        string // It has no credentials.
 	hasForward bool
+	isPlugins  bool
 }
 
 // Image identifies a DICOM instance in Orthanc and in the archive.
@@ -139,7 +140,7 @@ func (o orthanc) servers(ctx context.Context, dicomWebRoot string) (map[string]s
 	}
 	_ = o.rest.Get(ctx, "/dicomweb-oauth/servers", &plugin) // The route is missing with a sidecar.
 	for _, s := range plugin.Data.Servers {
-		servers[s.Name] = server{name: s.Name, url: withoutCredentials(s.URL), hasForward: s.Forward != nil}
+		servers[s.Name] = server{name: s.Name, url: withoutCredentials(s.URL), hasForward: s.Forward != nil, isPlugins: true}
 		// A name that the plugin has taken over from the Python plugin leads to the same address of the proxy.
 		for alias, other := range registered {
 			if other == registered[s.Name] {

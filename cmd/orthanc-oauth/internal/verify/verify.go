@@ -92,6 +92,9 @@ func (c *Comparison) API() orthancrest.API { return c.orthanc.rest }
 // ServerName returns the archive's name in the plugin, which Orthanc may also know by another one.
 func (c *Comparison) ServerName() string { return c.server.name }
 
+// IsPluginsServer reports whether Orthanc reaches the archive through the plugin.
+func (c *Comparison) IsPluginsServer() bool { return c.server.isPlugins }
+
 // ServerRoute returns the route below which Orthanc's DICOMweb plugin calls the archive.
 func (c *Comparison) ServerRoute() string {
 	return c.dicomWebRoot + "servers/" + url.PathEscape(c.cfg.Server)

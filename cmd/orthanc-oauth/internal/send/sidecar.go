@@ -1,0 +1,70 @@
+package send
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+	"orthanc-oauth/internal/app/resend/upload"
+)
+
+// Sidecar is the Sender for a server that is not the plugin's, and so may lead to a sidecar.
+type Sidecar struct {
+	Orthanc
+	isAbsent bool
+	last     upload.Holds
+}
+
+// ArchiveURL returns the Url behind the sidecar, once HeldStudies has found one.
+func (s *Sidecar) ArchiveURL() string { return s.last.URL }
+
+// HeldStudies returns the studies that the sidecar holds for an operator's decision. It fails if the
+// sidecar now leads to another archive.
+func (s *Sidecar) HeldStudies(ctx context.Context) (map[string]bool, error) {
+	holds, err := s.ask(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("cannot ask the sidecar for the held studies: %w", err)
+	}
+	if s.last.URL != "" && holds.URL != s.last.URL {
+		return nil, fmt.Errorf("stopped, because the sidecar's Url for %q has changed to %s", s.Server, holds.URL)
+	}
+	s.last = holds
+	held := map[string]bool{}
+	for _, study := range holds.Studies {
+		held[study] = true
+	}
+	return held, nil
+}
+
+// RunJob is like Orthanc.RunJob, but takes the cause of a failure from the sidecar.
+func (s *Sidecar) RunJob(ctx context.Context, imageIDs []string) (JobResult, error) {
+	result, err := s.Orthanc.RunJob(ctx, imageIDs)
+	if err == nil && !result.IsSuccess {
+		if holds, err := s.ask(ctx); err == nil && holds.FailedAt.After(s.last.FailedAt) {
+			result.Cause = holds.Cause
+		}
+	}
+	return result, err
+}
+
+// ask returns the zero value if no sidecar responds. The question has the form of a query without a match,
+// because it then reaches the archive, once.
+func (s *Sidecar) ask(ctx context.Context) (upload.Holds, error) {
+	if s.isAbsent {
+		return upload.Holds{}, nil
+	}
+	var response struct{ Data upload.Holds }
+	err := s.API.Post(ctx, s.ServerRoute+"/get", map[string]any{
+		"Uri": "/studies", "Arguments": map[string]string{"StudyInstanceUID": "2.25.0"},
+		"HttpHeaders": map[string]string{"Accept": "application/dicom+json", upload.HoldsHeader: "1"},
+	}, &response)
+	isFromArchive := err == nil && response.Data.URL == "" || errors.Is(err, orthancrest.ErrMalformed) ||
+		orthancrest.IsNotFound(err) || errors.Is(err, orthancrest.StatusError(http.StatusBadRequest))
+	if isFromArchive && s.last.URL == "" {
+		s.isAbsent = true
+		return upload.Holds{}, nil
+	}
+	return response.Data, err
+}

@@ -1,0 +1,31 @@
+package proxy
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+
+	"orthanc-oauth/internal/app/reply"
+	"orthanc-oauth/internal/app/resend/upload"
+)
+
+// holdLister is an UploadObserver that keeps the proxy's own list. See proxylist.List.
+type holdLister interface {
+	// Holds describes a server's list to a caller whose own headers have the given digest.
+	Holds(ctx context.Context, server, headers string) upload.Holds
+}
+
+// serveHolds responds to a request with upload.HoldsHeader, and reports whether it was one. The archive is not asked.
+func (p *Proxy) serveHolds(w http.ResponseWriter, r *http.Request, t *transfer) bool {
+	list, hasList := p.cfg.Uploads.(holdLister)
+	if !hasList || r.Method != http.MethodGet || r.Header.Get(upload.HoldsHeader) == "" {
+		return false
+	}
+	headers := p.cfg.forwardedHeader(r)
+	headers.Del(upload.HoldsHeader)
+	holds := list.Holds(r.Context(), t.server, digestOwnHeaders(headers))
+	holds.URL = (&url.URL{Scheme: t.base.Scheme, Host: t.base.Host, Path: t.base.Path}).String()
+	t.server = "" // This is no transfer, so it must not count as a sign that the archive works.
+	reply.JSON(w, p.cfg.Version, http.StatusOK, holds)
+	return true
+}

@@ -1,0 +1,32 @@
+package proxylist
+
+import (
+	"context"
+
+	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/app/resend/upload"
+)
+
+// Holds returns what send must know about a server. It leaves out the holds that another upload of the caller would cause
+// itself: a rejection by the archive, and the very headers that the caller sends.
+func (l *List) Holds(ctx context.Context, server, headers string) (holds upload.Holds) {
+	l.awaitLoading(ctx)
+	configured := l.destinations()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, e := range l.entries {
+		if e.To.Server != server || e.Study == "" {
+			continue
+		}
+		if e.FailedAt.After(holds.FailedAt) {
+			holds.FailedAt = e.FailedAt
+			holds.Cause = e.Cause
+		}
+		hold := configured.describe(e).Hold
+		hasSameHeaders := hold == resend.HoldOwnHeaders && e.isFor(headers)
+		if hold != "" && hold != resend.HoldRefused && !hasSameHeaders {
+			holds.Studies = append(holds.Studies, e.Study)
+		}
+	}
+	return holds
+}
