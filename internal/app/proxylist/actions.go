@@ -33,6 +33,8 @@ func (l *List) Drop(ctx context.Context, selection resend.Selection) (resend.Sel
 	if len(entries) == 0 && l.cfg.Engine != nil {
 		return l.cfg.Engine.Drop(ctx, selection)
 	}
+	l.unlocatedDrops.Add(int64(len(entries))) // They must be counted before they leave the list, until recordDrops counts them.
+	defer l.unlocatedDrops.Add(-int64(len(entries)))
 	selected, dropped := l.remove(ctx, entries)
 	selected.LogDrop(l.cfg.Log)
 	switch {
@@ -51,6 +53,7 @@ func (l *List) Drop(ctx context.Context, selection resend.Selection) (resend.Sel
 // of studies that are left for later.
 func (l *List) recordDrops(ctx context.Context, dropped []Record) int {
 	var located atomic.Int64
+	l.unlocatedDrops.Add(int64(len(dropped)))
 	locating, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	_ = l.await(locating, func() error {
@@ -65,6 +68,7 @@ func (l *List) recordDrops(ctx context.Context, dropped []Record) int {
 			}
 			l.cfg.Engine.RecordDrop(r.To, found.Study, slices.Concat(found.Listed, found.Others))
 			located.Add(1)
+			l.unlocatedDrops.Add(-1)
 		}
 		return nil
 	})

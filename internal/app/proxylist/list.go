@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"orthanc-oauth/internal/app/resend"
@@ -47,6 +48,8 @@ type List struct {
 	triedLoading   chan struct{}   // It is closed after the first attempt to read the stored list.
 	endLoadingWait func()          // It closes triedLoading, and may be called again.
 	adopted        map[string]bool // The journals of these processes have been read. Only the storing goroutine uses it.
+
+	unlocatedDrops atomic.Int64 // It counts the dropped entries that the engine has yet to get for its records.
 
 	mu       sync.Mutex
 	entries  map[string]*entry

@@ -3,9 +3,11 @@ package proxylist
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -20,6 +22,7 @@ type database struct {
 	mu         sync.Mutex
 	properties map[int]string
 	dicomWeb   string
+	failsBelow atomic.Value // Requests fail if their URI begins with this string.
 }
 
 func (d *database) GlobalProperty(id int) (string, error) {
@@ -39,6 +42,9 @@ func (d *database) Do(request orthanc.Request) (orthanc.Response, error) {
 	type object = map[string]any
 	image := func(id string) object {
 		return object{"ID": id, "ParentSeries": "s", "MainDicomTags": object{"SOPInstanceUID": "uid-" + id}}
+	}
+	if prefix, _ := d.failsBelow.Load().(string); prefix != "" && strings.HasPrefix(request.URI, prefix) {
+		return orthanc.Response{}, errors.New("the database is busy")
 	}
 	var body any
 	switch uri := request.URI; {
@@ -110,6 +116,28 @@ func TestPlugin_ListsNothingThatTheEngineFollows(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestPlugin_CountsADropUntilItIsRecorded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := &database{properties: map[int]string{}, dicomWeb: "1.7"}
+		s, _ := d.startPlugin(t, "north")
+		s.upload(attempt{}, "a.1")
+		d.failsBelow.Store("/studies")
+		if selected, err := s.Drop(t.Context(), resend.Selection{}); err != nil || selected.Studies != 1 {
+			t.Fatalf("the drop returns %+v, %v", selected, err)
+		}
+		for _, step := range []struct {
+			failsBelow string
+			want       int
+		}{{"/studies", 1}, {"/studies/real-a/metadata", 1}, {"", 0}} {
+			d.failsBelow.Store(step.failsBelow)
+			time.Sleep(2 * time.Minute)
+			if got := s.Summary().UnrecordedDrops; got != step.want {
+				t.Errorf("%d drops are unrecorded while %q fails, want %d", got, step.failsBelow, step.want)
+			}
+		}
+	})
 }
 
 func TestPlugin_MovesItsEntriesAfterAnUpgrade(t *testing.T) {

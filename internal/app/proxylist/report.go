@@ -79,7 +79,9 @@ func (l *List) List(ctx context.Context) []resend.Entry {
 func (l *List) Summary() resend.Summary {
 	summary := resend.Summary{Servers: map[string]resend.ServerSummary{}, IsLoaded: true}
 	if l.cfg.Engine != nil {
+		unlocated := l.unlocatedDrops.Load() // A drop moves from this count to the engine's, so the other order could miss it.
 		summary = l.cfg.Engine.Summary()
+		summary.UnrecordedDrops += int(unlocated)
 	}
 	isInUse := l.isInUse()
 	configured := l.destinations()

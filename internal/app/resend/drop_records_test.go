@@ -87,8 +87,14 @@ func TestDrop_ReportsAFailedRecordAndRepeatsIt(t *testing.T) {
 		if fault := m.engine.Summary().Fault; fault == nil || fault.Activity != "record dropped images" {
 			m.Errorf("the fault is %+v", fault)
 		}
+		if count := m.engine.Summary().UnrecordedDrops; count != 1 {
+			m.Errorf("%d drops are unrecorded, want 1", count)
+		}
 		m.locked(func() { m.orthanc.throwsBelow = "" })
 		m.wait(time.Minute)
+		if count := m.engine.Summary().UnrecordedDrops; count != 0 {
+			m.Errorf("%d drops are still unrecorded", count)
+		}
 		m.wantRecorded("pacs", "a.1", "b.1")
 		if fault := m.engine.Summary().Fault; fault != nil {
 			m.Errorf("the fault is still %+v", fault)

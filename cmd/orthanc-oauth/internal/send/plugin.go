@@ -18,20 +18,37 @@ import (
 // settleTime is how long the plugin may need to list the studies of a failed job.
 const settleTime = 3 * time.Second
 
+// dropRecordTime is how long a job waits for the plugin to record dropped studies in their metadata.
+const dropRecordTime = 30 * time.Second
+
+var errUnrecordedDrops = stopError("stopped, because the plugin has not yet recorded which studies were dropped, so they could be sent by mistake; " +
+	"run this command again later, and orthanc-oauth status if this keeps happening")
+
 // HeldStudies returns the studies that the plugin holds for an operator's decision. It leaves out those
 // that the archive has rejected, as a plain resend does. That is the hold which a failure of this run or
 // of an earlier one causes, and the archive is free to reject them again.
+//
+// A study that has just been dropped is neither held nor marked in its metadata, so HeldStudies waits
+// until the plugin has recorded all drops.
 func (o Orthanc) HeldStudies(ctx context.Context) (map[string]bool, error) {
-	held := map[string]bool{}
-	_, err := o.eachUnsent(ctx, resend.StateHeld, func(s admin.UnsentStudy) {
-		if s.Hold != resend.HoldRefused {
-			held[s.Study] = true
+	for began := time.Now(); ; {
+		held := map[string]bool{}
+		backlog, err := o.eachUnsent(ctx, resend.StateHeld, func(s admin.UnsentStudy) {
+			if s.Hold != resend.HoldRefused {
+				held[s.Study] = true
+			}
+		})
+		switch {
+		case err != nil:
+			return nil, fmt.Errorf("cannot ask the plugin for the held studies: %w", err)
+		case backlog == nil || backlog.UnrecordedDrops == 0:
+			return held, nil
+		case time.Since(began) >= dropRecordTime:
+			return nil, errUnrecordedDrops
+		case !taskgroup.Sleep(ctx, time.Second):
+			return nil, ctx.Err()
 		}
-	})
-	if err != nil {
-		return nil, fmt.Errorf("cannot ask the plugin for the held studies: %w", err)
 	}
-	return held, nil
 }
 
 // RetriedStudies counts the failed studies that the plugin is going to resend by itself. It waits until

@@ -1,0 +1,46 @@
+package send
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+)
+
+// recordingPlugin is a plugin that has an unrecorded drop until a time.
+type recordingPlugin struct{ recordedAt time.Time }
+
+func (p recordingPlugin) Do(context.Context, string, string, any) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	if time.Now().Before(p.recordedAt) {
+		fmt.Fprint(w, `{"data": {"backlog": {"unrecorded_drops": 1}}}`)
+	} else {
+		fmt.Fprint(w, `{"data": {"backlog": {}}}`)
+	}
+	return w.Result(), nil
+}
+
+func TestHeldStudies_WaitsUntilAllDropsAreRecorded(t *testing.T) {
+	for name, c := range map[string]struct {
+		recordTime, wantWait time.Duration
+		wantErr              error
+	}{
+		"nothing was dropped":    {},
+		"the records take 5 s":   {recordTime: 5 * time.Second, wantWait: 5 * time.Second},
+		"the records never come": {recordTime: time.Hour, wantWait: dropRecordTime, wantErr: errUnrecordedDrops},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			orthanc := Orthanc{API: orthancrest.API{Client: recordingPlugin{began.Add(c.recordTime)}, Timeout: time.Minute}}
+			if _, err := orthanc.HeldStudies(t.Context()); !errors.Is(err, c.wantErr) || time.Since(began) != c.wantWait {
+				t.Errorf("%s: the error is %v after %v", name, err, time.Since(began))
+			}
+		})
+	}
+}
