@@ -22,7 +22,7 @@ func Command(server string) string {
 
 // Advice returns the advice as a clause. No punctuation touches the command, so that none is copied with it.
 func Advice(server string) string {
-	return "run " + Command(server) + purpose + `, and send those that belong in this archive; do not use Orthanc's "Resubmit", which skips images`
+	return "run " + Command(server) + purpose + `, then the send command that it prints, for those that belong in this archive; do not use Orthanc's "Resubmit", which skips images`
 }
 
 // advicePattern matches the advice. Its group is the command.

@@ -1,12 +1,21 @@
 package catchup
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestCommand_CoversAWeekAndNeverNeedsQuotes(t *testing.T) {
 	for server, want := range map[string]string{"pacs": "pacs", "my pacs": "SERVER", "--all": "SERVER", "": "SERVER"} {
 		if got := Command(server); got != "orthanc-oauth verify "+want+" --since 7d" {
 			t.Errorf("%q: got %q", server, got)
 		}
+	}
+}
+
+func TestAdvice_LeadsToSendWithoutConsenting(t *testing.T) {
+	if got := Advice("pacs"); !strings.Contains(got, "the send command") || strings.Contains(got, "--yes") {
+		t.Error(got)
 	}
 }
 

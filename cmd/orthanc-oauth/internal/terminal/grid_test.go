@@ -46,6 +46,7 @@ func TestWrapWords_BreaksProseButNotCommands(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"then run orthanc-oauth unsent --server pacs to see why":   "then run|orthanc-oauth unsent --server pacs|to see why",
+		"run orthanc-oauth send pacs --since 7d to send them":      "run|orthanc-oauth send pacs --since 7d|to send them",
 		"run orthanc-oauth verify pacs --since 7d http://a to see": "run|orthanc-oauth verify pacs --since 7d http://a|to see",
 		"run openssl s_client -connect pacs:443; then retry":       "run|openssl s_client -connect pacs:443;|then retry",
 		"see https://archive.example.com/dicom-web/":               "see|https://archive.example.com/dicom-web/",

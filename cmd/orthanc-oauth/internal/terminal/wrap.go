@@ -29,7 +29,7 @@ func textWidth(text string) (columns int) {
 var (
 	// wordPattern matches the text between two possible line breaks. A command counts as one
 	// word, so that it can be copied. The pattern affects only where lines break.
-	wordPattern = regexp.MustCompile(`\S*orthanc-oauth(?: unsent (?:resend|drop|acknowledge)| service [a-z]+| verify \S+ --since \w+| [a-z-]+)\b(?: --[a-z-]+(?: [\w./-]+)?)*` +
+	wordPattern = regexp.MustCompile(`\S*orthanc-oauth(?: unsent (?:resend|drop|acknowledge)| service [a-z]+| (?:verify|send) \S+ --since \w+| [a-z-]+)\b(?: --[a-z-]+(?: [\w./-]+)?)*` +
 		`(?:(?: [\w.-]+)?(?: https?://\S+)+)?\S*` +
 		`|(?:chmod|chown|getent|dig) \S+ \S+|(?:openssl|systemctl|timedatectl|icacls|certutil|w32tm|curl\.exe|(?:ss|netstat) -\w+)\b[^;,"]*[^;," ]\S*|\S+`)
 	// prosePattern matches what never occurs in a command, an ID or a URL. An archive's error can be

@@ -17,7 +17,7 @@ function sanitize(text, maxLength = maxTextLength) {
 
 // codePattern matches the commands and the file names in a text. It affects only how they look.
 const codePattern = new RegExp('(' + [
-  /\borthanc-oauth (?:(?:test|resend|verify) [\w.-]*\w(?=[;,]|\.?$|\. | to | --since | --sidecar| on Orthanc)|unsent (?:resend|drop|acknowledge)|[a-z][a-z-]+)(?: --(?:server|study|since) [\w.-]*\w| --[a-z-]+| [A-Z]{3,}\b| \/[\w./-]*\w)*/,
+  /\borthanc-oauth (?:(?:test|resend|send|verify) [\w.-]*\w(?=[;,]|\.?$|\. | to | --since | --sidecar| on Orthanc)|unsent (?:resend|drop|acknowledge)|[a-z][a-z-]+)(?: --(?:server|study|since) [\w.-]*\w| --[a-z-]+| [A-Z]{3,}\b| \/[\w./-]*\w)*/,
   /\b(?:chmod|chown|getent|dig) \S+ \S*[^\s.,;]/,
   /\b(?:openssl|systemctl|timedatectl|icacls|certutil|w32tm) [^;,"]*[^;,". ]/,
   /\B\/(?:etc|var|usr|run|opt|srv|home|tmp)\/[\w./-]*\w/,
