@@ -116,6 +116,8 @@ func testAcknowledgeLoss(l resendLab) {
 	l.expectGet(adminRoot+"metrics", 200, `orthanc_oauth_unsent_studies{server="pacs",state="lost"} 1`)
 	l.actOnUnsent("drop", admin.UnsentSelection{Server: plainServer}, 0)
 	l.actOnUnsent("acknowledge", admin.UnsentSelection{All: true}, 1)
-	l.expectGet(adminRoot+"status?quiet", 200, `"needs_attention":false`)
+	l.expectGet(adminRoot+"metrics", 200, `orthanc_oauth_unsent_studies{server="pacs",state="lost"} 0`)
+	l.expectGet(adminRoot+"status?quiet", 200, `"needs_attention":true`) // Nothing will retry the other study.
 	l.resend(adminRoot+"resend", "second:b")
+	l.expectGet(adminRoot+"status?quiet", 200, `"needs_attention":false`)
 }
