@@ -43,6 +43,27 @@ func TestLibraryList_KeepsFailedUploadsUntilTheyArriveOrAreDropped(t *testing.T)
 	l.awaitUnsent(0)
 }
 
+// Every DICOMweb plugin must pass this test too.
+func TestLibraryList_HoldsACorrectedPatientButNoRepeatedStudy(t *testing.T) {
+	t.Parallel()
+	l := startResendLab(t, libraryPath(t), 0, nil)
+	l.keepFirstVersions()
+	wrong := l.importInstances("wrong", 16, "1.1", "1.2").ParentStudy
+	for range 2 {
+		l.send("pacs", wrong)
+		l.awaitJobs(0, pending, running)
+	}
+	right := l.importInstances("right", 16, "1.1", "1.2").ParentStudy
+	l.send("pacs", right)
+	l.awaitUnsent(1)
+	l.mustCall(t, http.MethodDelete, "/studies/"+wrong, "")
+	l.send("pacs", right)
+	l.awaitJobs(0, pending, running)
+	if held := l.listUnsent(""); len(held) != 1 || held[0].Study != right || !strings.Contains(held[0].Advice, "under another patient") {
+		t.Errorf("the unsent studies are %+v", held)
+	}
+}
+
 func (l resendLab) drop(selection admin.UnsentSelection) {
 	l.t.Helper()
 	if err := l.Post(l.t.Context(), adminRoot+"unsent/drop", selection, nil); err != nil {

@@ -77,7 +77,7 @@ var jobActionURI = regexp.MustCompile(`^/jobs/([0-9a-f-]{36})/(cancel|pause|resu
 // JobRequested handles a POST request below /jobs that Orthanc is about to serve.
 func (p *plugin) JobRequested(uri string) {
 	if match := jobActionURI.FindStringSubmatch(uri); match != nil {
-		if match[2] == "cancel" {
+		if match[2] == "cancel" || match[2] == "pause" {
 			p.unsent.NoteCancel()
 		}
 		p.resend.JobRequested(match[1], match[2] == "cancel")

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/testkit/fleettest"
@@ -244,6 +245,36 @@ func TestResend_WithASidecarAsksAboutWhatMayNotBeWanted(t *testing.T) {
 	l.run("resend", exitFailed, 1, "3 images its job may have had only a part", "2 images its job may have been cancelled", "2 studies have not")
 	l.run("resend --yes", exitOK, 5)
 	l.wantList()
+}
+
+func TestResend_WithASidecarAsksAboutACorrectedPatientAndAPausedJob(t *testing.T) {
+	t.Parallel()
+	l := startSidecarLab(t)
+	wrong := l.store(l.orthanc, proctest.SyntheticStudy(1, 2))
+	l.failJob(resources(wrong))
+	l.store(l.orthanc, withPatient(proctest.SyntheticStudy(1, 2), "corrected"))
+	l.run("resend", exitFailed, 0, "under another patient too")
+	l.run("unsent drop --all", exitOK, 0)
+
+	study := l.store(l.orthanc, proctest.SyntheticStudy(2, 1))
+	var job struct{ ID, State string }
+	submitted := make(chan string, 1)
+	l.failWith(func(w http.ResponseWriter, r *http.Request) {
+		l.orthanc.Post(t.Context(), "/jobs/"+<-submitted+"/pause", struct{}{}, nil)
+		time.Sleep(700 * time.Millisecond) // Orthanc notices the pause after half a second, before the upload counts as slow.
+		isFull(w, r)
+	})
+	l.must(l.orthanc.Post(t.Context(), "/dicom-web/servers/cloud/stow", map[string]any{"Resources": []string{study}, "Synchronous": false}, &job))
+	submitted <- job.ID
+	l.wantList(study + " 1")
+	waitfor.Success(t, waitfor.HangTimeout, func() error {
+		if l.must(l.orthanc.Get(t.Context(), "/jobs/"+job.ID, &job)); job.State != "Paused" {
+			return fmt.Errorf("the job is %s", job.State)
+		}
+		return nil
+	})
+	l.failWith(nil)
+	l.run("resend", exitFailed, 0, "cancelled or paused")
 }
 
 func TestResend_WithASidecarLeavesOutACancelledJob(t *testing.T) {

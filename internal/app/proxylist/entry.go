@@ -34,6 +34,8 @@ type Record struct {
 	IsIncomplete bool `json:"incomplete,omitempty"`
 	// StudyUID is set if Orthanc may have derived another id for the study; see dicomweb.Image.Uncertain.
 	StudyUID Hash `json:"study_uid,omitempty"`
+	// SharesUID says that the archive may have kept other images with the same UIDs. No duplicate clears such a record.
+	SharesUID bool `json:"shares_uid,omitempty"`
 	// Uploads counts the failed uploads.
 	Uploads int `json:"uploads"`
 
@@ -79,6 +81,7 @@ func (r *Record) merge(later Record) {
 	slices.Sort(r.Images)
 	r.Images = slices.Compact(r.Images)
 	r.IsIncomplete = r.IsIncomplete || later.IsIncomplete
+	r.SharesUID = r.SharesUID || later.SharesUID
 	r.StudyUID = max(r.StudyUID, later.StudyUID)
 	r.Uploads += later.Uploads
 	r.Host = later.Host

@@ -29,7 +29,7 @@ func (l *List) destinations() destinations {
 func (d destinations) describe(e *entry) resend.Entry {
 	described := resend.Entry{
 		ID: e.id, Server: e.To.Server, Study: e.Study, State: resend.StateHeld, Hold: e.Hold, Cause: e.Cause, Since: e.Since,
-		Unnamed: len(e.Images), Attempts: e.Uploads - 1, IsIncomplete: e.IsIncomplete,
+		Unnamed: len(e.Images), Attempts: e.Uploads - 1, IsIncomplete: e.IsIncomplete, HasSharedUID: e.SharesUID,
 	}
 	hash, isConfigured := d[e.To.Server]
 	switch {

@@ -1,12 +1,14 @@
 package proxylist
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 
 	"orthanc-oauth/internal/app/resend/journal"
 )
@@ -28,6 +30,9 @@ func (s propertyStore) SetGlobalProperty(id int, text string) error {
 	return s.Store.SetGlobalProperty(id+propertyOffset, text)
 }
 
+// emptyPage is the content of a page without records.
+const emptyPage = "{}"
+
 // folderStore keeps each property of the journal in a file of the folder that it names.
 type folderStore string
 
@@ -35,28 +40,54 @@ func (s folderStore) file(id int) string {
 	return filepath.Join(string(s), fmt.Sprintf("unsent-%d.json", id-journal.FirstProperty))
 }
 
-// GlobalProperty implements journal.Store.
+// GlobalProperty implements journal.Store. The journal sees the text "null" as damaged.
 func (s folderStore) GlobalProperty(id int) (string, error) {
 	text, err := os.ReadFile(s.file(id))
+	isMissing := errors.Is(err, fs.ErrNotExist)
 	switch {
-	case errors.Is(err, fs.ErrNotExist):
+	case isMissing && id == journal.HeaderOf(id) && !s.hasRecords(id):
 		return "", nil
-	case err == nil && len(text) == 0: // No file is written empty, so the journal must see this one as damaged.
+	case isMissing, err == nil && len(text) == 0: // The journal reads only pages that it has written, and none is empty.
 		return "null", nil
 	}
 	return string(text), err
 }
 
+// pages returns the files of the pages that follow a header.
+func (s folderStore) pages(header int) (files []string) {
+	entries, _ := os.ReadDir(string(s)) // The next read or write reports an unusable folder.
+	for _, entry := range entries {
+		var number int
+		_, err := fmt.Sscanf(entry.Name(), "unsent-%d.json", &number)
+		if id := number + journal.FirstProperty; err == nil && id != header && journal.HeaderOf(id) == header && entry.Name() == filepath.Base(s.file(id)) {
+			files = append(files, s.file(id))
+		}
+	}
+	return files
+}
+
+func (s folderStore) hasRecords(header int) bool {
+	return slices.ContainsFunc(s.pages(header), func(file string) bool {
+		info, err := os.Stat(file)
+		return err == nil && info.Size() > int64(len(emptyPage))
+	})
+}
+
 // SetGlobalProperty implements journal.Store. It replaces the file in one step, and returns once that is on the disk.
+// An emptied page keeps its file until its header is erased, so that a missing file is always a loss.
 func (s folderStore) SetGlobalProperty(id int, text string) error {
 	if err := os.MkdirAll(string(s), 0o700); err != nil {
 		return err
 	}
 	var err error
-	if text != "" {
-		err = s.replace(s.file(id), text)
-	} else if err = os.Remove(s.file(id)); errors.Is(err, fs.ErrNotExist) {
-		return nil
+	if text != "" || id != journal.HeaderOf(id) {
+		err = s.replace(s.file(id), cmp.Or(text, emptyPage))
+	} else {
+		for _, file := range append([]string{s.file(id)}, s.pages(id)...) {
+			if removeErr := os.Remove(file); !errors.Is(removeErr, fs.ErrNotExist) {
+				err = errors.Join(err, removeErr)
+			}
+		}
 	}
 	if err != nil || runtime.GOOS == "windows" { // Windows cannot sync a folder.
 		return err

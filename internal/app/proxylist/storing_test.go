@@ -81,6 +81,25 @@ func TestStoring_ReportsEveryDamageUntilItIsAcknowledged(t *testing.T) {
 	}
 }
 
+func TestStoring_ReportsAMissingFileButNoEmptiedPage(t *testing.T) {
+	for _, file := range []string{"unsent-0.json", "unsent-1.json"} {
+		withSite(t, func(s *site) {
+			s.upload(attempt{}, "a.1")
+			s.kill(func() { os.Remove(filepath.Join(s.folder, file)) })
+			s.want("unknown")
+		})
+	}
+	withSite(t, func(s *site) {
+		s.upload(attempt{}, "a.1")
+		time.Sleep(2 * writePause)
+		s.upload(stored, "a.1")
+		s.kill()
+		s.Close(s.Context())
+		s.start()
+		s.want()
+	})
+}
+
 func TestStoring_ReportsAnUnusableFolderAndCatchesUp(t *testing.T) {
 	withSite(t, func(s *site) {
 		s.kill(func() {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/archives"
 	"orthanc-oauth/internal/app/resend/upload"
@@ -15,6 +16,7 @@ import (
 const (
 	causeIncomplete  = "failed uploads were too large to be read to their end, so their jobs may have had further studies; verify checks only recent studies, so also ask whether anybody has sent older ones"
 	causeInterrupted = "an upload was broken off, as by a stop of Orthanc or of the sidecar, so the studies of other jobs may be missing too"
+	causeRejected    = "uploads were rejected before they were read, because Orthanc's entry for the server has a wrong user or password, or its job had its own Authorization header"
 	causeFull        = "the list of unsent studies was full, so it lacks some of the images that have failed"
 	causeDamaged     = "the stored list of unsent studies was damaged, so earlier failures may be missing from it; give verify a --since that covers them"
 )
@@ -22,7 +24,7 @@ const (
 // These are added to the cause of a study that is held.
 const (
 	causeOwnHeaders = "; the job may have had its own HttpHeaders, which a resend would omit"
-	causeCancelled  = "; a job was cancelled during the upload"
+	causeCancelled  = "; a job was cancelled or paused during the upload"
 )
 
 // slowUpload is the time after which a user may have cancelled the job of an upload.
@@ -53,14 +55,20 @@ func (l *List) BeginUpload(request upload.Request) (policy upload.Policy, finish
 	}
 }
 
-// NoteOwnHeaders implements proxy.UploadObserver.
+// NoteOwnHeaders implements proxy.UploadObserver. The proxy reads nothing of an upload without valid credentials,
+// so its studies are unknown.
 func (l *List) NoteOwnHeaders(server, url string) {
 	if l.cfg.Engine != nil {
 		l.cfg.Engine.NoteOwnHeaders(server, url)
 	}
+	if l.isInUse() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.addGapLocked(Record{To: archives.NewDestination(server, url), Since: time.Now(), FailedAt: time.Now()}, causeRejected)
+	}
 }
 
-// NoteCancel takes the notice that a user wants to cancel a job. Nothing says which upload belongs to that job, so
+// NoteCancel takes the notice that a user wants to cancel or pause a job. Nothing says which upload belongs to that job, so
 // the studies of all running uploads are held if those fail.
 func (l *List) NoteCancel() {
 	l.mu.Lock()
@@ -80,9 +88,10 @@ func (l *List) record(request upload.Request, result upload.Result, beganAt time
 		}
 	}
 	l.awaitLoading(l.tasks.Context()) // A confirmation would otherwise miss the stored entries.
+	doubtful := l.findDoubtfulDuplicates(to.Hash, result)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	failed, confirmed := l.sortImagesLocked(result, failure)
+	failed, confirmed := l.sortImagesLocked(result, failure, doubtful)
 	for study, hashes := range confirmed {
 		l.confirmLocked(studyKey{to.Hash, study}, request.Headers, hashes)
 	}
@@ -105,12 +114,12 @@ func (l *List) record(request upload.Request, result upload.Result, beganAt time
 
 // sortImagesLocked returns a copy of failure for each study with unsent images, and the confirmed images of each listed
 // study. A successful upload of a study that is not listed thus costs no hashing.
-func (l *List) sortImagesLocked(result upload.Result, failure Record) (failed map[string]*Record, confirmed map[string]map[Hash]bool) {
+func (l *List) sortImagesLocked(result upload.Result, failure Record, doubtful map[dicomweb.Image]bool) (failed map[string]*Record, confirmed map[string]map[Hash]bool) {
 	failed = map[string]*Record{}
 	confirmed = map[string]map[Hash]bool{}
 	for image, outcome := range result.Images {
 		// The archive cannot be trusted with an image of an upload that was cut off.
-		if outcome.IsConfirmed() && result.IsComplete {
+		if outcome.IsConfirmed() && result.IsComplete && !doubtful[image] {
 			if len(l.byStudy[studyKey{failure.To.Hash, image.Study}]) == 0 {
 				continue
 			}
@@ -130,7 +139,11 @@ func (l *List) sortImagesLocked(result upload.Result, failure Record) (failed ma
 		if image.Uncertain {
 			r.StudyUID = HashOf(image.StudyUID)
 		}
-		if outcome == upload.OutcomeRefused {
+		if doubtful[image] {
+			r.SharesUID = true
+			r.Cause = resend.CauseSharedUID
+		}
+		if outcome == upload.OutcomeRefused || doubtful[image] {
 			r.Hold = resend.HoldRefused
 		}
 	}

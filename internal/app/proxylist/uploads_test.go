@@ -138,3 +138,13 @@ func TestActions_ApplyOnlyToTheirSelectionAndState(t *testing.T) {
 		s.want()
 	})
 }
+
+func TestUploads_WithWrongCredentialsLeaveOneEntryForUnknownStudies(t *testing.T) {
+	withSite(t, func(s *site) {
+		for range 3 {
+			s.NoteOwnHeaders(s.servers[0].Name, s.servers[0].URL)
+		}
+		s.upload(stored, "a.1")
+		s.want("pacs unknown")
+	})
+}

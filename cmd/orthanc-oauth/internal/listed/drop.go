@@ -44,6 +44,9 @@ func (s *site) recordDrops(ctx context.Context, entries []*entry) (lastErr error
 			continue
 		}
 		found, err := s.locator.Locate(e.record)
+		if err == nil && len(found.Listed)+len(found.Others) == 0 {
+			lastErr = fmt.Errorf("the Orthanc at %s does not have a dropped study, which matters only if another Orthanc has sent it", s.orthanc.BaseURL)
+		}
 		for _, name := range names {
 			if err == nil {
 				err = droprecord.Add(s.locator.API, found.Study, name, slices.Concat(found.Listed, found.Others))

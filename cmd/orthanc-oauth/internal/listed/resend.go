@@ -42,7 +42,7 @@ type Resend struct {
 // These say why a study has not arrived.
 const (
 	reasonDeclined = "not confirmed by you; run the command at a terminal, where it asks, or see its help"
-	reasonDeleted  = "Orthanc no longer has all of the images; send them again from their source, or drop the study"
+	reasonDeleted  = "Orthanc no longer has all of the images; if another Orthanc has sent them, give its address with --orthanc; otherwise send them again from their source, or drop the study"
 	reasonDropped  = "dropped earlier; drop the study again, or select it with unsent resend --study"
 	reasonStopped  = "not sent yet, or not listed by the archive yet; repeat this command"
 )
@@ -209,7 +209,10 @@ func (r *Resend) askAboutDoubts(a *archive) (wanted []*verify.Finding) {
 			doubts = append(doubts, "its job may have had only a part of these")
 		}
 		if r.history.mayHideCancel(s.record) && !r.isDecided() {
-			doubts = append(doubts, "its job may have been cancelled")
+			doubts = append(doubts, "its job may have been cancelled or paused")
+		}
+		if f.HasOtherPatient && r.Selection.Study == "" {
+			doubts = append(doubts, "Orthanc has it under another patient too, and the archive may keep the wrong one")
 		}
 		if len(doubts) == 0 || !f.LacksImages() || len(f.DroppedImageIDs) > 0 {
 			wanted = append(wanted, f)

@@ -29,7 +29,7 @@ var (
 	errConnectionLost = errors.New("the connection to Orthanc was lost; if Orthanc is restarting, wait until it is running")
 	// ErrDenied means that Orthanc accepts the login, but not for this route.
 	ErrDenied = errors.New("verify needs GET on /system, /tools/now, /plugins/dicom-web, /studies and the routes below it, and /dicom-web/servers, and POST on /dicom-web/servers/NAME/get, " +
-		"which only queries; send also needs GET on /jobs/ID and below /dicomweb-oauth, and POST on /dicom-web/servers/NAME/stow and /jobs/ID/cancel; " +
+		"which only queries; send also needs GET on /jobs/ID and below /dicomweb-oauth, and POST on /dicom-web/servers/NAME/stow and /jobs/ID/cancel; resend may also need GET on /jobs, and POST on /tools/find; " +
 		"allow these for the user in Orthanc's Lua filter, or in ExtraPermissions of its authorization plugin; " +
 		"that plugin may also need a token or an API key, so check --token-file and --token-header (see " + apiclient.LoginPage + ")")
 )

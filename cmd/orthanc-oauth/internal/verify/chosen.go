@@ -45,6 +45,12 @@ func (c *Comparison) checkChosenStudy(ctx context.Context, f *Finding) error {
 	f.uid = s.MainDicomTags.StudyInstanceUID
 	f.AccessionNumber = s.MainDicomTags.AccessionNumber
 	f.Date = s.date()
+	var versions []string
+	query := map[string]any{"Level": "Study", "Query": map[string]string{"StudyInstanceUID": f.uid}, "Limit": 2}
+	if err := c.orthanc.rest.Post(ctx, "/tools/find", query, &versions); err != nil {
+		return c.explainReadError(ctx, f, err)
+	}
+	f.HasOtherPatient = len(versions) > 1
 	meta, err := c.orthanc.metadata(ctx, f.ID)
 	if err == nil {
 		f.images, f.Modalities, err = c.orthanc.images(ctx, f.ID)

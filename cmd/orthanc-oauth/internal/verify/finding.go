@@ -26,6 +26,8 @@ type Finding struct {
 	MissingBytes  int64
 	// DroppedImageIDs has the images that the archive lacks, and that were dropped.
 	DroppedImageIDs []string
+	// HasOtherPatient says that Orthanc has the same study under another patient too. Only CompareChosen sets it.
+	HasOtherPatient bool
 	// ComparedAt is the time of the last comparison. It is zero if Missing is not known.
 	ComparedAt time.Time
 

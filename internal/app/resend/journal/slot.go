@@ -59,6 +59,9 @@ type Slot struct {
 	IsDamaged bool // The stored header is not valid.
 }
 
+// HeaderOf returns the header of the slot to which a property belongs.
+func HeaderOf(property int) int { return property - (property-FirstProperty)%propertiesPerSlot }
+
 func (s *Slot) headerProperty() int { return FirstProperty + s.Index*propertiesPerSlot }
 
 func (s *Slot) pageProperty(page int) int { return s.headerProperty() + 1 + page }
