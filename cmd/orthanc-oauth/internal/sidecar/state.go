@@ -5,11 +5,13 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"time"
 
+	"orthanc-oauth/cmd/orthanc-oauth/internal/configfile"
 	"orthanc-oauth/internal/app/node"
 	"orthanc-oauth/internal/app/resend"
 )
@@ -18,19 +20,24 @@ import (
 const closeListTimeout = time.Second
 
 // stateFolder returns the folder for the list of unsent studies. Each configuration has its own default, because
-// two sidecars must not share one.
-func (f *ConfigFile) stateFolder() string {
+// two sidecars must not share one. If Listen has a variable, several can run with one file, so the port counts too.
+func (f *ConfigFile) stateFolder(listen string) string {
 	fromSystemd := append(filepath.SplitList(os.Getenv("STATE_DIRECTORY")), "")[0] // A unit can name several.
 	if folder := cmp.Or(fromSystemd, f.StateFolder); folder != "" {
 		return folder
 	}
 	path, _ := filepath.Abs(f.Path) // The configuration has been read, so the working directory exists.
-	besideConfig := strings.TrimSuffix(path, ".json") + ".state"
+	besideConfig := strings.TrimSuffix(path, ".json")
+	if written, err := configfile.Read(f.Path); err == nil && strings.Contains(written.Sidecar().Listen, "${") {
+		_, port, _ := net.SplitHostPort(listen) // The configuration is valid.
+		besideConfig += "-" + port
+	}
+	besideConfig += ".state"
 	home, err := os.UserConfigDir()
 	if err != nil || os.MkdirAll(besideConfig, 0o700) == nil {
 		return besideConfig
 	}
-	sum := sha256.Sum256([]byte(path))
+	sum := sha256.Sum256([]byte(besideConfig))
 	return filepath.Join(home, "orthanc-oauth", hex.EncodeToString(sum[:8])+".state")
 }
 
