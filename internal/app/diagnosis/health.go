@@ -109,7 +109,7 @@ func (s *Status) Complete(a Assessment) {
 		s.OtherNotices = append(s.OtherNotices, n)
 	}
 	for _, note := range s.Notes {
-		s.OtherNotices = append(s.OtherNotices, Notice{Kind: NoticeOther, Level: LevelInfo, Text: asSentence(note)})
+		s.OtherNotices = append(s.OtherNotices, Notice{Kind: NoticeOther, Level: LevelWarning, Text: asSentence(note)})
 	}
 }
 
