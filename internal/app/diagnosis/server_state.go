@@ -37,10 +37,10 @@ func StateOf(s *ServerStatus, notices []Notice) ServerState {
 		return StateKeepsFailing
 	case p != nil && p.MayBeOver:
 		return StateMayBeOver
-	case p != nil && p.QueriesOnly:
-		return StateQueriesFail
 	case p != nil && p.StillWorks:
 		return StateAtRisk
+	case p != nil && p.QueriesOnly:
+		return StateQueriesFail
 	case p != nil:
 		return StateStopped
 	case s.LastUploadFailure() != nil:

@@ -1,7 +1,6 @@
 package transfers
 
 import (
-	"cmp"
 	"time"
 
 	"orthanc-oauth/internal/app/dicomweb"
@@ -13,7 +12,7 @@ type Tracker struct {
 	health   *archiveHealth
 	failures *failureLog
 
-	earlierUploadAt time.Time // when an upload last succeeded at an earlier URL
+	urlChangedAt time.Time // Earlier failures say nothing about the present URL.
 }
 
 // Record is a snapshot of the outcomes of the requests to one server.
@@ -36,7 +35,7 @@ func NewTracker() *Tracker {
 // ForNewURL returns the Tracker for the same server at another URL. It shares the failures and
 // the statistics with t, but not the health, which describes the old address.
 func (t *Tracker) ForNewURL() *Tracker {
-	return &Tracker{health: new(archiveHealth), failures: t.failures, earlierUploadAt: cmp.Or(t.Record().LastUploadAt, t.earlierUploadAt)}
+	return &Tracker{health: new(archiveHealth), failures: t.failures, urlChangedAt: time.Now()}
 }
 
 // RecordResponse records that the archive has responded with neither a rejection of the token nor
@@ -116,7 +115,7 @@ func (t *Tracker) Record() Record {
 	r.Archive.GetsEmptyUploads = f.failedUploads.hasRepeatedEmptyUploads()
 	r.LastFailureAt = h.lastFailureAt
 	r.LastFailure = copyOf(f.last)
-	if last := f.failedUploads.newest(); last != nil && !last.Time.Before(t.earlierUploadAt) { // LastUploadAt cannot show that it is over.
+	if last := f.failedUploads.newest(); last != nil && !last.Time.Before(t.urlChangedAt) {
 		r.LastFailedUpload = copyOf(last)
 	}
 	return r

@@ -58,17 +58,18 @@ func TestTracker_TellsWhetherOnlyQueriesFail(t *testing.T) {
 	}
 }
 
-func TestForNewURL_DoesNotReviveAFailureThatAnUploadHasEnded(t *testing.T) {
+func TestForNewURL_BlamesNoEarlierFailureOnTheNewURL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tracker := NewTracker()
 		tracker.RecordJobFailure(Failure{Job: "1"})
-		if tracker.ForNewURL().Record().LastFailedUpload == nil {
-			t.Error("the last upload has failed, but that is forgotten")
-		}
 		time.Sleep(time.Second)
-		tracker.RecordSuccess(true)
-		if f := tracker.ForNewURL().ForNewURL().Record().LastFailedUpload; f != nil {
-			t.Errorf("%+v", f)
+		tracker = tracker.ForNewURL()
+		if f := tracker.Record().LastFailedUpload; f != nil {
+			t.Errorf("the failure at the old URL counts: %+v", f)
+		}
+		tracker.RecordJobFailure(Failure{Job: "2"})
+		if tracker.Record().LastFailedUpload == nil {
+			t.Error("the failure at the new URL does not count")
 		}
 	})
 }
