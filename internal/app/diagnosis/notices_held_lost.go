@@ -68,6 +68,9 @@ func (f serverFacts) describeGap() *Notice {
 		Text: "Some images may not have been sent to " + f.name() + ". " + asSentence(f.unsent.GapCause.Text),
 	}
 	f.adviseToVerify(n)
+	if fix := f.unsent.GapCause.Kind.AdviceIfFailing(); fix != "" {
+		n.Advice = fix + "; then " + n.Advice
+	}
 	return n
 }
 

@@ -136,6 +136,9 @@ func (l *List) remove(ctx context.Context, entries []*entry) (selected resend.Se
 		if name := (resend.StudyName{Server: e.To.Server, Study: e.Study}); !seen[name] {
 			seen[name] = true
 			selected.Names = append(selected.Names, name)
+			if e.Study != "" && l.running[e.key()] > 0 {
+				selected.Uploading++
+			}
 		}
 	}
 	selected.Studies = len(selected.Names)

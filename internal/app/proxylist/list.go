@@ -55,6 +55,7 @@ type List struct {
 	mu       sync.Mutex
 	entries  map[string]*entry
 	byStudy  map[studyKey][]*entry // A study has one entry, and one more for each set of a job's own headers.
+	running  map[studyKey]int      // It counts the running uploads by the study of their first image.
 	images   int
 	cancelAt time.Time // A user last asked to cancel a job then.
 	isLoaded bool
@@ -78,6 +79,7 @@ func New(cfg Config) *List {
 		endLoadingWait: sync.OnceFunc(func() { close(triedLoading) }),
 		adopted:        map[string]bool{},
 		entries:        map[string]*entry{},
+		running:        map[studyKey]int{},
 		byStudy:        map[studyKey][]*entry{},
 	}
 }

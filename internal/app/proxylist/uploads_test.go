@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/upload"
 )
@@ -146,5 +147,20 @@ func TestUploads_WithWrongCredentialsLeaveOneEntryForUnknownStudies(t *testing.T
 		}
 		s.upload(stored, "a.1")
 		s.want("pacs unknown")
+		s.kill()
+		if fix := s.Summary().Servers["pacs"].GapCause.Kind.AdviceIfFailing(); fix == "" {
+			s.Error("after a restart, nothing says that the login must be corrected")
+		}
+	})
+}
+
+func TestDrop_SaysThatARunningUploadMayStillArrive(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.upload(attempt{}, "a.1", "b.1")
+		_, finish := s.BeginUpload(upload.Request{Server: s.servers[0].Name, URL: s.servers[0].URL, First: dicomweb.Image{Study: "a"}})
+		defer finish(upload.Result{IsComplete: true})
+		if selected, err := s.Drop(s.Context(), resend.Selection{}); err != nil || selected.Studies != 2 || selected.Uploading != 1 {
+			s.Errorf("the drop has returned %+v, %v", selected, err)
+		}
 	})
 }

@@ -3,7 +3,7 @@ package why
 // Kind is a set of facts about a failure. Its numbers never leave the process.
 type Kind uint32
 
-// The kinds. To add one with advice, give it a row in traits, and set it where the failure is detected.
+// The kinds. To add one, see "Add a kind of failure" in docs/design/architecture.md.
 const (
 	NoUpload       Kind = 1 << iota // The job failed before it reached the archive.
 	Dropped                         // An operator had dropped the study.
@@ -20,6 +20,7 @@ const (
 	PartlyRead                      // The proxy could not read a failed upload to its end.
 	BrokenOff                       // A stop has ended an upload.
 	ListFull                        // The proxy's list had no room for a failure.
+	WrongLogin                      // The proxy has rejected the credentials of a job's upload.
 	ListDamaged                     // The proxy's stored list could not be read.
 )
 
@@ -40,6 +41,7 @@ var traits = []struct {
 	{kind: PartlyRead, name: "partly_read"},
 	{kind: BrokenOff, name: "broken_off"},
 	{kind: ListFull, name: "list_full"},
+	{kind: WrongLogin, name: "wrong_login", ifFailing: "correct the Username and Password of the server in Orthanc's configuration, or remove the job's Authorization header"},
 	{kind: ListDamaged, name: "list_damaged"},
 }
 
