@@ -1,3 +1,7 @@
+//go:build chaos
+
+// This test needs a newer Orthanc than Debian 12 has. make chaos SUITE=orthanc-versions runs it.
+
 package chaos
 
 import (
@@ -16,6 +20,7 @@ import (
 
 	"orthanc-oauth/internal/testkit/compattest"
 	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // stallingArchive rejects all uploads. While its mutex is held, it delays that response.
@@ -76,7 +81,7 @@ func dropDuringUpload(t *testing.T, o *proctest.Orthanc, remote *stallingArchive
 	var dicomWeb struct{ Version string }
 	must(t, o.Get(t.Context(), "/plugins/dicom-web", &dicomWeb))
 	if minor, err := strconv.Atoi(strings.TrimPrefix(dicomWeb.Version, "1.")); err == nil && minor < 18 {
-		t.Skip("before version 1.18, the DICOMweb plugin does not say what a job sends")
+		testenv.NeedsNewerOrthanc(t, "before version 1.18, the DICOMweb plugin does not say what a job sends")
 	}
 	study, err := o.ImportStudy(t.Context(), makeStudy(1, 1))
 	must(t, err)
