@@ -60,7 +60,7 @@ func TestPrintedCommands_MistakesAreFound(t *testing.T) {
 	for text, isValid := range map[string]bool{
 		"run orthanc-oauth verify SERVER --since 7d to find them":  true,
 		"orthanc-oauth is stopping; see orthanc-oauth unsent.":     true,
-		"run orthanc-oauth unsent resend (or drop) --study STUDY":  true,
+		"run orthanc-oauth unsent resend --study STUDY":            true,
 		"run orthanc-oauth verify to find them":                    false,
 		"run orthanc-oauth verify. SERVER is the name":             false,
 		"run: orthanc-oauth verfy SERVER":                          false,
@@ -178,7 +178,7 @@ func findCommands(text string) (commands [][]string) {
 		case isExample:
 			commands = append(commands, strings.Fields(endOfExample.Split(strings.ReplaceAll(rest, `"`, ""), 2)[0]))
 		default:
-			clause := endOfClause.Split(strings.ReplaceAll(rest, " (or drop)", ""), 2)[0]
+			clause := endOfClause.Split(rest, 2)[0]
 			commands = append(commands, cutAtProse(root, strings.Fields(clause)))
 		}
 	}

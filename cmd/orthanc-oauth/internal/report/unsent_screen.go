@@ -140,14 +140,5 @@ func commandsFor(s diagnosis.UnsentStudy) []string {
 	if len(s.Commands) > 0 {
 		return s.Commands
 	}
-	switch s.State {
-	case resend.StateLost:
-		if s.Study == "" {
-			return []string{acknowledgeUnknownCommand(s)}
-		}
-		return []string{"orthanc-oauth unsent acknowledge --study STUDY"}
-	case resend.StateHeld:
-		return []string{"orthanc-oauth unsent resend --server " + serverOf(s) + " --study STUDY", "orthanc-oauth unsent drop --server " + serverOf(s) + " --study STUDY"}
-	}
-	return []string{"orthanc-oauth resend"}
+	return actionsOn(s)
 }

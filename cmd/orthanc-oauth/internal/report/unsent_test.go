@@ -18,8 +18,25 @@ func TestUnsent_NamesACommandThatSelectsALostEntry(t *testing.T) {
 		entry.State = resend.StateLost
 		entry.Advice = "check the archive"
 		want := "orthanc-oauth unsent acknowledge " + selection
-		if onScreen, piped := commandsFor(entry), adviceWithCommand(entry); !slices.Equal(onScreen, []string{want}) || !strings.Contains(piped, want) {
+		if onScreen, piped := commandsFor(entry), adviceWithCommand(entry, "http://pacs-2:8042", 1); !slices.Equal(onScreen, []string{want}) || !strings.HasSuffix(piped, want+" http://pacs-2:8042") {
 			t.Errorf("want %q, got %q and %q", want, onScreen, piped)
+		}
+	}
+}
+
+// Without its address, a pasted command would drop or send a study of the default Orthanc.
+func TestUnsent_EachPipedCommandReachesItsInstance(t *testing.T) {
+	for _, state := range []resend.State{resend.StateWaiting, resend.StateHeld, resend.StateLost} {
+		var result UnsentResult
+		result.URL = "http://pacs-2:8042"
+		result.Studies = []unsentStudy{{UnsentStudy: diagnosis.UnsentStudy{Server: "pacs", Study: "s", State: state, Advice: "decide"}}}
+		var out strings.Builder
+		if err := PrintUnsent(&out, []UnsentResult{result}, false); err != nil {
+			t.Fatal(err)
+		}
+		_, advice, _ := strings.Cut(out.String(), "decide")
+		if commands := strings.Count(advice, "orthanc-oauth "); commands == 0 || strings.Count(advice, result.URL) != commands {
+			t.Errorf("%s: the advice ends with %q", state, advice)
 		}
 	}
 }
