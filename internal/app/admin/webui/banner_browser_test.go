@@ -30,7 +30,7 @@ func TestBanner_IsGreenOnlyIfNothingNeedsAttention(t *testing.T) {
 		"waiting study":  {func(s *nodeScene) { s.backlog.entries = undelivered[2:] }, "warning", "1 study (212 images) for azure failed earlier"},
 		"job being read": {func(s *nodeScene) { s.backlog.jobsBeingRead = 1 }, "warning", "1 failed job is still being read."},
 		"offline peer":   {func(s *nodeScene) { s.takeLastMemberOffline(time.Hour) }, "warning", "orthanc-3 has been offline since "},
-		"note":           {func(s *nodeScene) { s.status.Notes = []string{"server pacs: new images are not forwarded; enable it"} }, "idle", "Server pacs: new images are not forwarded; enable it."},
+		"note":           {func(s *nodeScene) { s.status.Notes = []string{"server pacs: new images are not forwarded; enable it"} }, "warning", "Server pacs: new images are not forwarded; enable it."},
 		"failing peer":   {func(s *nodeScene) { s.cluster.Members[1].Sending = diagnosis.SendingStopped }, "warning", "orthanc-2 needs attention: cannot send."},
 		"held on a peer": {func(s *nodeScene) { s.cluster.Members[1].Flags.Held = true }, "warning", "orthanc-2 needs attention: studies are held."},
 		"expiring":       {(*nodeScene).expireSecretSoon, "warning", "The client secret of server azure expires in 12 days"},
