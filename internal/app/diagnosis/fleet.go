@@ -349,7 +349,7 @@ func (m MemberStatus) mayBeGoProgram() bool {
 }
 
 // PreviousRelease is the oldest version that works in one fleet with this build. A test of package
-// compattest requires it to be the latest release.
+// compattest requires it to be the latest release before the version in VERSION.
 const PreviousRelease = "1.9.4"
 
 // isTooOld reports whether a member is an instance whose version precedes PreviousRelease. A development
