@@ -186,6 +186,10 @@ func (l *List) readSlot(slot *journal.Slot) error {
 			damaged++
 			continue
 		}
+		if isOfRunningUpload(id) {
+			l.addGapLocked(r, causeKilled)
+			continue
+		}
 		e := l.entries[id]
 		if e == nil {
 			e = l.createLocked(id, r)

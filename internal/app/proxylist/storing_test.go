@@ -120,3 +120,27 @@ func TestStoring_ReportsAnUnusableFolderAndCatchesUp(t *testing.T) {
 		s.want("pacs a 1")
 	})
 }
+
+func TestStoring_ReportsAKillDuringASlowUpload(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.BeginUpload(upload.Request{Server: s.servers[0].Name, URL: s.servers[0].URL})
+		time.Sleep(2 * slowUpload)
+		s.want() // The upload may still succeed.
+		s.kill()
+		s.want("pacs unknown")
+		s.kill()
+		s.want("pacs unknown")
+	})
+}
+
+func TestStoring_ReportsNoKillAfterASlowUploadHasEnded(t *testing.T) {
+	for _, duration := range []time.Duration{slowUpload, time.Minute} {
+		withSite(t, func(s *site) {
+			wait := func() { time.Sleep(duration) }
+			s.upload(attempt{outcome: upload.OutcomeStored, meanwhile: wait}, "a.1")
+			s.upload(attempt{meanwhile: wait}, "b.1")
+			s.kill()
+			s.want("pacs b 1")
+		})
+	}
+}

@@ -17,6 +17,7 @@ import (
 var (
 	causeIncomplete  = why.Cause{Kind: why.PartlyRead, Text: "failed uploads were too large to be read to their end, so their jobs may have had further studies; verify checks only recent studies, so also ask whether anybody has sent older ones"}
 	causeInterrupted = why.Cause{Kind: why.BrokenOff, Text: "an upload was broken off, as by a stop of Orthanc or of the sidecar, so the studies of other jobs may be missing too"}
+	causeKilled      = why.Cause{Kind: why.BrokenOff, Text: "Orthanc or the sidecar crashed or was killed during an upload, so the studies of the running and queued jobs may be missing"}
 	causeRejected    = why.Cause{Kind: why.WrongLogin, Text: "uploads were rejected before they were read, because Orthanc's entry for the server has a wrong user or password, or its job had its own Authorization header"}
 	causeFull        = why.Cause{Kind: why.ListFull, Text: "the list of unsent studies was full, so it lacks some of the images that have failed"}
 	causeDamaged     = why.Cause{Kind: why.ListDamaged, Text: "the stored list of unsent studies was damaged, so earlier failures may be missing from it; give verify a --since that covers them"}
@@ -45,13 +46,16 @@ func (l *List) BeginUpload(request upload.Request) (policy upload.Policy, finish
 	policy.ReadRest = true
 	beganAt := time.Now()
 	done, isTracked := l.uploads.Track("upload")
-	key := studyKey{archives.NewDestination(request.Server, request.URL).Hash, request.First.Study}
+	to := archives.NewDestination(request.Server, request.URL)
+	key := studyKey{to.Hash, request.First.Study}
 	l.countRunning(key, 1)
+	forgetRunning := l.storeWhileRunning(to, beganAt)
 	return policy, func(result upload.Result) {
 		defer l.countRunning(key, -1)
 		if isTracked {
 			defer done()
 		}
+		defer forgetRunning() // It runs before done, so that Close stores the removal.
 		if !l.Capabilities().TracksFailedJobs { // An upload can begin before Orthanc's version is known.
 			l.record(request, result, beganAt)
 		}
