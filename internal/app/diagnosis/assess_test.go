@@ -176,7 +176,7 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 			"if there is no such limit, find out from the archive's log or its operator why the uploads fail [list]"
 		verify = "; find the studies that the archive lacks (if Orthanc deletes or recycles studies, also compare the archive with your RIS), " +
 			"run the send command that verify prints unless they were withheld on purpose, and then acknowledge the entry: " +
-			"orthanc-oauth verify pacs, then orthanc-oauth unsent acknowledge --server pacs --study unknown"
+			"orthanc-oauth verify pacs --since 7d, then orthanc-oauth unsent acknowledge --server pacs --study unknown"
 	)
 	type changes = []func(*site)
 	notShrinking := func(s *site) { s.unsent.IsNotShrinking = true }
@@ -203,7 +203,7 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 		},
 		"a backlog that is partly listed": {
 			changes{listed(10, 5), unlisted(2, 1)},
-			"info catching_up: " + strings.Replace(catchingUp, "now;", "now. Only 10 of them can be seen in the list of unsent studies; orthanc-oauth verify pacs also names the other 2;", 1) + " [list]",
+			"info catching_up: " + strings.Replace(catchingUp, "now;", "now. Only 10 of them can be seen in the list of unsent studies; orthanc-oauth verify pacs --since 7d also names the other 2;", 1) + " [list]",
 		},
 		"the backlog does not shrink": {
 			changes{listed(12, 17), notShrinking},
@@ -339,7 +339,7 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 		"a sidecar that works":                  {changes{asSidecar}, ""},
 		"a sidecar after a large upload": {
 			changes{asSidecar, unknownLost, func(s *site) { s.unsent.GapCause = why.Text("it was large") }},
-			"error lost!: Some images may not have been sent to pacs. It was large; run orthanc-oauth verify pacs on Orthanc's machine to " + adviceToVerify +
+			"error lost!: Some images may not have been sent to pacs. It was large; run orthanc-oauth verify pacs --since 7d on Orthanc's machine to " + adviceToVerify +
 				": orthanc-oauth unsent acknowledge --server pacs --study unknown",
 		},
 		"Debian 12 just after an outage": {

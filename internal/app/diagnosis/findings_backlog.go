@@ -3,6 +3,7 @@ package diagnosis
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/resend"
@@ -97,8 +98,9 @@ func limitationNotes(c resend.Capabilities, needsResending bool) (notes []doctor
 	if c.TracksFailedJobs {
 		oldPlugin.Brief = "Let the job queue empty before a restart, which drops queued uploads."
 	} else {
-		oldPlugin.Brief = "After a restart, run " + catchUpCommand(c.OnlyServer)
-		*oldPlugin = oldPlugin.WithSteps(doctor.Steps{Advice: oldPlugin.Fix, Commands: []string{catchUpCommand(c.OnlyServer)}})
+		verify := verifyCommand(c.OnlyServer, time.Now())
+		oldPlugin.Brief = "After a restart, run " + verify
+		*oldPlugin = oldPlugin.WithSteps(doctor.Steps{Advice: oldPlugin.Fix, Commands: []string{verify}})
 	}
 	return notes
 }

@@ -21,11 +21,10 @@ func withLost(lost resend.Counts) func(*site) { return func(s *site) { s.unsent.
 func TestAdvice_RunsVerifyForAPeriodThatCoversTheEntry(t *testing.T) {
 	const day = 24 * time.Hour
 	for age, want := range map[time.Duration]string{
-		-day:                "orthanc-oauth verify pacs", // The entry comes from a clock that is ahead.
-		59 * time.Minute:    "orthanc-oauth verify pacs",
-		time.Hour:           "orthanc-oauth verify pacs --since 2d",
-		day - time.Second:   "orthanc-oauth verify pacs --since 2d",
-		3*day + time.Minute: "orthanc-oauth verify pacs --since 5d",
+		-day:                "orthanc-oauth verify pacs --since 7d", // The entry comes from a clock that is ahead.
+		time.Minute:         "orthanc-oauth verify pacs --since 7d",
+		day - time.Second:   "orthanc-oauth verify pacs --since 7d",
+		3*day + time.Minute: "orthanc-oauth verify pacs --since 10d",
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			since := time.Now().Add(-age)

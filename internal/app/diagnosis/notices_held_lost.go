@@ -111,27 +111,17 @@ func verifyCommands(server string, since time.Time, isSidecar bool) []string {
 	return []string{verifyCommand(server, since), acknowledge}
 }
 
-// verifyCommand returns a command that checks the studies from about a day before a time until now. By default, verify
-// checks only 24 hours, and so would find nothing for an entry that is read after a weekend.
+// verifyCommand returns a command that checks the studies from about a week before a time until now. A job can send a
+// study long after its last change, and the default period of verify would miss most of a weekend.
 func verifyCommand(server string, since time.Time) string {
-	command := "orthanc-oauth verify " + ServerArgument(server)
-	hours := ageInSeconds(since) / 3600
-	if hours == 0 {
-		return command
-	}
-	return fmt.Sprintf("%s --since %dd", command, hours/24+2) // The days are rounded up, and one is added.
+	const secondsPerDay, daysBefore = 24 * 3600, 7
+	return fmt.Sprintf("orthanc-oauth verify %s --since %dd", ServerArgument(server), ageInSeconds(since)/secondsPerDay+daysBefore)
 }
 
 // describeRestart is for an Orthanc whose queued jobs no list has. The plugin cannot tell whether there were any.
 func describeRestart(server string) Notice {
 	return Notice{
 		Kind: NoticeRestarted, Level: LevelOK, Text: "A restart of Orthanc drops its queued uploads without listing them.",
-		Advice: "after a restart, find the missing studies", Commands: []string{catchUpCommand(server)},
+		Advice: "after a restart, find the missing studies", Commands: []string{verifyCommand(server, time.Now())},
 	}
-}
-
-// catchUpCommand returns the command that finds the studies whose jobs a restart has dropped. Nothing says when those
-// were submitted, and the default period of verify would miss most of a weekend.
-func catchUpCommand(server string) string {
-	return "orthanc-oauth verify " + ServerArgument(server) + " --since 7d"
 }
