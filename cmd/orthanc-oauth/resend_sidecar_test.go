@@ -322,15 +322,17 @@ func TestResend_GivesOrthancNothingOfTheSidecarsLogin(t *testing.T) {
 	study := l.store(l.orthanc, proctest.SyntheticStudy(1, 1))
 	l.failJob(resources(study))
 	l.wantList(study + " 1")
-	stranger := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	otherOrthanc := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if headers, _ := json.Marshal(r.Header); strings.Contains(string(headers), l.config.Token) {
 			t.Errorf("%s has the sidecar's token", r.URL)
 		}
 		w.WriteHeader(http.StatusUnauthorized)
 	}))
-	defer stranger.Close()
-	connection := []string{l.sidecar.Base, "--token-file", l.fleet.Dir() + "/sidecar.token", "--orthanc", stranger.URL}
+	defer otherOrthanc.Close()
+	connection := []string{l.sidecar.Base, "--token-file", l.fleet.Dir() + "/sidecar.token", "--orthanc", otherOrthanc.URL}
 	wantTexts(t, runCommand(t, "", append([]string{"resend"}, connection...)...), exitFailed, "Orthanc requires a login")
 	wantTexts(t, runCommand(t, "", append([]string{"unsent", "--details"}, connection...)...), exitFailed, "Orthanc requires a login")
-	wantTexts(t, runCommand(t, "", append([]string{"unsent", "drop", "--all"}, connection...)...), exitOK, "dropped 1 study", "not recorded in Orthanc")
+	wantTexts(t, runCommand(t, "", append([]string{"unsent", "drop", "--all"}, connection...)...), exitFailed, "nothing was dropped", "Orthanc requires a login")
+	l.wantList(study + " 1")
+	wantTexts(t, runCommand(t, "", append([]string{"unsent", "drop", "--all", "--force"}, connection...)...), exitOK, "dropped 1 study", "not recorded in Orthanc")
 }

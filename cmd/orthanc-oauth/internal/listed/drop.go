@@ -1,6 +1,7 @@
 package listed
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -11,41 +12,44 @@ import (
 	"orthanc-oauth/internal/app/droprecord"
 )
 
-// WithDropRecords makes a drop at a sidecar also record its images in Orthanc, as the plugin does by itself. The drop
-// does not depend on that, so a failure only adds a note.
-func WithDropRecords(drop apiclient.Request[action.Result], selection admin.UnsentSelection) apiclient.Request[action.Result] {
+// WithDropRecords makes a drop at a sidecar first record its images in Orthanc, as the plugin does by itself. If that
+// fails, the studies stay listed unless isForced is set. The record could not be made later, and send and forward.lua
+// would deliver a study that was meant to be withheld.
+func WithDropRecords(drop apiclient.Request[action.Result], selection admin.UnsentSelection, isForced bool) apiclient.Request[action.Result] {
 	return func(ctx context.Context, c *apiclient.Client, instance string) action.Result {
 		if !c.MayBeForSidecar() {
 			return drop(ctx, c, instance)
 		}
+		var skipped error
 		s, entries, err := readEntries(ctx, c, instance, selection)
+		if err == nil && s.isSidecar && len(entries) > 0 {
+			if skipped, err = s.recordDrops(ctx, entries); err != nil && !isForced {
+				return action.Result{URL: instance, Error: fmt.Sprintf("nothing was dropped, because the drop cannot be recorded in Orthanc: %v; "+
+					"with --force, the studies are dropped anyway, but send and forward.lua can still deliver them", err)}
+			}
+		}
 		result := drop(ctx, c, instance)
-		if !result.OK || result.Studies == 0 {
-			return result
-		}
-		if err == nil && s.isSidecar {
-			err = s.recordDrops(ctx, entries)
-		}
-		if err != nil {
-			result.Summary += fmt.Sprintf("; the drop is not recorded in Orthanc, so verify calls these images missing, and send offers them (%v)", err)
+		if cause := cmp.Or(err, skipped); cause != nil && result.OK && result.Studies > 0 {
+			result.Summary += fmt.Sprintf("; the drop is not recorded in Orthanc, so verify calls these images missing, and send offers them (%v)", cause)
 		}
 		return result
 	}
 }
 
-func (s *site) recordDrops(ctx context.Context, entries []*entry) (lastErr error) {
+// recordDrops returns as skipped why an entry needs no record in this Orthanc, which cannot send its study.
+func (s *site) recordDrops(ctx context.Context, entries []*entry) (skipped, err error) {
 	if err := s.connect(ctx); err != nil {
-		return err
+		return nil, err
 	}
 	for _, e := range entries {
 		names, err := s.namesInOrthanc(e)
 		if err != nil {
-			lastErr = err
+			skipped = err
 			continue
 		}
 		found, err := s.locator.Locate(e.record)
 		if err == nil && len(found.Listed)+len(found.Others) == 0 {
-			lastErr = fmt.Errorf("the Orthanc at %s does not have a dropped study, which matters only if another Orthanc has sent it", s.orthanc.BaseURL)
+			skipped = fmt.Errorf("the Orthanc at %s does not have a dropped study, which matters only if another Orthanc has sent it", s.orthanc.BaseURL)
 		}
 		for _, name := range names {
 			if err == nil {
@@ -53,8 +57,8 @@ func (s *site) recordDrops(ctx context.Context, entries []*entry) (lastErr error
 			}
 		}
 		if err != nil {
-			return err
+			return nil, err
 		}
 	}
-	return lastErr
+	return skipped, nil
 }
