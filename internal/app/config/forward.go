@@ -5,7 +5,7 @@ import "orthanc-oauth/internal/util/sanitize"
 // These texts say that Forward has no effect in a sidecar, and what to do instead.
 const (
 	SidecarCannotForward = "new images are not forwarded, because a sidecar cannot see what Orthanc stores"
-	SidecarForwardAdvice = "use the plugin; or remove Forward, and use the script forward.lua"
+	SidecarForwardAdvice = "use the plugin; or remove Forward, and use the script of docs/operations/forwarding-script.md"
 )
 
 // warnForward warns if a server has Forward although it cannot work. That is no error, because Orthanc
