@@ -43,8 +43,8 @@ It sends one small job at a time, so new studies do not wait. A study counts as
 arrived once the archive lists it. Stop the command with Ctrl-C before you
 restart Orthanc. To continue after any stop, repeat the command.
 
-It leaves out studies that are still arriving, held or dropped, that it could
-not check, or that have other UIDs in the archive.
+It leaves out studies that are still arriving, held or dropped, that the plugin
+is sending, that it could not check, or that have other UIDs in the archive.
 
 ` + selectionHelp + `
 
@@ -143,6 +143,8 @@ func (r *sendRun) compareAndSend(ctx context.Context) error {
 		return err
 	}
 	defer release()
+	// This comes first, because the plugin can deliver a study between its comparison and the end of all comparisons.
+	dueByServer := send.DueStudies(ctx, r.config.Orthanc)
 	comparison := verify.CompareForSending(ctx, r.config)
 	r.bar.Clear()
 	r.report = send.NewReport(comparison.Report, r.config.List != nil)
@@ -152,11 +154,13 @@ func (r *sendRun) compareAndSend(ctx context.Context) error {
 	orthanc := send.Orthanc{API: comparison.API(), Server: comparison.ServerName(), ServerRoute: comparison.ServerRoute()}
 	sidecar := &send.Sidecar{Orthanc: orthanc}
 	var sender send.Sender = sidecar
+	var due map[string]bool
 	if comparison.IsPluginsServer() {
 		sender = orthanc
+		due = dueByServer[orthanc.Server]
 	}
 	transfer, err := send.New(ctx, send.Config{
-		Archive: comparison, Sender: sender, Wait: r.wait, OnProgress: r.showProgress, OnFailure: r.showFailure,
+		Archive: comparison, Sender: sender, Due: due, Wait: r.wait, OnProgress: r.showProgress, OnFailure: r.showFailure,
 	}, comparison.Findings)
 	if err != nil {
 		return err

@@ -52,6 +52,27 @@ func (o Orthanc) HeldStudies(ctx context.Context) (map[string]bool, error) {
 	}
 }
 
+// dueWithin is how soon a retry of the plugin must come to count as under way. A later one is no conflict, because
+// the command's own upload removes the study from the list.
+const dueWithin = time.Minute
+
+// DueStudies returns the studies that the plugin is sending or about to send, by server. The command would deliver
+// their images a second time. The result is empty if the plugin cannot be asked, which HeldStudies then reports.
+func DueStudies(ctx context.Context, api orthancrest.API) map[string]map[string]bool {
+	due := map[string]map[string]bool{}
+	_, _ = Orthanc{API: api}.eachUnsent(ctx, resend.StateWaiting, func(s diagnosis.UnsentStudy) {
+		isRetrySoon := !s.NextAttempt.IsZero() && time.Until(s.NextAttempt) < dueWithin
+		if !s.Sending && !s.Queued && !isRetrySoon {
+			return
+		}
+		if due[s.Server] == nil {
+			due[s.Server] = map[string]bool{}
+		}
+		due[s.Server][s.Study] = true
+	})
+	return due
+}
+
 // RetriedStudies counts the failed studies that the plugin is going to resend by itself. It waits until
 // that is true of all of them, or settleTime has passed.
 func (o Orthanc) RetriedStudies(ctx context.Context, failed map[string]bool) (count int) {
@@ -69,7 +90,7 @@ func (o Orthanc) RetriedStudies(ctx context.Context, failed map[string]bool) (co
 	}
 }
 
-// eachUnsent visits the server's unsent studies in one state. The status is nil without the plugin.
+// eachUnsent visits the unsent studies in one state, of all servers if o names none. The status is nil without the plugin.
 func (o Orthanc) eachUnsent(ctx context.Context, state resend.State, visit func(diagnosis.UnsentStudy)) (*diagnosis.BacklogStatus, error) {
 	for offset := 0; ; {
 		var page struct{ Data admin.UnsentList }

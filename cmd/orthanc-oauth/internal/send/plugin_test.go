@@ -44,3 +44,27 @@ func TestHeldStudies_WaitsUntilAllDropsAreRecorded(t *testing.T) {
 		})
 	}
 }
+
+// listingPlugin is a plugin whose list of unsent studies is this JSON array.
+type listingPlugin string
+
+func (p listingPlugin) Do(context.Context, string, string, any) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	fmt.Fprintf(w, `{"data": {"studies": %s}}`, string(p))
+	return w.Result(), nil
+}
+
+func TestDueStudies_AreOnlyThoseThatThePluginSendsSoon(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { // Its clock starts at midnight on 1 January 2000.
+		plugin := listingPlugin(`[
+			{"server": "pacs", "study": "sending", "sending": true},
+			{"server": "pacs", "study": "soon", "next_attempt": "2000-01-01T00:00:15Z"},
+			{"server": "pacs", "study": "later", "next_attempt": "2000-01-01T00:05:00Z"},
+			{"server": "pacs", "study": "on request"},
+			{"server": "other", "study": "queued", "queued": true}]`)
+		got := fmt.Sprint(DueStudies(t.Context(), orthancrest.API{Client: plugin, Timeout: time.Minute}))
+		if want := "map[other:map[queued:true] pacs:map[sending:true soon:true]]"; got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	})
+}

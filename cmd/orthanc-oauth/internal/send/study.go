@@ -21,6 +21,7 @@ const (
 const (
 	Present   State = "present" // The archive had the study from the start.
 	Held      State = "held"
+	Queued    State = "queued" // See DueStudies.
 	Dropped   State = "dropped"
 	Arriving  State = "arriving"
 	Unchecked State = "unchecked"

@@ -18,7 +18,7 @@ import (
 const maxNamedStudies = 5
 
 // leftOutStates are in the order in which they are shown. The list is read-only.
-var leftOutStates = []State{Held, Dropped, Arriving, OtherKind, Deleted, Unchecked}
+var leftOutStates = []State{Held, Queued, Dropped, Arriving, OtherKind, Deleted, Unchecked}
 
 // WriteStudies writes the table of a dry run.
 func (r *Report) WriteStudies(out io.Writer) error {
@@ -126,6 +126,9 @@ func (r *Report) explain(state State, address string) string {
 		}
 		command := terminal.CommandLine("unsent", "resend", "--server", terminal.ShellArg(r.Server, "server"), "--study", "STUDY")
 		return "held by the plugin. To send one on purpose, run: " + strings.TrimSpace(command+" "+address)
+	case Queued:
+		command := terminal.CommandLine("resend", terminal.ShellArg(r.Server, "server"), "--wait")
+		return "being sent by the plugin. Wait for that, and then repeat this command. To wait, run: " + strings.TrimSpace(command+" "+address)
 	case Dropped:
 		return "with images that were dropped for this archive. " + onPurpose
 	case Arriving:

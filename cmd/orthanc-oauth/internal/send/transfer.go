@@ -41,6 +41,8 @@ type Sender interface {
 type Config struct {
 	Archive Archive
 	Sender  Sender
+	// Due has the studies that the plugin was about to send when the comparison began.
+	Due map[string]bool
 	// Wait is how long the archive may take to list an upload.
 	Wait       time.Duration
 	OnProgress func(Progress)
@@ -78,6 +80,8 @@ func New(ctx context.Context, cfg Config, findings []*verify.Finding) (*Transfer
 			s.state = Present
 		case s.state == Left && held[s.ID]:
 			s.state = Held
+		case s.state == Left && cfg.Due[s.ID]:
+			s.state = Queued
 		case s.state == Left:
 			t.progress.Studies++
 			t.progress.weight += weight(s.MissingImages, s.MissingBytes)
