@@ -24,5 +24,5 @@ func (a *adminHandler) adviseOnNoMatch(r *http.Request, s resend.Selection) stri
 	if path.Base(r.URL.Path) == "acknowledge" {
 		return "if study " + s.Study + " was listed as lost, somebody has acknowledged it already"
 	}
-	return "if study " + s.Study + " was listed, it has probably been sent in the meantime; check the archive"
+	return "if study " + s.Study + " was listed, it has probably been sent in the meantime, unless somebody has dropped it; check the archive"
 }

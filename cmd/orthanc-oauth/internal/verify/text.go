@@ -60,7 +60,7 @@ func (r *Report) WriteSummary(out io.Writer) {
 	terminal.PrintWrapped(out, "Result:   ", result)
 	terminal.PrintWrapped(out, "Skipped:  ", r.describeSkipped())
 	if r.DroppedImages > 0 {
-		terminal.PrintWrapped(out, "Dropped:  ", terminal.Pluralize(r.DroppedImages, "image")+", not counted as missing. Add --dropped to see their studies, which --ids leaves out.")
+		terminal.PrintWrapped(out, "Dropped:  ", terminal.Pluralize(r.DroppedImages, "image")+", not counted as missing. Their studies are shown only with --dropped, and never with --ids.")
 	}
 	r.writeOlder(out)
 	for _, cause := range r.distinctErrors() {
