@@ -163,7 +163,7 @@ func TestPage_ShowsCommandsInCodeTypeAndBreaksNoWord(t *testing.T) {
 	s.backlog.entries = []resend.Entry{{Server: "azure", State: resend.StateLost, UnknownJobs: 1, Since: time.Now(), Cause: why.Text("orthanc-oauth doctor is no command here")}}
 	_, at := serveScene(t, s)
 	b.loadPage(at, phone)
-	const want = "orthanc-oauth verify azure|orthanc-oauth unsent acknowledge --server azure --study unknown"
+	const want = "orthanc-oauth verify azure --since 7d|orthanc-oauth unsent acknowledge --server azure --study unknown"
 	if got := b.visible("code"); got != want {
 		t.Errorf("the code is %s", got)
 	}

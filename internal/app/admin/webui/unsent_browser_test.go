@@ -303,7 +303,7 @@ func TestUnsent_ExplainsAGapWithoutAJob(t *testing.T) {
 	b.loadPage(at, desktop)
 	b.awaitStudyRows(1)
 	b.wantText("#sentence", "Some images may not have been sent to azure. The numbers repeat.")
-	if got := b.visible("#do code"); got != "orthanc-oauth verify azure|orthanc-oauth unsent acknowledge --server azure --study unknown" {
+	if got := b.visible("#do code"); got != "orthanc-oauth verify azure --since 7d|orthanc-oauth unsent acknowledge --server azure --study unknown" {
 		t.Errorf("the commands are %q", got)
 	}
 	if got := b.visible("#unsent"); strings.Contains(got, "job") || strings.Contains(got, "failed") {
