@@ -55,7 +55,8 @@ func (l *List) BeginUpload(request upload.Request) (policy upload.Policy, finish
 		if isTracked {
 			defer done()
 		}
-		defer forgetRunning() // It runs before done, so that Close stores the removal.
+		// This runs before done, so that Close stores the removal.
+		defer forgetRunning()
 		if !l.Capabilities().TracksFailedJobs { // An upload can begin before Orthanc's version is known.
 			l.record(request, result, beganAt)
 		}

@@ -62,6 +62,10 @@ func (r *Report) WriteSummary(out io.Writer) {
 	if r.DroppedImages > 0 {
 		terminal.PrintWrapped(out, "Dropped:  ", terminal.Pluralize(r.DroppedImages, "image")+", not counted as missing. Their studies are shown only with --dropped, and never with --ids.")
 	}
+	if r.Unstable > 0 {
+		terminal.PrintWrapped(out, "Recent:   ", CountStudies(r.Unstable)+" not checked, because more images may arrive. "+
+			"After a failure, repeat this command when Orthanc's StableAge has passed, which is one minute by default.")
+	}
 	r.writeOlder(out)
 	for _, cause := range r.distinctErrors() {
 		terminal.PrintWrapped(out, "Problem:  ", cause)
