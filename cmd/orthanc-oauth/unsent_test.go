@@ -242,7 +242,7 @@ func TestUnsent_SaysWhatAnEmptyListMeans(t *testing.T) {
 	}{
 		"no failed job":  {&scriptedBacklog{capabilities: debian13}, "never got a job is not covered; to compare Orthanc with the archive, run orthanc-oauth verify", "DICOMweb plugin"},
 		"an old plugin":  {&scriptedBacklog{capabilities: debian12}, "orthanc-oauth verify SERVER --since 7d http://", "cannot keep"},
-		"a sidecar":      {&scriptedBacklog{capabilities: resend.Capabilities{Known: true, IsSidecar: true}}, "verify SERVER --since 7d on Orthanc's machine", "--since"},
+		"a sidecar":      {&scriptedBacklog{capabilities: resend.Capabilities{Known: true, IsSidecar: true}}, "verify SERVER --since 7d on Orthanc's machine", "cannot keep"},
 		"job being read": {&scriptedBacklog{capabilities: debian13, jobsBeingRead: 1}, "1 failed job is still being read", "studies are listed"},
 	} {
 		for _, width := range []int{0, 80} {
