@@ -40,8 +40,8 @@ type sidecarLab struct {
 
 func startSidecarLab(t *testing.T) *sidecarLab {
 	t.Helper()
-	binary, _ := fleettest.RequireProduct(t)
 	l := &sidecarLab{verifyLab: startVerifyLab(t), fleet: fleettest.New(t)}
+	binary, _ := fleettest.RequireProduct(t)
 	l.gateway = httptest.NewServer(http.HandlerFunc(l.serve))
 	t.Cleanup(l.gateway.Close)
 	users, err := fleettest.UsersLine("orthanc", "password")

@@ -60,8 +60,8 @@ func (l *viewLab) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func startViewLab(t *testing.T, site string) *viewLab {
 	t.Helper()
-	binary, plugin := fleettest.RequireProduct(t)
 	tools, fleet := fleettest.RequireOrthanc(t), fleettest.New(t)
+	binary, plugin := fleettest.RequireProduct(t)
 	l := &viewLab{t: t}
 	l.fault.Store(new(viewFault))
 	remote := httptest.NewServer(l)
