@@ -11,8 +11,6 @@ import (
 const (
 	remoteServer = `"Url": "http://{remote}/dicom-web/"`
 	viaProxy     = "step 1: proxy received GET"
-
-	noSecondRoute = "The fallback to a second route sent tokens and images around a proxy that was down."
 )
 
 // proxyScenarios are about the variables and the setting that choose an HTTP proxy.
@@ -31,8 +29,7 @@ var proxyScenarios = []scenario{
 		env:    []string{"HTTP_PROXY=http://{proxy}:3128"},
 		setUp:  archiveBehindProxy("3128"),
 		steps:  []step{query, upload(512)},
-		want:   []string{succeeds, viaProxy, "step 2: status 200"},
-		except: &exception{release: "1b3411c9", reason: noSecondRoute, now: []string{"step 1: status 502", "set http_proxy"}},
+		want:   []string{"step 1: status 502", "set http_proxy"},
 	},
 	{
 		name:   "HTTP_PROXY in capitals is meant for other programs",
@@ -48,8 +45,7 @@ var proxyScenarios = []scenario{
 		env:    []string{"http_proxy=http://{proxy}"},
 		setUp:  archiveBehindProxy("80"),
 		steps:  []step{upload(512), query},
-		want:   []string{succeeds, "step 2: status 200"},
-		except: &exception{release: "1b3411c9", reason: noSecondRoute, now: []string{"step 1: status 502", "add the proxy's port to http_proxy"}},
+		want:   []string{"step 1: status 502", "add the proxy's port to http_proxy"},
 	},
 	{
 		name:   "a proxy variable without a port means port 1080",
@@ -65,8 +61,7 @@ var proxyScenarios = []scenario{
 		env:    []string{"ALL_PROXY=socks5://{closed}"},
 		setUp:  archiveIsRemote,
 		steps:  []step{query},
-		want:   []string{succeeds},
-		except: &exception{release: "1b3411c9", reason: noSecondRoute, now: []string{"step 1: status 502", "archive requests: 0.", "to no_proxy"}},
+		want:   []string{"step 1: status 502", "archive requests: 0.", "to no_proxy"},
 	},
 	{
 		name:   "ALL_PROXY is the only route to the archive",
