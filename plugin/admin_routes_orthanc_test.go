@@ -69,15 +69,33 @@ func routeCases() map[string]func(resendLab) {
 		"GET /dicomweb-oauth/unsent?limit":               func(l resendLab) { l.expectUnsentPage("limit=1", plainServer) },
 		"POST /dicomweb-oauth/unsent/resend":             testResendSelection,
 		"POST /dicomweb-oauth/unsent/drop":               testDropSelection,
+		"GET /dicomweb-oauth/unsent?snapshot":            testUnsentSnapshot,
 		"GET /dicomweb-oauth/unsent/entry":               func(l resendLab) { l.expectGet(adminRoot+"unsent/entry", 200, `"uploads":0`) },
 		"GET /dicomweb-oauth/unsent/entry?id":            testEntryRoutes,
+		"POST /dicomweb-oauth/unsent/extend":             func(l resendLab) { l.expect(http.MethodPost, adminRoot+"unsent/extend", 400, "does not name a study") },
 		"POST /dicomweb-oauth/unsent/confirm":            testEntryRoutes,
 		"POST /dicomweb-oauth/unsent/acknowledge":        testAcknowledgeLoss,
+		"POST /dicomweb-oauth/unsent/hold":               testHoldRoute,
+		"GET /dicomweb-oauth/servers/{name}/verdict":     func(l resendLab) { l.expectGet(serverRoute(spacedServer, "verdict"), 400, "does not name a study") },
 	}
+	cases["GET /dicomweb-oauth/servers/{name}/verdict?study"] = testVerdictRoute
 	for _, page := range pagePaths {
 		cases["GET "+adminRoot+page] = func(l resendLab) { l.expectGet(adminRoot+page, 200, "<title>") }
 	}
 	return cases
+}
+
+// The tests of the command show the effect of the next two routes at a site with rules.
+func testVerdictRoute(l resendLab) {
+	for _, server := range []string{spacedServer, "none"} {
+		l.expectGet(serverRoute(server, "verdict")+"?study="+l.study("verdict"), 200, `"verdict":"selected"`)
+	}
+}
+
+func testHoldRoute(l resendLab) {
+	if err := l.Post(l.t.Context(), adminRoot+"unsent/hold", admin.HoldRequest{ID: "none"}, nil); err == nil || !strings.Contains(err.Error(), "has left the list") {
+		l.t.Errorf("holding an unknown entry gives %v", err)
+	}
 }
 
 // pagePaths all lead to the web page, some of them by redirects.
@@ -350,4 +368,13 @@ func testResendJob(l resendLab) {
 	l.resend(route(jobs[1]), "second:b")
 	l.expect(http.MethodPost, route(jobs[1]), 404, "no job with this id")
 	l.resend(route(jobs[0]), "first:a")
+}
+
+func testUnsentSnapshot(l resendLab) {
+	study := l.study("snapshot")
+	l.send(plainServer, study)
+	l.awaitUnsent(1)
+	l.expectGet(adminRoot+"unsent?snapshot", 200, `"snapshot":{"id":"`)
+	l.drop(admin.UnsentSelection{Study: study})
+	l.awaitUnsent(0)
 }

@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"testing"
 
-	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 // oneSeriesOrthanc has the series "5e" with one instance. A request for failingURI fails as after an exception.

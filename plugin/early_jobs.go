@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 

@@ -248,17 +248,27 @@ func (l *forwardingLab) testQueuedAndPausedJobs() {
 func (l *forwardingLab) testFailureThatNoPluginLists() {
 	maps.Copy(l.settings, l.archive.settings(map[string]string{"other": "other"}))
 	l.settings["DicomWeb"] = map[string]any{"Servers": map[string]any{"archive": []string{l.archive.URL + "/archive/"}}}
+	l.settings["UserMetadata"] = map[string]int{"Mark": 4200, "Dropped": 7950, "Delivered": 7951}
 	l.restartAndSweep(0, 0)
 	l.archive.accept(false)
 	l.study("failed")
-	record := "/studies/" + l.study("dropped") + "/metadata/" + droprecord.Metadata
-	l.awaitJobs(2, failure)
-	if _, err := l.Do(l.t.Context(), http.MethodPut, record, "", strings.NewReader(`{"archive": ["11111111-aaaaaaaa"]}`)); err != nil {
-		l.t.Fatal(err)
-	}
+	dropped, resent, changed := l.study("dropped"), l.study("resent"), l.study("changed")
+	l.awaitJobs(4, failure)
+	l.mustCall(l.t, http.MethodPut, "/studies/"+dropped+"/metadata/"+droprecord.Metadata, `{"archive": ["11111111-aaaaaaaa"]}`)
+	l.recordDelivery(resent, l.mustCall(l.t, http.MethodGet, "/studies/"+resent+"/metadata/LastUpdate", ""))
+	l.recordDelivery(changed, longAgo)
 	l.archive.accept(true)
-	l.restartAndSweep(2, 1)
-	l.awaitStored("failed")
+	l.restartAndSweep(4, 2)
+	l.awaitStored("changed", "failed")
+	l.restartAndSweep(4, 0)
+}
+
+// recordDelivery does what the command resend does after the script has asked for it.
+func (l *forwardingLab) recordDelivery(study, lastUpdate string) {
+	l.t.Helper()
+	record := "/studies/" + study + "/metadata/7951"
+	eventually(l.t, func() error { return l.Get(l.t.Context(), record, new(any)) })
+	l.mustCall(l.t, http.MethodPut, record, `{"archive": "`+lastUpdate+`"}`)
 }
 
 func (l *forwardingLab) testUnknownServer() {
@@ -319,7 +329,7 @@ func TestLibraryForwarding(t *testing.T) {
 		"warns if scripts replace each other's functions":           (*forwardingLab).testOtherScripts,
 		"sweeps although another plugin denies the routes":          (*forwardingLab).testSweepBehindAuthorization,
 		"warns of an unknown server":                                (*forwardingLab).testUnknownServer,
-		"repeats a failed job that no plugin lists":                 (*forwardingLab).testFailureThatNoPluginLists,
+		"repeats a failed job that is neither listed nor resent":    (*forwardingLab).testFailureThatNoPluginLists,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

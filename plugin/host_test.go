@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync"
 
-	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 // fakeOrthanc imitates the observed behaviour of Orthanc with its DICOMweb plugin: servers are

@@ -15,6 +15,7 @@ import (
 
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/node"
+	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/upload"
 	"orthanc-oauth/internal/testkit/waitfor"
 )
@@ -84,6 +85,8 @@ func (n *fakeNode) Servers() []config.Server {
 }
 
 func (n *fakeNode) RecordJobFailure(upload.JobFailure) {}
+
+func (n *fakeNode) Outages() map[string]resend.Outage { return nil }
 
 func (n *fakeNode) Gauges() map[string]float64 { return map[string]float64{"orthanc_oauth_members": 3} }
 

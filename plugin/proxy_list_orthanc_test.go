@@ -50,8 +50,10 @@ func TestLibraryList_HoldsACorrectedPatientButNoRepeatedStudy(t *testing.T) {
 	l := startResendLab(t, libraryPath(t), 0, nil)
 	l.keepFirstVersions()
 	wrong := l.importInstances("wrong", 16, "1.1", "1.2").ParentStudy
-	for range 2 {
-		l.send("pacs", wrong)
+	// The repeated study has its own UIDs, because the plugin may examine its job only after the correction.
+	repeated := l.importInstances("repeated", 16, "2.1", "2.2").ParentStudy
+	for _, study := range []string{wrong, repeated, repeated} {
+		l.send("pacs", study)
 		l.awaitJobs(0, pending, running)
 	}
 	right := l.importInstances("right", 16, "1.1", "1.2").ParentStudy

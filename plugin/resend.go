@@ -37,6 +37,7 @@ func (p *plugin) createSenders(orthancConfig []byte, conf *config.Config) {
 	p.resend = resend.New(resend.Config{
 		Orthanc: p.host, Log: p.log, Automatic: conf.Resend, ServersURI: serversURI(conf.Orthanc),
 		ConcurrentJobs:  cmp.Or(settings.ConcurrentJobs, runtime.NumCPU()), // For 0, Orthanc has one worker per processor.
+		Rules:           &p.rules,
 		NoJobHistory:    settings.JobsHistorySize == 0,
 		FixedIdentifier: settings.DatabaseServerIdentifier != "",
 		Host:            host,
@@ -45,9 +46,10 @@ func (p *plugin) createSenders(orthancConfig []byte, conf *config.Config) {
 	})
 	p.unsent = proxylist.New(proxylist.Config{
 		Log: p.log, Servers: func() []resend.Server { return p.resendServers(nil) }, Engine: p.resend, Orthanc: p.host, Host: host,
+		Outages: func() map[string]resend.Outage { return p.node.Outages() },
 	})
 	stableAge := time.Duration(cmp.Or(settings.StableAge, defaultStableAge)) * time.Second // Orthanc treats 0 as its default too.
-	p.forward = forward.New(forward.Config{Orthanc: p.host, Engine: p.resend, Log: p.log, StableAge: stableAge})
+	p.forward = forward.New(forward.Config{Orthanc: p.host, Engine: p.resend, Log: p.log, Rules: &p.rules, StableAge: stableAge})
 }
 
 // InstanceDeleted handles Orthanc's event that it has deleted an instance. It does not block.

@@ -5,7 +5,6 @@ package bench
 import (
 	"fmt"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"runtime"
 	"slices"
@@ -29,7 +28,7 @@ func publishSection(t *testing.T, benchmark string, s *reportSection) {
 	method := fmt.Sprintf("Measured by `BENCH=%s` with %s (%s).\n\n", benchmark, subject, strings.Join(software, ", "))
 	folder := *docsFlag
 	if slices.Contains(contributorBenchmarks, benchmark) {
-		folder = filepath.Join(folder, "..", "chaos")
+		folder = report.ContributorFolder(folder)
 	}
 	must(t, report.Subsection(folder, "suite bench", benchmark, s.formatBrief()+method))
 }

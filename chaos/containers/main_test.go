@@ -24,7 +24,7 @@ var (
 	seedFlag     = flag.Uint64("chaos.seed", 0, "replay this schedule; 0: a new one, which is printed")
 	projectFlag  = flag.String("chaos.project", fmt.Sprintf("oauth-chaos-%d", os.Getpid()), "name of the Compose project, which the tests create and remove")
 	verdictFlag  = flag.String("chaos.verdict", "", "write the verdict into this file instead of printing it")
-	docsFlag     = flag.String("chaos.docs", "", "write the figures of this backend into figures.md and chaos/ under this folder")
+	docsFlag     = flag.String("chaos.docs", "", "write the figures of this backend into chaos/ under this folder, and into ../chaos/figures.md")
 )
 
 func TestMain(m *testing.M) {

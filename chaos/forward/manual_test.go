@@ -108,7 +108,7 @@ func (r *reader) tryToKeepStudy(study string, stableAge time.Duration) (isKept b
 	r.follow("forwarding.md", heading, map[string]func(){
 		"wait for Orthanc's `StableAge`": func() { time.Sleep(stableAge) },
 		"orthanc-oauth unsent --details": func() { list = r.listUnsent(study) },
-		"is not listed for every server": func() { deleteIf(!strings.Contains(list, study)) },
+		"is not unsent for every server": func() { deleteIf(!strings.Contains(list, study)) },
 		"reports unfinished upload jobs": func() { deleteIf(strings.Contains(list, "unfinished upload job")) },
 		"orthanc-oauth unsent drop": func() {
 			if isKept {

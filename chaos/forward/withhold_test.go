@@ -16,7 +16,7 @@ import (
 	"orthanc-oauth/chaos/testsite"
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/proctest"
 )
@@ -184,8 +184,8 @@ func (w *withholding) drop(study string) (name string, at time.Time) {
 // cancel returns no name if the plugin has no open job, or if that has ended first.
 func (w *withholding) cancel(string) (name string, at time.Time) {
 	type job struct {
-		orthanc.Job
 		ID     string
+		State  orthanc.JobState
 		member *member
 	}
 	var open []job
@@ -193,7 +193,7 @@ func (w *withholding) cancel(string) (name string, at time.Time) {
 		var jobs []job
 		must(w.T, m.Get(w.T.Context(), "/jobs?expand", &jobs))
 		for _, j := range jobs {
-			if j.member = m; !j.HasEnded() && !slices.Contains(w.userJobs, j.ID) {
+			if j.member = m; !(&orthanc.Job{State: j.State}).HasEnded() && !slices.Contains(w.userJobs, j.ID) {
 				open = append(open, j)
 			}
 		}
@@ -205,13 +205,14 @@ func (w *withholding) cancel(string) (name string, at time.Time) {
 	name = fmt.Sprintf("cancel of a %s job on %s", strings.ToLower(string(j.State)), j.member.Identifier)
 	must(w.T, j.member.Post(w.T.Context(), "/jobs/"+j.ID+"/cancel", struct{}{}, nil))
 	at = time.Now()
+	var latest orthanc.Job
 	testsite.Await(w.T, catchUpTimeout, func() error {
-		if err := j.member.Get(w.T.Context(), "/jobs/"+j.ID, &j.Job); err != nil || j.HasEnded() {
+		if err := j.member.Get(w.T.Context(), "/jobs/"+j.ID, &latest); err != nil || latest.HasEnded() {
 			return err
 		}
 		return errors.New("the cancelled job does not end")
 	})
-	if !j.IsCancelled() {
+	if !latest.IsCancelled() {
 		return "", time.Time{}
 	}
 	return name, at

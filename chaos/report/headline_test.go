@@ -18,13 +18,14 @@ const (
 )
 
 func TestFaultTable_ShowsEveryFailureOfTheStoredReport(t *testing.T) {
+	path := filepath.Join(ContributorFolder(filepath.Dir(figuresPath)), Page)
 	begin, end := markers("make chaos")
-	before, _, after, found := cutBetween(readPage(t, figuresPath), begin, end)
+	before, _, after, found := cutBetween(readPage(t, path), begin, end)
 	if !found {
-		t.Fatalf("%s has no table of the faults", Page)
+		t.Fatalf("%s has no table of the faults", path)
 	}
 	page := before + begin + loadStoredReport(t).renderMarkdown() + end + after
-	doctest.CheckFile(t, figuresPath, page)
+	doctest.CheckFile(t, path, page)
 
 	faults := findTable(t, page, "make chaos")
 	withVerdict := 0.0
@@ -70,7 +71,7 @@ func TestHeadline_AgreesWithTheTables(t *testing.T) {
 
 	readme := summarizeBackends(backends) +
 		fmt.Sprintf("- **%s token request** renews the token of a whole fleet, with %s simulated instances and no faults.\n", tokenRequests, fleetSizes) +
-		"- `make chaos` tests [three real Orthancs under random faults](docs/figures.md#real-orthancs-under-faults) of containers, networks, the identity provider and Redis.\n" +
+		"- `make chaos` tests [three real Orthancs under random faults](chaos/figures.md#real-orthancs-under-faults) of containers, networks, the identity provider and Redis.\n" +
 		fmt.Sprintf("- The plugin adds about %.0f MiB to the memory of an idle Orthanc with one archive.\n", addedMemory)
 	doctest.CheckSection(t, readmePath, "figures", readme)
 }

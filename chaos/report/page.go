@@ -11,6 +11,9 @@ import (
 // file with the same name in the folder chaos has the figures that only contributors need.
 const Page = "figures.md"
 
+// ContributorFolder returns the folder of the contributors' page, given the documentation folder.
+func ContributorFolder(docs string) string { return filepath.Join(docs, "..", "chaos") }
+
 // Section replaces a suite's section of the page with text. The section lies between two marker
 // lines that name the part.
 func Section(dir, part, text string) error {

@@ -150,7 +150,7 @@ func Load(dir string) (Report, error) {
 	return r, nil
 }
 
-// Write writes the section of the page and chaos/report.json under dir.
+// Write writes chaos/report.json under the documentation folder dir, and its table into the contributors' page.
 func (r Report) Write(dir string) error {
 	raw, err := json.MarshalIndent(r, "", " ")
 	if err != nil {
@@ -162,5 +162,5 @@ func (r Report) Write(dir string) error {
 	if err := os.WriteFile(filepath.Join(dir, "chaos", "report.json"), append(raw, '\n'), 0o644); err != nil { //nolint:gosec // documentation is world-readable
 		return fmt.Errorf("write report: %w", err)
 	}
-	return Section(dir, "make chaos", r.renderMarkdown())
+	return Section(ContributorFolder(dir), "make chaos", r.renderMarkdown())
 }

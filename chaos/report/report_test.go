@@ -77,7 +77,11 @@ func TestSubject_NamesTheVersionOfTheCheckoutAndTheMachine(t *testing.T) {
 }
 
 func TestReport_KeepsTheOtherBackendsOfEarlierRuns(t *testing.T) {
-	dir := writePage(t, "# Figures\n<!-- make chaos: generated -->\nold\n<!-- end of make chaos -->\nrest\n")
+	pageDir := writePage(t, "# Figures\n<!-- make chaos: generated -->\nold\n<!-- end of make chaos -->\nrest\n")
+	dir := filepath.Join(t.TempDir(), "docs")
+	if err := os.Rename(pageDir, ContributorFolder(dir)); err != nil {
+		t.Fatal(err)
+	}
 	for _, backend := range []string{"gossip", "redis"} {
 		r, err := Load(dir)
 		if err != nil {
@@ -92,7 +96,7 @@ func TestReport_KeepsTheOtherBackendsOfEarlierRuns(t *testing.T) {
 	if err != nil || len(r.Runs) != 2 {
 		t.Fatalf("%d runs: %v", len(r.Runs), err)
 	}
-	raw, err := os.ReadFile(filepath.Join(dir, Page))
+	raw, err := os.ReadFile(filepath.Join(ContributorFolder(dir), Page))
 	if text := string(raw); err != nil || !strings.HasPrefix(text, "# Figures\n") || !strings.HasSuffix(text, "\nrest\n") || strings.Contains(text, "old") || !strings.Contains(text, "| Faults injected | 4 | 4 | not run |") {
 		t.Errorf("%v\n%s", err, text)
 	}

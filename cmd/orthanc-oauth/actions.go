@@ -25,7 +25,8 @@ the secret, run "orthanc-oauth doctor --pre FILE" with the configuration.
 
 The test uses what the secret files contain now, and waits a few seconds if one has just
 changed. It fails if the configuration cannot be loaded, or if the server's settings in it
-are not in use yet; run "orthanc-oauth reload" first.`, "Test the token and the connection to an archive",
+are not in use yet; run "orthanc-oauth reload" first. With --sidecar, it also fails if a file
+has changed since systemd copied it for the service.`, "Test the token and the connection to an archive",
 		"0 if every instance has a token and the archive does not reject it, otherwise 1.\nAfter a failed upload, it can stay 1 until an upload has succeeded.")
 }
 
@@ -40,7 +41,7 @@ func requireServerArg(_ *cobra.Command, args []string) error {
 // newServerActionCommand returns a command that makes instances perform an action on one server.
 func newServerActionCommand(name, long, short, exitCodeHelp string) *cobra.Command {
 	var opts apiclient.Options
-	return opts.ConfigureCommand(&cobra.Command{
+	cmd := opts.ConfigureCommand(&cobra.Command{
 		Use:   name + " SERVER [URL...]",
 		Short: short,
 		Long:  long + "\n\nSERVER is the name of a configured server, as listed by \"orthanc-oauth servers\".",
@@ -51,4 +52,8 @@ func newServerActionCommand(name, long, short, exitCodeHelp string) *cobra.Comma
 			return apiclient.RequestAndPrint(cmd, opts, args[1:], action.OnServer(args[0], name), action.Print)
 		},
 	}, actionTimeout, exitCodeHelp)
+	if name == "test" { // It prints the command resend, which needs these flags.
+		opts.AddOrthancAddressFlag(cmd)
+	}
+	return cmd
 }

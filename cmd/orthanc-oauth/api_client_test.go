@@ -45,7 +45,7 @@ func startMaliciousInstance(t *testing.T) string {
 	return startFakeServer(t, func(w http.ResponseWriter, r *http.Request) {
 		response := data
 		if strings.HasSuffix(r.URL.Path, "/status") {
-			response = map[string]any{"status": escapes, "sending": data["sending"], "members": 1}
+			response = map[string]any{"status": escapes, "sending": data["sending"], "members": 1, "reasons": []string{"down" + escapes}}
 		}
 		_ = json.NewEncoder(w).Encode(map[string]any{"data": response})
 	})

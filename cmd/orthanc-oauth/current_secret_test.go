@@ -67,6 +67,34 @@ func TestTest_SaysThatSystemdGivesTheServiceACopyOfTheSecret(t *testing.T) {
 	}
 }
 
+// The folder of the process stands for systemd's copies, and another folder for the originals.
+func TestTestAndDoctor_FailIfAFileHasChangedSinceSystemdCopiedIt(t *testing.T) {
+	t.Parallel()
+	p := newProcess(t, nil)
+	p.writeFile("archive.secret", "\n") // The unit sets this for an optional file that does not exist.
+	p.cmd.Env = append(p.cmd.Env, "CREDENTIALS_DIRECTORY="+p.dir, "STATE_DIRECTORY="+t.TempDir())
+	p.start()
+	text, err := os.ReadFile(filepath.Join(p.dir, "sidecar.json"))
+	must(t, err)
+	p.writeFile("sidecar.json", strings.Replace(string(text), `"AdminListen":"127.0.0.1:0"`, `"AdminListen":"`+p.admin+`"`, 1))
+	originals := t.TempDir()
+	must(t, os.CopyFS(originals, os.DirFS(p.dir)))
+	must(t, os.Remove(filepath.Join(originals, "archive.secret")))
+	flag := "--sidecar=" + filepath.Join(originals, "sidecar.json")
+	if got := runCommand(t, "", "test", "pacs", flag); got.code != exitOK || strings.Contains(got.out, "restart") {
+		t.Errorf("without a change: %+v", got)
+	}
+	if got := runCommand(t, "", "doctor", flag); strings.Contains(got.out, "systemctl") {
+		t.Errorf("without a change: %+v", got)
+	}
+
+	secret := filepath.Join(originals, "client.secret")
+	writePrivateFile(t, secret, "canary-second-word-of-length")
+	for _, command := range [][]string{{"test", "pacs", flag}, {"doctor", flag}} {
+		wantTexts(t, runCommand(t, "", command...), exitFailed, secret+" has changed", "systemctl restart orthanc-oauth")
+	}
+}
+
 func TestTest_SaysAtATerminalThatOnlyAnUploadClearsTheError(t *testing.T) {
 	t.Parallel()
 	s := httptest.NewServer(admin.New(admin.Config{

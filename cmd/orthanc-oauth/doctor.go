@@ -45,8 +45,9 @@ certificates, clocks, tokens, token sharing between instances, open files and, i
 Orthanc's disk space.
 To test a token, it searches the archive for a study that does not exist. It never shows a
 token or a secret. It uses the current content of the secret files, and fails if the
-configuration has changes that are not in use. If you run it again within 5 s and no file has
-changed, you get the same report.
+configuration has changes that are not in use, or if the status is not healthy. With --sidecar,
+it also fails if a file has changed since systemd copied it for the service. If you run it again
+within 5 s and no file has changed, it reuses the results of its checks, and says so.
 
 Doctor also sends one request without credentials to each identity provider and archive. It
 reports a certificate two weeks before it expires, or in the last fifth of a short lifetime.
@@ -60,7 +61,8 @@ in a pipe, you get every check. A note does not change the exit status.
 
 To check token sharing, give the addresses of all instances. The verdict then names those
 that use the same archive and token endpoint as the others, but cannot share their tokens,
-for example because CacheBackend is memory. With Redis, doctor also compares the tokens.
+for example because CacheBackend is memory. With Redis, doctor also compares the tokens,
+and fails for an instance that has other credentials, or lacks an archive that most others have.
 The verdict also names a server whose Url differs between instances with gossip or Redis.
 With gossip, a server that has its own client and that only some members have is a note if you
 give all addresses, the members share another server, and the server has no Forward. Otherwise
@@ -88,7 +90,8 @@ IDs, but no secrets, tokens, user names or patient data.`,
   orthanc-oauth doctor --bundle orthanc-oauth.tar.gz`,
 		RunE: func(cmd *cobra.Command, urls []string) error { return opts.run(cmd, urls) },
 	}
-	opts.ConfigureCommand(cmd, doctorTimeout, "0 if all checks pass; 1 if a check fails or an instance does not respond.")
+	opts.ConfigureCommand(cmd, doctorTimeout, "0 if all checks pass and every instance is healthy, otherwise 1.")
+	opts.AddOrthancAddressFlag(cmd)
 	cmd.Flags().StringVar(&opts.pre, "pre", "", "check this configuration (file or folder) instead of a running instance")
 	cmd.Flags().StringVar(&opts.bundle, "bundle", "", "write a support bundle (.tar.gz) to this new file")
 	terminal.MarkFlagsExcludeEachOther(cmd, "pre", "sidecar")
@@ -128,7 +131,10 @@ func (o doctorOptions) diagnoseInstances(ctx context.Context, urls []string) ([]
 	}
 	results := apiclient.RequestEach(ctx, client, instances, func(ctx context.Context, c *apiclient.Client, url string) report.DoctorResult {
 		result := fetchDoctorReport(ctx, c, url)
-		result.IsAddressGiven = len(urls) > 0
+		result.IsOfSidecar = result.Error == "" && c.MayBeForSidecar() && report.FetchStatus(ctx, c, url).IsSidecar()
+		if result.Error == "" {
+			result.AddFindings("configuration", checkServiceCopies(ctx, c, url))
+		}
 		if len(instances) > 1 && result.Error == "" {
 			result.Instance = report.FetchStatusOfMember(ctx, c, url)
 			result.Self = result.Instance.Self
@@ -139,11 +145,21 @@ func (o doctorOptions) diagnoseInstances(ctx context.Context, urls []string) ([]
 		return result
 	})
 	report.AcceptExtraServers(results)
+	report.FlagMissingServers(results)
 	report.WarnAboutSeparateTokens(results, func() []report.DoctorResult {
 		taskgroup.Sleep(ctx, tokenSettleTime)
 		return apiclient.RequestEach(ctx, client, instances, fetchDoctorReport)
 	})
 	return results, nil
+}
+
+// checkServiceCopies fails if a sidecar's service on this machine still uses an earlier copy of a file.
+func checkServiceCopies(ctx context.Context, c *apiclient.Client, url string) []doctor.Finding {
+	copies := c.CompareServiceCopies(ctx, url)
+	if len(copies.Changed) == 0 {
+		return nil
+	}
+	return []doctor.Finding{{Name: "changed files", State: doctor.StateFailed, Observed: copies.Problem(), Fix: copies.Advice()}}
 }
 
 func fetchDoctorReport(ctx context.Context, c *apiclient.Client, url string) report.DoctorResult {

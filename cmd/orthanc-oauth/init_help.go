@@ -44,7 +44,8 @@ with --listen.
 
 The client secret is hidden while you type it, and is saved in a separate file that other
 users cannot read. Without a terminal, init reads it from the first line of standard input.
-It never overwrites the secret of another token endpoint or client, but creates a numbered file.
+Servers with the same client and secret share one file; enter no secret to reuse that file.
+Init never overwrites the secret of another token endpoint or client, but creates a numbered file.
 To use a secret that you have already stored, pass --client-secret-file or --client-secret-env.
 If the method needs a private key and you do not name one, init generates it, and saves the
 public key for the identity provider in a .jwks file.

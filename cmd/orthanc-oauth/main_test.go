@@ -144,7 +144,7 @@ func TestStatus_ShowsAnIdleInstance(t *testing.T) {
 	t.Parallel()
 	s := httptest.NewServer(admin.NewIdle("1.2.3", "DicomWeb.OAuth.Enabled is false"))
 	t.Cleanup(s.Close)
-	wantResult(t, runCommand(t, "", "status", s.URL), commandResult{exitOK, fmt.Sprintf(`INSTANCE%[1]s  STATUS  BACKEND  MEMBERS  SERVER  TOKEN  SOURCE  ARCHIVE  THIS MONTH
+	wantResult(t, runCommand(t, "", "status", s.URL), commandResult{exitFailed, fmt.Sprintf(`INSTANCE%[1]s  STATUS  BACKEND  MEMBERS  SERVER  TOKEN  SOURCE  ARCHIVE  THIS MONTH
 %[2]s  idle             0                                        
 %[2]s: DicomWeb.OAuth.Enabled is false
 `, strings.Repeat(" ", len(s.URL)-len("INSTANCE")), s.URL), ""})

@@ -221,6 +221,9 @@ func parseCommandLine(args []string) error {
 	}
 	if i := slices.Index(args, "--from"); i >= 0 { // The file of an example does not exist.
 		args = slices.Replace(args, i, min(i+2, len(args)), "--all")
+		if i := slices.Index(args, "--column"); i >= 0 {
+			args = slices.Delete(args, i, min(i+2, len(args)))
+		}
 	}
 	root, _ := newRootCommand()
 	root.SetOut(io.Discard)

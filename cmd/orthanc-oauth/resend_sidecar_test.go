@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -33,6 +34,8 @@ type sidecarLab struct {
 	sidecar *proctest.Sidecar
 	gateway *httptest.Server // It stands before the archive, and is the identity provider too.
 
+	queryStatus atomic.Int64 // If it is not 0, every query gets it.
+
 	mu       sync.Mutex
 	fail     http.HandlerFunc // If it is not nil, it serves the uploads.
 	received int              // It counts the images that the archive was sent.
@@ -40,7 +43,13 @@ type sidecarLab struct {
 
 func startSidecarLab(t *testing.T) *sidecarLab {
 	t.Helper()
-	l := &sidecarLab{verifyLab: startVerifyLab(t), fleet: fleettest.New(t)}
+	return startSidecarLabWith(t, nil)
+}
+
+// startSidecarLabWith gives the sending Orthanc further settings.
+func startSidecarLabWith(t *testing.T, settings map[string]any) *sidecarLab {
+	t.Helper()
+	l := &sidecarLab{verifyLab: startVerifyLabWith(t, settings), fleet: fleettest.New(t)}
 	binary, _ := fleettest.RequireProduct(t)
 	l.gateway = httptest.NewServer(http.HandlerFunc(l.serve))
 	t.Cleanup(l.gateway.Close)
@@ -73,6 +82,9 @@ func (l *sidecarLab) serve(w http.ResponseWriter, r *http.Request) {
 		return
 	case r.Method == http.MethodPost && fail != nil:
 		fail(w, r)
+		return
+	case r.Method == http.MethodGet && l.queryStatus.Load() != 0:
+		w.WriteHeader(int(l.queryStatus.Load()))
 		return
 	}
 	body, _ := io.ReadAll(r.Body)
@@ -107,18 +119,28 @@ func (l *sidecarLab) failJob(request map[string]any) {
 
 func resources(ids ...string) map[string]any { return map[string]any{"Resources": ids} }
 
+// commandLine adds the flags that reach the sidecar and its Orthanc.
+func (l *sidecarLab) commandLine(line string) []string {
+	return append(strings.Fields(line), "--sidecar="+l.fleet.Dir()+"/sidecar.json", "--orthanc", l.orthanc.Base, "--user", "alice", "--password-file", l.passwordFile)
+}
+
 // run runs a command, and checks its exit code and how many images it has sent.
 func (l *sidecarLab) run(line string, code, images int, texts ...string) {
+	l.t.Helper()
+	l.expectImages(line, images, func() { wantTexts(l.t, runCommand(l.t, "", l.commandLine(line)...), code, append(texts, "")...) })
+}
+
+// expectImages checks how many images the archive gets during a step.
+func (l *sidecarLab) expectImages(name string, images int, step func()) {
 	l.t.Helper()
 	l.mu.Lock()
 	l.received = 0
 	l.mu.Unlock()
-	got := runCommand(l.t, "", append(strings.Fields(line), "--sidecar="+l.fleet.Dir()+"/sidecar.json", "--orthanc", l.orthanc.Base, "--user", "alice", "--password-file", l.passwordFile)...)
-	wantTexts(l.t, got, code, append(texts, "")...)
+	step()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.received != images {
-		l.t.Errorf("%s has sent %d images, want %d: %+v", line, l.received, images, got)
+		l.t.Errorf("%s has sent %d images, want %d", name, l.received, images)
 	}
 }
 

@@ -16,11 +16,11 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/transfers"
-	"orthanc-oauth/internal/app/why"
 )
 
 // runAtWidth runs a command line whose standard output is a terminal, or a pipe if width is 0.
@@ -43,7 +43,7 @@ func startInstanceInAnOutage(t *testing.T) string {
 	failures := admin.Failures{Failures: []transfers.Failure{{Time: time.Now().Add(time.Hour), Server: "pacs", Operation: "QIDO", Cause: "a query failed"}}}
 	for i := range 30 {
 		backlog.entries = append(backlog.entries, resend.Entry{
-			Server: "pacs", Study: fmt.Sprintf("%08x%s", i, exampleStudy[8:]), State: resend.StateWaiting, Instances: []string{"a"}, Since: time.Now(), Cause: why.Text(outageCause),
+			Server: "pacs", Study: fmt.Sprintf("%08x%s", i, exampleStudy[8:]), State: resend.StateWaiting, Instances: []string{"a"}, Since: time.Now(), Cause: cause.Text(outageCause),
 		})
 		failures.Failures = append(failures.Failures, transfers.Failure{
 			Time: time.Now(), Server: "pacs", Operation: "STOW", RequestID: "e1dd3ac05cc319f2", Job: "e41257cb-7376-4ddd-8b67-9fd8f42ca388",
@@ -99,7 +99,8 @@ func TestScreens_FitTheTerminalAndNameACauseOnce(t *testing.T) {
 				got := runAtWidth(t, width, args...)
 				wantToFit(t, got.out, width)
 				causes := strings.Count(unwrapped(got.out), outageCause[1:]) // It may begin a sentence.
-				if causes != 1 || strings.Contains(got.out, first) != (len(instances) > 1) || got.code != runCommand(t, "", args...).code {
+				namesInstance := strings.Contains(regexp.MustCompile(`orthanc-oauth .*`).ReplaceAllString(got.out, ""), first)
+				if causes != 1 || namesInstance != (len(instances) > 1) || got.code != runCommand(t, "", args...).code {
 					t.Errorf("%v at %d columns: code %d, the cause %d times\n%s", args, width, got.code, causes, got.out)
 				}
 			}
@@ -110,7 +111,7 @@ func TestScreens_FitTheTerminalAndNameACauseOnce(t *testing.T) {
 func TestScreens_HaveOneTermForAnArchiveThatFails(t *testing.T) {
 	t.Parallel()
 	instance := startFakeServer(t, func(w http.ResponseWriter, _ *http.Request) {
-		fmt.Fprint(w, `{"data": {"status": "degraded", "servers": [{"name": "pacs", "trouble": {"cause": "x"}, "archive": {"state": "refuses", "remote_status": 503}}]}}`)
+		fmt.Fprint(w, `{"data": {"status": "degraded", "servers": [{"name": "pacs", "state": "no", "trouble": {"cause": "x"}, "archive": {"state": "refuses", "remote_status": 503}}]}}`)
 	})
 	for command, inPipe := range map[string]string{"status": "refuses: 503", "servers": "not sending"} {
 		shown, piped := runAtWidth(t, 80, command, instance).out, runCommand(t, "", command, instance).out

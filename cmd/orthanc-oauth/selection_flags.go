@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -13,16 +14,26 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
+	"orthanc-oauth/internal/app/rules"
 	"orthanc-oauth/internal/util/sanitize"
 )
 
 // selectionHelp explains the flags that verify and send share.
-const selectionHelp = `--match and --exclude take TAG=PATTERN, where TAG is StudyDate,
-ModalitiesInStudy, PatientID, AccessionNumber or StudyDescription. A pattern can
-have the wildcards * and ?. A date can be a range, such as 20250101-20251231 or
-20250101-. A study must match each tag of --match, in any of the patterns for
-that tag, and no pattern of --exclude. Case matters only if --match has a
-PatientID or an AccessionNumber. --since is about a study's last change in
+const selectionHelp = `--from reads a text file with one study on each line, or a spreadsheet saved as
+CSV, which may have a title and a heading. With several columns, add --column;
+every row is then selected. An accession number selects all studies that have
+it, which must be those of one patient. A bad line stops the command.
+
+The server's settings Match and Exclude always apply; flags only narrow them.
+
+--match and --exclude take TAG=PATTERN, where TAG is StudyDate,
+ModalitiesInStudy, PatientID, PatientName, AccessionNumber or StudyDescription,
+or for --match, CallingAET or CalledAET. A pattern can have the wildcards * and
+?. A date can be a range, such as 20250101-20251231 or 20250101-. A study must
+match each tag of --match, in any of the patterns for that tag, and no pattern
+of --exclude. Case matters only if --match has a PatientID or an
+AccessionNumber; --exclude also ignores accents. A pattern on StudyDate leaves
+out the studies without a valid date. --since is about a study's last change in
 Orthanc, and not about its StudyDate.
 
 The copies that this Orthanc has anonymized are skipped. If the archive gets
@@ -37,6 +48,9 @@ URL is the HTTP address of Orthanc, even if it uses a sidecar. The default is
 // connectionFlags are those of selectionFlags that a printed command needs to reach the same Orthanc.
 var connectionFlags = []string{"user", "password-file", "token-file", "token-header", "ca-file"}
 
+// selectingFlags are those of selectionFlags that a printed command needs to select the same studies, except --since.
+var selectingFlags = []string{"all", "from", "column", "label", "match", "exclude", "anonymized", "series"}
+
 // selectionFlags holds the part of the command line that verify and send share, so that both mean the
 // same studies by it.
 type selectionFlags struct {
@@ -45,6 +59,7 @@ type selectionFlags struct {
 	since      string
 	all        bool
 	files      []string
+	column     string
 	labels     []string
 	match      []string
 	exclude    []string
@@ -55,7 +70,8 @@ func (s *selectionFlags) add(cmd *cobra.Command, defaultPeriod string, timeout t
 	f := cmd.Flags()
 	f.StringVar(&s.since, "since", defaultPeriod, "select studies that changed in this period (72h, 7d) or since this date (2027-01-31)")
 	f.BoolVar(&s.all, "all", false, "select studies of any age")
-	f.StringArrayVar(&s.files, "from", nil, "select the studies in `FILE`, one Orthanc ID or Study Instance UID on each line")
+	f.StringArrayVar(&s.files, "from", nil, "select the studies in `FILE`, a list or CSV file of UIDs, accession numbers or Orthanc IDs")
+	f.StringVar(&s.column, "column", "", "the `heading` of the column with the studies, if the file has several columns")
 	f.StringArrayVar(&s.labels, "label", nil, "select only studies with this `label`")
 	f.StringArrayVar(&s.match, "match", nil, "select only studies that match `TAG=PATTERN`; can be repeated")
 	f.StringArrayVar(&s.exclude, "exclude", nil, "leave out studies that match `TAG=PATTERN`; can be repeated")
@@ -86,10 +102,10 @@ func (s *selectionFlags) parse(cmd *cobra.Command, args []string) (err error) {
 	}
 	s.config.Server = args[0]
 	s.config.IsKindChosen = cmd.Flags().Changed("anonymized")
-	if s.config.Match, err = parsePatterns("--match", s.match, verify.ParseMatch); err != nil {
+	if s.config.Match, err = parsePatterns("--match", s.match, rules.ParseMatch); err != nil {
 		return err
 	}
-	if s.config.Exclude, err = parsePatterns("--exclude", s.exclude, verify.ParseExclusion); err != nil {
+	if s.config.Exclude, err = parsePatterns("--exclude", s.exclude, rules.ParseExclusion); err != nil {
 		return err
 	}
 	if s.connection, s.config.Orthanc.BaseURL, err = s.connection.ResolveOrthanc(args[1:]); err != nil {
@@ -102,8 +118,10 @@ func (s *selectionFlags) parsePeriodOrFile(cmd *cobra.Command) (err error) {
 	switch {
 	case len(s.files) > 1:
 		return errors.New("--from takes one file; join the files, or run the command for each")
+	case cmd.Flags().Changed("column") && !cmd.Flags().Changed("from"):
+		return errors.New("--column requires --from")
 	case cmd.Flags().Changed("from"):
-		if s.config.List, err = verify.ReadStudyList(s.files[0]); err != nil {
+		if s.config.List, err = verify.ReadStudyList(s.files[0], s.column); err != nil {
 			return errors.New("--from: " + sanitize.Line(err.Error()))
 		}
 	case s.all:
@@ -115,7 +133,7 @@ func (s *selectionFlags) parsePeriodOrFile(cmd *cobra.Command) (err error) {
 	return err
 }
 
-func parsePatterns(flag string, values []string, parse func(string) (verify.Pattern, error)) (patterns []verify.Pattern, err error) {
+func parsePatterns(flag string, values []string, parse func(string) (rules.Pattern, error)) (patterns []rules.Pattern, err error) {
 	for _, value := range values {
 		pattern, err := parse(value)
 		if err != nil {
@@ -127,13 +145,17 @@ func parsePatterns(flag string, values []string, parse func(string) (verify.Patt
 }
 
 // connect completes s.config with a client and a progress bar. The caller must call release.
-func (s *selectionFlags) connect(bar *terminal.ProgressBar) (release func(), err error) {
+func (s *selectionFlags) connect(cmd *cobra.Command, bar *terminal.ProgressBar) (release func(), err error) {
 	client, err := s.connection.NewOrthancClient()
 	if err != nil {
 		return nil, err
 	}
 	s.config.Orthanc.Client = client
 	s.config.Progress = bar.Show
+	s.config.OnOutage = func(text string) {
+		bar.Clear()
+		terminal.PrintWrapped(cmd.ErrOrStderr(), time.Now().Format(time.TimeOnly)+"  ", text)
+	}
 	return client.HTTP.CloseIdleConnections, nil
 }
 
@@ -146,16 +168,26 @@ func (s *selectionFlags) address(cmd *cobra.Command) string {
 	return strings.Join(words, " ")
 }
 
-// sendCommand returns the command that sends what is missing of the same studies.
-func (s *selectionFlags) sendCommand(cmd *cobra.Command) string {
-	words := []string{"send", terminal.ShellArg(s.config.Server, "server")}
-	if s.config.List == nil && !s.all {
+// commandFor returns the command with this name for the same studies. The period begins at since, if that is known,
+// because one such as 7d would have moved on and would skip studies. A repeat of cmd itself keeps its other flags
+// too, except that it asks before it sends.
+func (s *selectionFlags) commandFor(cmd *cobra.Command, name string, since time.Time) string {
+	words := []string{name, terminal.ShellArg(s.config.Server, "server")}
+	if !since.IsZero() {
+		words = append(words, "--since", since.UTC().Format(time.RFC3339))
+	} else if s.config.List == nil && !s.all {
 		words = append(words, "--since", terminal.ShellArg(s.since, "period"))
 	}
-	words = append(words, repeatFlags(cmd, func(name string) bool {
-		return slices.Contains([]string{"all", "from", "label", "match", "exclude", "anonymized", "series"}, name)
+	words = append(words, repeatFlags(cmd, func(flag string) bool {
+		isOwn := flag != "since" && flag != "yes" && !slices.Contains(connectionFlags, flag)
+		return slices.Contains(selectingFlags, flag) || isOwn && name == cmd.Name()
 	})...)
 	return terminal.CommandLine(append(words, s.address(cmd))...)
+}
+
+// printRepeat prints the command that repeats cmd for the same studies.
+func (s *selectionFlags) printRepeat(cmd *cobra.Command, out io.Writer, since time.Time) {
+	fmt.Fprintf(out, "\nTo repeat this command for the same studies, run:\n  %s\n", s.commandFor(cmd, cmd.Name(), since))
 }
 
 // repeatFlags returns the selected flags of the command line, quoted for a shell.
@@ -168,12 +200,12 @@ func repeatFlags(cmd *cobra.Command, isSelected func(name string) bool) (words [
 		for _, value := range values {
 			switch {
 			case !isSelected(flag.Name):
-			case flag.Value.Type() != "bool":
+			case flag.NoOptDefVal == "":
 				words = append(words, "--"+flag.Name, terminal.ShellArg(value, "value"))
-			case value == "true":
+			case value == flag.NoOptDefVal:
 				words = append(words, "--"+flag.Name)
-			default:
-				words = append(words, "--"+flag.Name+"=false")
+			default: // An optional value needs the equals sign.
+				words = append(words, "--"+flag.Name+"="+terminal.ShellArg(value, "value"))
 			}
 		}
 	})

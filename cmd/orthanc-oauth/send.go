@@ -24,10 +24,11 @@ var (
 // sendOptions holds the command line of send.
 type sendOptions struct {
 	selectionFlags
-	yes    bool
-	dryRun bool
-	json   bool
-	wait   time.Duration
+	yes     bool
+	dryRun  bool
+	details bool
+	json    bool
+	wait    time.Duration
 }
 
 func newSendCommand() *cobra.Command {
@@ -39,33 +40,38 @@ func newSendCommand() *cobra.Command {
 missing, asks, and sends it. Select studies with --since, --all or --from, and
 narrow that with --match, --exclude and --label. --dry-run lists the studies.
 
-It sends one small job at a time, so new studies do not wait. A study counts as
-arrived once the archive lists it. Stop the command with Ctrl-C before you
-restart Orthanc. To continue after any stop, repeat the command.
+It sends small jobs on at most half of Orthanc's workers, so new studies do not
+wait. A study counts as arrived once the archive lists it. If the archive stops
+working during the run, the command waits for up to 30 minutes each time. Stop
+it with Ctrl-C before you restart Orthanc. After a stop, it prints the command
+that continues. For a record of the result, run verify with --report.
 
 It leaves out studies that are still arriving, held or dropped, that the plugin
-is sending, that it could not check, or that have other UIDs in the archive.
+is sending, that it could not check, or that have other UIDs in the archive. It
+does not start while another send to the same archive is running.
 
 ` + selectionHelp + `
 
-Exit code: 0 if the archive lists all selected studies, 1 if studies are left or
---dry-run found some, 2 if the command line is wrong or you declined, 3 if
-something could not be checked or nothing matched, 130 after Ctrl-C. Studies
-that are still arriving change the exit code only if --from names them.`,
+Exit code: 0 if the archive lists all selected studies that were not dropped,
+1 if studies are left or --dry-run found some, 2 if the command line is wrong or
+you declined, 3 if something could not be checked or nothing matched, 130 after
+Ctrl-C. Studies that are still arriving change the exit code only if --from
+names them.`,
 		Example: `  # Catch up after an outage
   orthanc-oauth send archive --since 7d
 
   # See which CT studies of 2025 are missing, without research patients
   orthanc-oauth send archive --all --match StudyDate=20250101-20251231 --match ModalitiesInStudy=CT --exclude "PatientID=RES-*" --dry-run
 
-  # Send the studies in a file
-  orthanc-oauth send archive --from studies.txt`,
+  # Migrate the studies in one column of a spreadsheet
+  orthanc-oauth send archive --from studies.csv --column Accession`,
 		Args: o.parse,
 		RunE: func(cmd *cobra.Command, _ []string) error { return o.run(cmd) },
 	}
 	o.add(cmd, "", apiclient.OrthancTimeout)
 	f := cmd.Flags()
 	f.BoolVar(&o.dryRun, "dry-run", false, "list the missing studies, and send nothing")
+	f.BoolVar(&o.details, "details", false, "with --dry-run, also show each study's patient ID and description")
 	f.BoolVar(&o.yes, "yes", false, "send without asking, as a script must")
 	f.BoolVar(&o.json, "json", false, "print the result as a JSON object")
 	f.DurationVar(&o.wait, "wait", 30*time.Second, "how long the archive may take to list an upload")
@@ -77,6 +83,9 @@ func (o *sendOptions) parse(cmd *cobra.Command, args []string) error {
 	if o.wait <= 0 {
 		return errors.New("--wait must be longer than 0, such as 30s")
 	}
+	if o.details && !o.dryRun {
+		return errors.New("--details requires --dry-run")
+	}
 	return o.selectionFlags.parse(cmd, args)
 }
 
@@ -87,6 +96,10 @@ type sendRun struct {
 	text   io.Writer // With --json, the text for people goes to standard error.
 	bar    *terminal.ProgressBar
 	report *send.Report
+
+	orthanc  send.Orthanc
+	due      map[string]bool
+	compared *verify.Report
 }
 
 func (o *sendOptions) run(cmd *cobra.Command) error {
@@ -99,7 +112,7 @@ func (o *sendOptions) run(cmd *cobra.Command) error {
 	defer stop()
 	r := &sendRun{
 		sendOptions: o, cmd: cmd, text: cmd.OutOrStdout(), bar: terminal.NewProgressBar(cmd.ErrOrStderr()),
-		report: send.NewReport(&verify.Report{Server: o.config.Server}, false),
+		report: send.NewReport(&verify.Report{Server: o.config.Server}, false), compared: &verify.Report{},
 	}
 	if o.json {
 		r.text = cmd.ErrOrStderr()
@@ -114,6 +127,10 @@ func (o *sendOptions) run(cmd *cobra.Command) error {
 		if !errors.Is(err, errDeclined) {
 			terminal.PrintErrors(cmd, err)
 		}
+	}
+	hasStoppedComparing := r.compared.Error != "" && r.compared.Selected > 0
+	if !errors.Is(err, errDeclined) && (r.report.AdvisesRepeat() || hasStoppedComparing) {
+		o.printRepeat(cmd, r.text, r.compared.Since)
 	}
 	if o.json {
 		err = cmp.Or(err, terminal.WriteJSON(cmd.OutOrStdout(), r.report))
@@ -138,29 +155,28 @@ func (r *sendRun) exitCode(ctx context.Context, err error) error {
 }
 
 func (r *sendRun) compareAndSend(ctx context.Context) error {
-	release, err := r.connect(r.bar)
+	release, err := r.connect(r.cmd, r.bar)
 	if err != nil {
 		return err
 	}
 	defer release()
-	// This comes first, because the plugin can deliver a study between its comparison and the end of all comparisons.
-	dueByServer := send.DueStudies(ctx, r.config.Orthanc)
+	r.config.BeforeSelecting = r.awaitOtherSenders
 	comparison := verify.CompareForSending(ctx, r.config)
 	r.bar.Clear()
+	r.compared = comparison.Report
 	r.report = send.NewReport(comparison.Report, r.config.List != nil)
 	if err := comparison.Report.Err(); err != nil {
+		r.compared.WriteEffects(r.text)
 		return err
 	}
-	orthanc := send.Orthanc{API: comparison.API(), Server: comparison.ServerName(), ServerRoute: comparison.ServerRoute()}
-	sidecar := &send.Sidecar{Orthanc: orthanc}
+	sidecar := &send.Sidecar{Orthanc: r.orthanc}
 	var sender send.Sender = sidecar
-	var due map[string]bool
 	if comparison.IsPluginsServer() {
-		sender = orthanc
-		due = dueByServer[orthanc.Server]
+		sender = r.orthanc
 	}
 	transfer, err := send.New(ctx, send.Config{
-		Archive: comparison, Sender: sender, Due: due, Wait: r.wait, OnProgress: r.showProgress, OnFailure: r.showFailure,
+		Archive: comparison, Sender: sender, Site: r.orthanc, Workers: r.orthanc.CountWorkers(ctx), Due: r.due, Wait: r.wait,
+		OnWait: r.config.OnOutage, OnProgress: r.showProgress, OnFailure: r.showFailure,
 	}, comparison.Findings)
 	if err != nil {
 		return err
@@ -169,7 +185,7 @@ func (r *sendRun) compareAndSend(ctx context.Context) error {
 		r.report.ArchiveURL = archiveURL
 		r.report.HasSidecar = true
 	}
-	r.report.AddPlan(transfer, r.dryRun)
+	r.report.AddPlan(transfer, r.detail())
 	if err := r.showPlan(); err != nil || r.dryRun || r.report.ToSend.Studies == 0 {
 		return err
 	}
@@ -177,7 +193,33 @@ func (r *sendRun) compareAndSend(ctx context.Context) error {
 		fmt.Fprintln(r.text, "Nothing was sent.")
 		return errDeclined
 	}
-	return r.send(ctx, transfer, orthanc)
+	return r.send(ctx, transfer)
+}
+
+// awaitOtherSenders runs before the comparison, which would call missing what a job is still uploading. The plugin can
+// also deliver a study between that study's comparison and the end of all comparisons.
+func (r *sendRun) awaitOtherSenders(ctx context.Context, c *verify.Comparison) (err error) {
+	r.orthanc = send.Orthanc{
+		API: c.API(), Server: c.ServerName(), ServerRoute: c.ServerRoute(),
+		OtherRuns: send.NewOtherRuns(c.API(), c.ServerName(), r.wait, r.config.OnOutage),
+	}
+	if !r.dryRun {
+		if _, err := r.orthanc.AwaitOtherRuns(ctx); err != nil {
+			return err
+		}
+	}
+	r.due, err = r.orthanc.DueStudies(ctx)
+	return err
+}
+
+func (r *sendRun) detail() send.Detail {
+	switch {
+	case r.details:
+		return send.WithPatients
+	case r.dryRun:
+		return send.WithAccessionNumbers
+	}
+	return send.OnlyIDs
 }
 
 func (r *sendRun) confirm(ctx context.Context) bool {
@@ -194,20 +236,20 @@ func (r *sendRun) showPlan() error {
 		}
 	}
 	r.report.WritePlan(r.text, r.address(r.cmd))
-	if r.report.Selected == 0 {
+	if r.report.Selected == 0 && r.report.LeftOutByRules == 0 {
 		return errors.New("no study is selected; check the flags that select and exclude studies")
 	}
 	return nil
 }
 
-func (r *sendRun) send(ctx context.Context, transfer *send.Transfer, orthanc send.Orthanc) error {
+func (r *sendRun) send(ctx context.Context, transfer *send.Transfer) error {
 	planned := r.report.Counts
 	stopNotice := context.AfterFunc(ctx, func() { r.bar.ShowLast("Stopping after the current job...") })
 	err := transfer.Run(ctx)
 	stopNotice()
 	r.report.AddResult(transfer)
 	if failed := r.report.IDsIn(send.Failed); len(failed) > 0 {
-		r.report.WillRetry = orthanc.RetriedStudies(ctx, failed)
+		r.report.WillRetry = r.orthanc.RetriedStudies(ctx, failed)
 	}
 	r.bar.Clear()
 	r.report.WriteResult(r.text, r.address(r.cmd), planned, err != nil)

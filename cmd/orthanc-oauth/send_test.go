@@ -6,11 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -37,6 +39,8 @@ func TestSend_RejectsAWrongCommandLine(t *testing.T) {
 		"archive --yes --all --exclude Patient=1":         "where TAG is",
 		"archive --yes --all --exclude PatientID=1 A=2":   "--match or --exclude before each",
 		"archive --yes --all --match StudyDate=31.1.2025": "expected a date",
+		"archive --yes --all --details":                   "requires --dry-run",
+		"archive --yes --all --column UID":                "requires --from",
 		"archive --all":                                   "run it at a terminal",
 	} {
 		got := runCommand(t, "y\n", append([]string{"send"}, strings.Fields(args)...)...)
@@ -50,12 +54,19 @@ func TestSend_RejectsAWrongCommandLine(t *testing.T) {
 // uploaded images and misbehaves on command.
 type sendLab struct {
 	*verifyLab
+	configFile     string
 	uploadedImages atomic.Int64
 	// intercept reports whether it has responded itself. Its argument body is that of an upload.
 	intercept atomic.Pointer[func(w http.ResponseWriter, r *http.Request, body string) bool]
 }
 
 func startSendLab(t *testing.T, hasPlugin bool) *sendLab {
+	t.Helper()
+	return startSendLabWith(t, hasPlugin, nil)
+}
+
+// startSendLabWith gives the sending Orthanc further settings.
+func startSendLabWith(t *testing.T, hasPlugin bool, settings map[string]any) *sendLab {
 	t.Helper()
 	tools := fleettest.RequireOrthanc(t)
 	fleet := fleettest.New(t)
@@ -82,6 +93,8 @@ func startSendLab(t *testing.T, hasPlugin bool) *sendLab {
 			"Url": archiveURL, "TokenEndpoint": provider.URL + "/token", "ClientId": "orthanc", "ClientSecret": "secret-of-some-length",
 		}}}}
 	}
+	maps.Copy(config.Settings, settings)
+	l.configFile = filepath.Join(fleet.Dir(), config.Name+".json")
 	l.orthanc, err = fleet.StartOrthanc(t.Context(), config)
 	l.must(err)
 	t.Cleanup(l.orthanc.Kill)
@@ -168,7 +181,7 @@ func TestSend_SendsExactlyWhatIsSelectedAndMissing(t *testing.T) {
 
 	l.expectSend("--all --dry-run --yes", exitFailed, 0, mrID+" 2024-02-29 MR 1 image", "Selected: 6 of 6 studies, identified, dated 2024-02-29 to 2026-01-01",
 		"Present: 1", "To send: 5 studies, 11 images")
-	l.expectSend("--all --yes --match PatientID=Nobody", exitInconclusive, 0, "no study meets")
+	l.expectSend("--all --yes --match PatientID=Nobody*", exitInconclusive, 0, "no study meets")
 	l.expectSend("--since 1ms --yes", exitInconclusive, 0, "no study is selected")
 	l.expectSend("--all --yes --exclude PatientID=canary", exitInconclusive, 0, "almost matches 6 studies")
 	l.expectSend("--all --yes --exclude PatientID=Canary‑2*", exitInconclusive, 0, "almost matches 1 study")
@@ -178,9 +191,9 @@ func TestSend_SendsExactlyWhatIsSelectedAndMissing(t *testing.T) {
 	l.expectSend(selection+" --yes --exclude PatientID=TEST*", exitOK, 0, "To send: nothing")
 	l.expectSend("--all --yes --exclude ModalitiesInStudy=ot", exitOK, 1)
 
-	l.expectSend(l.writeList(ids[2], "1.2.3.99"), exitInconclusive, 0, "line 2", "names no study")
+	l.expectSend(l.writeList(ids[2], "1.2.3.99"), exitInconclusive, 0, "line 2", "no study of this Orthanc")
 	twin := l.store(l.orthanc, withPatient(proctest.SyntheticStudy(2, 1), "another patient"))
-	l.expectSend(l.writeList("1.2.3.2"), exitInconclusive, 0, "under 2 patients")
+	l.expectSend(l.writeList("1.2.3.2"), exitInconclusive, 0, "under several patients")
 	l.must(l.orthanc.AwaitStable(t.Context(), twin))
 	l.expectSend("--all --yes", exitInconclusive, 0, "2 studies, not checked", "under several patients")
 	l.deleteStudy(twin)
@@ -218,8 +231,9 @@ func TestSend_LeavesOutStudiesThatMustNotBeSent(t *testing.T) {
 		renamed[i].Raw = renamed[i].Encode(16)
 	}
 	l.store(l.archive, renamed)
-	l.expectSend("--all --yes", exitFailed, 3, "1 study, with images that were dropped", dropped[0].ParentStudy, "other UIDs", ids[1], "1 arrived", "2 left out")
+	l.expectSend("--all --yes", exitInconclusive, 3, "1 study, with images that were dropped", dropped[0].ParentStudy, "other UIDs", ids[1], "1 arrived", "2 left out")
 	l.expectSend(l.writeList(ids[1]), exitInconclusive, 0)
+	l.expectSend(l.writeList(dropped[0].ParentStudy), exitOK, 0, "were dropped")
 
 	// The study gets another image while the archive is asked for it.
 	var images atomic.Int64
@@ -294,7 +308,7 @@ func TestSend_StopsIfItsJobIsCancelled(t *testing.T) {
 		for _, job := range jobs {
 			err = errors.Join(err, l.orthanc.Post(r.Context(), "/jobs/"+job.ID+"/cancel", struct{}{}, nil))
 		}
-		if err != nil || len(jobs) != 1 || jobs[0].Priority != -2 {
+		if err != nil || len(jobs) != 1 || jobs[0].Priority >= -2 {
 			t.Errorf("the jobs are %+v, and the error is %v", jobs, err)
 		}
 		// Orthanc notices a cancel only between two steps of a job, which take half a second.

@@ -27,10 +27,10 @@ successful transfer, including queries.`,
 		Example: `  orthanc-oauth servers
   orthanc-oauth servers --user admin --password-file pw http://orthanc-1:8042 http://orthanc-2:8042
   orthanc-oauth servers --fail --token-file admin.token http://127.0.0.1:8044`,
-	}, apiclient.DefaultTimeout, `0 if every instance responds, otherwise 1. With --fail, also 1 if uploads or queries fail, but not for a single rejection or disconnect.`,
+	}, apiclient.DefaultTimeout, `0 if every instance responds, otherwise 1. With --fail, also 1 if uploads or queries fail, but not for single studies or a disconnect.`,
 		func(ctx context.Context, c *apiclient.Client, url string) report.ServersResult {
 			s := report.FetchServers(ctx, c, url)
-			s.Failed = fail && slices.ContainsFunc(s.Servers, func(s diagnosis.ServerStatus) bool { return s.Problem != nil && !s.Problem.StillWorks })
+			s.Failed = fail && slices.ContainsFunc(s.Servers, func(s diagnosis.ServerStatus) bool { return s.State.FailsRequests() })
 			return s
 		}, report.PrintServers)
 	cmd.Flags().BoolVar(&fail, "fail", false, "exit with code 1 if uploads to any server fail")

@@ -9,15 +9,15 @@ import (
 func TestServers_FailFlagFailsOnlyIfImagesCannotBeSent(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		problem map[string]any
-		code    int
+		state string
+		code  int
 	}{
-		"sending":         {nil, exitOK},
-		"sending for now": {map[string]any{"cause": "the client secret has expired", "still_works": true}, exitOK},
-		"not sending":     {map[string]any{"cause": "the archive is down"}, exitFailed},
+		"sending":         {"yes", exitOK},
+		"sending for now": {"at_risk", exitOK},
+		"not sending":     {"no", exitFailed},
 	} {
 		instance := startFakeServer(t, func(w http.ResponseWriter, _ *http.Request) {
-			servers := []any{map[string]any{"name": "well"}, map[string]any{"name": "pacs", "last_sent": "2026-12-24T12:00:00Z", "trouble": c.problem}}
+			servers := []any{map[string]any{"name": "well"}, map[string]any{"name": "pacs", "last_sent": "2026-12-24T12:00:00Z", "state": c.state}}
 			_ = json.NewEncoder(w).Encode(map[string]any{"data": map[string]any{"servers": servers}})
 		})
 		for flag, want := range map[string]int{"--json": exitOK, "--fail": c.code} {

@@ -15,7 +15,6 @@ import (
 	"orthanc-oauth/internal/app/node"
 	"orthanc-oauth/internal/app/winservice"
 	"orthanc-oauth/internal/util/sanitize"
-	"orthanc-oauth/internal/util/winacl"
 )
 
 func installService(cmd *cobra.Command, file string, force bool) error {
@@ -47,10 +46,6 @@ func installService(cmd *cobra.Command, file string, force bool) error {
 func serviceStateFolder() string { return filepath.Join(machine.SidecarFolder(), "state") }
 
 func startService(cmd *cobra.Command) error {
-	if machine.InstalledServiceConfig() != "" {
-		// A service that release 1.9.4 has installed lacks the folder, and may not create it. Its status reports a failure.
-		_ = winacl.CreateServiceFolder(serviceStateFolder())
-	}
 	wasRunning, err := winservice.Start(machine.ServiceLog())
 	switch {
 	case err != nil:

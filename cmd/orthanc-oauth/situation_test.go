@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/forward"
 	"orthanc-oauth/internal/app/proxy"
 	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/app/why"
 )
 
 // startForwardingInstance starts the admin routes of an instance whose server "pacs" has Forward and one
@@ -109,13 +109,13 @@ func TestSituation_TestMentionsNoWaitingStudiesIfThereAreNone(t *testing.T) {
 
 func TestSituation_AGapHasItsCauseAndItsCommands(t *testing.T) {
 	t.Parallel()
-	const cause = "the numbers repeat"
-	instance := startForwardingInstance(t, nil, resend.ServerSummary{Lost: resend.Counts{Studies: 1, UnknownStudies: 1}, GapCause: why.Text(cause)},
-		resend.Entry{State: resend.StateLost, UnknownJobs: 1, IsGap: true, Cause: why.Text(cause)})
+	const reason = "the numbers repeat"
+	instance := startForwardingInstance(t, nil, resend.ServerSummary{Lost: resend.Counts{Studies: 1, UnknownStudies: 1}, GapCause: cause.Text(reason)},
+		resend.Entry{State: resend.StateLost, UnknownJobs: 1, IsGap: true, Cause: cause.Text(reason)})
 	for _, command := range []string{"status", "unsent"} {
 		for _, width := range []int{0, 80} {
 			out := unwrapped(runAtWidth(t, width, command, instance).out)
-			for _, want := range []string{cause[1:], "orthanc-oauth verify pacs", "orthanc-oauth unsent acknowledge --server pacs --study unknown"} {
+			for _, want := range []string{reason[1:], "orthanc-oauth verify pacs", "orthanc-oauth unsent acknowledge --server pacs --study unknown"} {
 				if !strings.Contains(out, want) || strings.Contains(out, "job") {
 					t.Errorf("%s at %d columns must say %q, and name no job:\n%s", command, width, want, out)
 				}

@@ -31,11 +31,13 @@ func newUnsentCommand() *cobra.Command {
 confirmed, oldest first.
 
 STATE is one of:
-  waiting  The next resend sends the study. With Forward or "Resend": true, that is automatic.
-  held     The study is not resent automatically, for example because the archive rejected it
-           or the job was cancelled. Decide whether to resend or drop it.
-  lost     The images can no longer be sent, usually because they were deleted or modified.
-           The entry stays until you acknowledge it.
+  waiting    The next resend sends the study. With Forward or "Resend": true, that is automatic.
+  held       The study is not resent automatically, for example because the archive rejected it
+             or the job was cancelled. Decide whether to resend or drop it.
+  unchecked  A sidecar, or a DICOMweb plugin before 1.18, has not seen all of a failed job.
+             The next resend compares Orthanc with the archive, and ends the entry.
+  lost       The images can no longer be sent, usually because they were deleted or modified.
+             The entry stays until you acknowledge it.
 
 STUDY is Orthanc's ID of the study. IMAGES (INSTANCES in a pipe) counts its images that have not
 arrived, and AGE is the time since the first failure, or since the study was due if it has only
@@ -73,7 +75,7 @@ To compare Orthanc with the archive, run orthanc-oauth verify SERVER.
 	opts.AddOrthancAddressFlag(cmd)
 	cmd.Flags().BoolVar(&withDetails, "details", false, "also show the accession number and the date of each study")
 	cmd.Flags().StringVar(&filter.Server, "server", "", "list only the studies for this server")
-	cmd.Flags().StringVar((*string)(&filter.State), "state", "", "list only the studies in this state: waiting, held or lost")
+	cmd.Flags().StringVar((*string)(&filter.State), "state", "", "list only the studies in this state: waiting, held, unchecked or lost")
 	cmd.AddCommand(newUnsentResendCommand(), newUnsentDropCommand(), newUnsentAcknowledgeCommand())
 	return cmd
 }
@@ -92,8 +94,8 @@ func rejectServerNames(urls []string) error {
 }
 
 func checkState(state resend.State) error {
-	if !slices.Contains([]resend.State{"", resend.StateWaiting, resend.StateHeld, resend.StateLost}, state) {
-		return errors.New("--state must be waiting, held or lost")
+	if !slices.Contains([]resend.State{"", resend.StateWaiting, resend.StateHeld, resend.StateUnchecked, resend.StateLost}, state) {
+		return errors.New("--state must be waiting, held, unchecked or lost")
 	}
 	return nil
 }

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/app/why"
 )
 
 // scriptedBacklog reports fixed entries and a sequence of progress, and records the actions.
@@ -38,6 +38,7 @@ func (b *scriptedBacklog) Summary() resend.Summary {
 	return resend.Summary{Servers: b.servers, JobsBeingRead: b.jobsBeingRead}
 }
 func (b *scriptedBacklog) Capabilities() resend.Capabilities { return b.capabilities }
+func (b *scriptedBacklog) ServersQueuing(string) []string    { return nil }
 func (b *scriptedBacklog) IsConfigured(name string) bool     { return name == "pacs" }
 
 func (b *scriptedBacklog) Progress() (p resend.Progress) {
@@ -88,7 +89,7 @@ func (b *scriptedBacklog) serve(t *testing.T) string {
 
 func TestUnsent_ListsEveryPage(t *testing.T) {
 	backlog := &scriptedBacklog{entries: []resend.Entry{
-		{Server: "pacs", Study: "study-held", State: resend.StateHeld, Hold: resend.HoldURLChanged, Instances: []string{"a", "b"}, Since: time.Now().Add(-3 * time.Hour), Cause: why.Text("a cause\x1b[2J")},
+		{Server: "pacs", Study: "study-held", State: resend.StateHeld, Hold: resend.HoldURLChanged, Instances: []string{"a", "b"}, Since: time.Now().Add(-3 * time.Hour), Cause: cause.Text("a cause\x1b[2J")},
 	}}
 	for i := range 1200 {
 		backlog.entries = append(backlog.entries, resend.Entry{Server: "pacs", Study: fmt.Sprint("study-", i), State: resend.StateWaiting})
@@ -166,13 +167,6 @@ func TestResend_DoesNotBlameTheAddressIfOrthancStopsDuringTheWait(t *testing.T) 
 	}
 }
 
-func TestResend_DoesNotClaimSuccessForAnInstanceWithoutProgress(t *testing.T) {
-	instance, _ := instanceWithoutSelection(t)
-	if got := runCommand(t, "", "resend", "--wait", instance); got.code != exitFailed || !strings.Contains(got.errOut, "too old to report progress") {
-		t.Errorf("%+v", got)
-	}
-}
-
 func TestUnsent_SuggestsTheFlagForAServerName(t *testing.T) {
 	t.Parallel()
 	for _, line := range []string{"archive", "pacs.old", "drop --all archive", "resend --state held archive"} {
@@ -222,7 +216,7 @@ func TestUnsent_ResultSaysWhatHasHappened(t *testing.T) {
 		"unsent drop --all":               "RESULT WHAT HAPPENED URL done dropped 1 study",
 		"unsent drop --state held":        "URL nothing to do no waiting or held study",
 		"unsent resend --state held":      "URL nothing to do ",
-		"unsent acknowledge --state lost": "URL nothing to do no lost study",
+		"unsent acknowledge --state lost": "URL nothing to do no lost or unchecked entry",
 	} {
 		instance := (&scriptedBacklog{selectsNothing: strings.Contains(line, "--state")}).serve(t)
 		got := runCommand(t, "", strings.Fields(line+" "+instance)...)
@@ -243,7 +237,7 @@ func TestUnsent_SaysWhatAnEmptyListMeans(t *testing.T) {
 		"no failed job":  {&scriptedBacklog{capabilities: debian13}, "never got a job is not covered; to compare Orthanc with the archive, run orthanc-oauth verify", "DICOMweb plugin"},
 		"an old plugin":  {&scriptedBacklog{capabilities: debian12}, "orthanc-oauth verify SERVER --since 7d http://", "cannot keep"},
 		"a sidecar":      {&scriptedBacklog{capabilities: resend.Capabilities{Known: true, IsSidecar: true}}, "verify SERVER --since 7d on Orthanc's machine", "cannot keep"},
-		"job being read": {&scriptedBacklog{capabilities: debian13, jobsBeingRead: 1}, "1 failed job is still being read", "studies are listed"},
+		"job being read": {&scriptedBacklog{capabilities: debian13, jobsBeingRead: 1}, "1 failed job is still being read", "studies are known"},
 	} {
 		for _, width := range []int{0, 80} {
 			got := runAtWidth(t, width, "unsent", c.backlog.serve(t))

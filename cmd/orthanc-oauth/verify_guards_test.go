@@ -75,10 +75,10 @@ func TestVerify_ReportsAStudyOnlyUnderThePatientThatWasReplaced(t *testing.T) {
 	l.must(l.orthanc.Get(t.Context(), "/patients/"+patient.ID+"/studies", &studies))
 	corrected := studies[0]
 	l.must(l.orthanc.AwaitStable(t.Context(), corrected.ID))
-	l.expect("archive", exitOK, "3 listed") // The source may be the version for this archive.
+	l.expect("archive", exitOK, "3 in the archive") // The source may be the version for this archive.
 
 	l.deleteStudy(wrong)
-	l.expect("archive", exitInconclusive, corrected.ID+" unchecked", "1 listed", "before it was corrected")
+	l.expect("archive", exitInconclusive, corrected.ID+" unchecked", "1 in the archive", "before it was corrected")
 	stored, err := l.orthanc.ImportInstances(t.Context(), withPatient(images, "corrected"))
 	l.must(err)
 	l.recordDrop("archive", stored...)
@@ -86,7 +86,7 @@ func TestVerify_ReportsAStudyOnlyUnderThePatientThatWasReplaced(t *testing.T) {
 	l.expect("archive", exitInconclusive, "before it was corrected")
 
 	l.store(l.archive, withPatient(images, "corrected"))
-	l.expect("archive", exitOK, "2 listed")
+	l.expect("archive", exitOK, "2 in the archive")
 }
 
 func TestVerify_OffersNoOriginalIfOnlyOlderStudiesShowTheCopies(t *testing.T) {
@@ -128,7 +128,7 @@ func TestVerify_RaisesNoQuestionAtAnOrdinarySiteWithATeachingCopy(t *testing.T) 
 	}
 }
 
-func TestVerify_ExcusesExactlyTheDroppedImages(t *testing.T) {
+func TestVerify_ExcusesAStudyThatLacksADroppedImage(t *testing.T) {
 	t.Parallel()
 	l := startVerifyLab(t)
 	images := proctest.SyntheticStudy(1, 3)
@@ -152,8 +152,12 @@ func TestVerify_ExcusesExactlyTheDroppedImages(t *testing.T) {
 
 	l.store(l.orthanc, images[2:])
 	l.must(l.orthanc.AwaitStable(t.Context(), study))
-	l.expect("archive", exitFailed, study+" incomplete 1 of 3, and 2 dropped")
-	if got := l.expect("archive --ids --dropped", exitFailed); got.out != "" {
+	l.expect("archive", exitOK, "Dropped: 2 images, and 1 more")
+	l.expect("archive --dropped", exitOK, study+" dropped 1 of 3, and 2 dropped")
+	if got := l.expect("archive --ids --dropped", exitOK); got.out != "" {
 		t.Errorf("a study with dropped images is offered: %s", got.out)
 	}
+
+	l.store(l.archive, images[:2])
+	l.expect("archive", exitFailed, study+" incomplete 1 of 3")
 }

@@ -65,11 +65,11 @@ func TestVerify_CountsTheStudiesBeforeThePeriod(t *testing.T) {
 	}
 	l.expectNoOlderLine("archive --json "+since, exitFailed, `"selected": 1`)
 	l.expectNoOlderLine("archive", exitFailed, "Selected: 3 studies")
-	l.expectNoOlderLine("archive --all", exitFailed, "1 listed by the archive, 2 missing")
+	l.expectNoOlderLine("archive --all", exitFailed, "1 in the archive, 2 missing")
 	l.expectNoOlderLine("mistyped "+since, exitInconclusive)
 
 	l.store(l.archive, proctest.SyntheticStudy(3, 1))
-	if got := l.expect("archive "+since, exitOK, "1 listed by the archive", line); got.errOut != "" {
+	if got := l.expect("archive "+since, exitOK, "1 in the archive", line); got.errOut != "" {
 		t.Errorf("a clean check writes to standard error, which cron would mail: %s", got.errOut)
 	}
 }

@@ -25,13 +25,13 @@ func TestVerify_ChecksAnonymizedCopiesOnRequest(t *testing.T) {
 		t.Errorf("identified originals are offered: %s", got.out)
 	}
 	l.expect("archive --anonymized=false", exitFailed, "2 missing")
-	got := l.expect("archive --anonymized --ids", exitFailed, "1 listed by the archive, 1 missing", "2 not anonymized")
+	got := l.expect("archive --anonymized --ids", exitFailed, "1 in the archive, 1 missing", "2 not anonymized")
 	if strings.TrimSpace(got.out) != copies[1] {
 		t.Errorf("the IDs are %q", got.out)
 	}
 	if _, err := l.orthanc.Do(t.Context(), http.MethodPut, "/studies/"+copies[0]+"/labels/research", "", nil); err == nil { // Orthanc 1.12 has added labels.
 		l.expect("archive --label research", exitInconclusive, "add --anonymized")
-		l.expect("archive --label research --anonymized", exitOK, "1 listed")
+		l.expect("archive --label research --anonymized", exitOK, "1 in the archive")
 	}
 }
 

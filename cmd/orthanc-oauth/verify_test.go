@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -19,18 +20,20 @@ import (
 
 func TestVerify_RejectsAWrongCommandLine(t *testing.T) {
 	for args, want := range map[string]string{
-		"":                            "SERVER is missing",
-		"http://orthanc:8042":         "SERVER is missing",
-		"archive a b":                 "unexpected argument",
-		"archive ftp://orthanc":       "address is not valid",
-		"archive --since yesterday":   "--since needs",
-		"archive --since 1h --all":    "--all",
-		"archive --json --ids":        "--ids",
-		"archive --label=":            "exactly one label",
-		"archive --label a --label b": "exactly one label",
-		"archive --timeout 0s":        "--timeout",
-		"archive --user alice":        "--password-file",
-		"archive --token-header key":  "--token-file",
+		"":                              "SERVER is missing",
+		"http://orthanc:8042":           "SERVER is missing",
+		"archive a b":                   "unexpected argument",
+		"archive ftp://orthanc":         "address is not valid",
+		"archive --since yesterday":     "--since needs",
+		"archive --since 1h --all":      "--all",
+		"archive --json --ids":          "--ids",
+		"archive --label=":              "exactly one label",
+		"archive --label a --label b":   "exactly one label",
+		"archive --timeout 0s":          "--timeout",
+		"archive --report .":            "ordinary file",
+		"archive --report absent/r.csv": "cannot create",
+		"archive --user alice":          "--password-file",
+		"archive --token-header key":    "--token-file",
 	} {
 		got := runCommand(t, "", append([]string{"verify"}, strings.Fields(args)...)...)
 		if got.code != exitUsage || !strings.Contains(got.errOut, want) {
@@ -47,6 +50,12 @@ type verifyLab struct {
 }
 
 func startVerifyLab(t *testing.T) *verifyLab {
+	t.Helper()
+	return startVerifyLabWith(t, nil)
+}
+
+// startVerifyLabWith gives the sending Orthanc further settings.
+func startVerifyLabWith(t *testing.T, settings map[string]any) *verifyLab {
 	t.Helper()
 	tools := fleettest.FindTools(t)
 	if tools.Orthanc == "" || tools.DicomWeb == "" {
@@ -67,6 +76,7 @@ func startVerifyLab(t *testing.T) *verifyLab {
 		"archive":   []string{l.archive.Base + "/dicom-web/"},
 		"wrong-url": []string{l.archive.Base + "/wrong/"},
 	}}}
+	maps.Copy(config.Settings, settings)
 	l.orthanc, err = fleet.StartOrthanc(t.Context(), config)
 	l.must(err)
 	t.Cleanup(l.orthanc.Kill)
@@ -115,7 +125,7 @@ func TestVerify_ComparesTwoRealOrthancs(t *testing.T) {
 	l.must(l.orthanc.AwaitStable(t.Context(), missing))
 
 	l.expect("archive", exitFailed, incomplete+" incomplete 1 of 3", missing+" missing 1 of 1", l.archive.Base+"/dicom-web/",
-		"1 listed by the archive, 1 missing, 1 incomplete, 0 unchecked", "0 not yet stable, 1 anonymized")
+		"1 in the archive, 1 missing, 1 incomplete, 0 unchecked", "0 not yet stable, 1 anonymized")
 	ids := strings.Fields(l.expect("archive --ids --series", exitFailed).out)
 	if len(ids) != 2 || !slices.Contains(ids, missing) || !slices.Contains(ids, incomplete) {
 		t.Errorf("the IDs are %q", ids)
@@ -139,7 +149,7 @@ func TestVerify_ComparesTwoRealOrthancs(t *testing.T) {
 		t.Errorf("without a login: %+v", got)
 	}
 	if _, err := l.orthanc.Do(t.Context(), http.MethodPut, fmt.Sprintf("/studies/%s/labels/urgent", complete), "", nil); err == nil { // Orthanc 1.12 has added labels.
-		l.expect("archive --label urgent", exitOK, `1 study with the label "urgent"`, "1 listed")
+		l.expect("archive --label urgent", exitOK, `1 study with the label "urgent"`, "1 in the archive")
 	}
 
 	// Orthanc accepts the printed IDs.
@@ -151,5 +161,5 @@ func TestVerify_ComparesTwoRealOrthancs(t *testing.T) {
 		}
 		return fmt.Errorf("the archive has %d images", len(stored))
 	}))
-	l.expect("archive", exitOK, "3 listed by the archive")
+	l.expect("archive", exitOK, "3 in the archive")
 }

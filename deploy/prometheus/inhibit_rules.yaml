@@ -9,6 +9,6 @@ inhibit_rules:
     target_matchers: ['alertname=~"OrthancOAuth(NotForwarding|StudiesWaiting|Errors)"']
     equal: [job, instance, server]
 
-  - source_matchers: ['alertname="OrthancOAuthNotForwarding"']
+  - source_matchers: ['alertname=~"OrthancOAuth(NotForwarding|CannotSend)"']
     target_matchers: ['alertname="OrthancOAuthStudiesWaiting"']
     equal: [job, instance, server]

@@ -1,4 +1,8 @@
 {{- if .Values.sidecar.enabled }}
+{{- /* helm upgrade --reuse-values leaves out the chart's defaults, and Kubernetes cannot add a volume to a StatefulSet later. */}}
+{{- if not (hasKey .Values.sidecar "storage") }}
+{{- fail (printf `sidecar.storage has no value. To keep each sidecar's list of unsent studies in an emptyDir, which a replaced pod loses, add --set sidecar.storage="". To give each sidecar a volume, add --set sidecar.storage=1Gi. If the StatefulSet %[1]s-sidecar already exists without volumes, first resend what its pods list, and run "kubectl delete statefulset %[1]s-sidecar" while nothing is sent` .Release.Name) }}
+{{- end }}
 apiVersion: v1
 kind: Secret
 metadata:

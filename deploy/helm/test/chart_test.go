@@ -213,6 +213,7 @@ func TestPods_HaveTheIdentityOfTheirServiceAccount(t *testing.T) {
 func TestValues_ThatCannotWorkAreRefused(t *testing.T) {
 	for value, want := range map[string]string{
 		"sidecar.enabled=true":                      "sidecar.tlsSecret: set this to the name of a Secret",
+		"sidecar.enabled=true,sidecar.storage=null": "kubectl delete statefulset orthanc-sidecar",
 		"orthanc.replica=2":                         "replica",
 		"podLabels.app\\.kubernetes\\.io/name=pacs": "app.kubernetes.io/name",
 		"podLabels.use=true":                        "podLabels",

@@ -30,15 +30,21 @@ func TestAPI_EachDocumentedRouteExists(t *testing.T) {
 		c.Backlog = new(fakeBacklog)
 		c.Entry = func(string) proxylist.Record { return proxylist.Record{} }
 		c.Confirm = func(string, time.Time) error { return nil }
+		c.Extend = func(context.Context, proxylist.JobStudy) error { return nil }
+		c.Hold = func(string) error { return nil }
+		c.Judge = func(context.Context, string, string) Verdict { return VerdictSelected }
 		c.Redacted = func() any { return nil }
 		c.Auth = newTestAuthenticator(t)
 	})
 	for _, row := range rows {
 		body := `{"all": true}`
-		if strings.HasSuffix(row[2], "/confirm") {
+		if strings.HasSuffix(row[2], "/confirm") || strings.HasSuffix(row[2], "/hold") {
 			body = `{"id": "a"}`
 		}
-		if w := serveRequest(t, h, row[1], strings.NewReplacer("{name}", "my%20pacs", "{id}", "7f2d").Replace(row[2]), body, "Content-Type", "application/json", "Authorization", "Bearer "+adminToken); w.Code != http.StatusOK && w.Code != http.StatusTemporaryRedirect {
+		if strings.HasSuffix(row[2], "/extend") {
+			body = `{"study": "` + strings.Repeat("00000000-", 4) + `00000000", "partial_uploads": [{}]}`
+		}
+		if w := serveRequest(t, h, row[1], strings.NewReplacer("{name}", "my%20pacs", "{id}", "7f2d", "/verdict", "/verdict?study="+exampleStudyID).Replace(row[2]), body, "Content-Type", "application/json", "Authorization", "Bearer "+adminToken); w.Code != http.StatusOK && w.Code != http.StatusTemporaryRedirect {
 			t.Errorf("%s %s: %d", row[1], row[2], w.Code)
 		}
 	}

@@ -22,6 +22,8 @@ type fakeBacklog struct {
 	act          func(resend.Selection) (resend.Selected, error) // handles all three actions; may be nil
 }
 
+func (b *fakeBacklog) ServersQueuing(string) []string { return nil }
+
 func (b *fakeBacklog) AwaitLoaded(context.Context) {}
 
 func (b *fakeBacklog) List(context.Context) []resend.Entry { return slices.Clone(b.entries) }
@@ -246,9 +248,9 @@ func TestResendAndDrop_NameTheQueueOfForward(t *testing.T) {
 func TestDrop_SaysWhatMayStillArrive(t *testing.T) {
 	for want, selected := range map[string]resend.Selected{
 		"": {},
-		"1 study was already being uploaded, so its images may still arrive":                            {Uploading: 1},
-		"another Orthanc has a job for 1 study, whose images may still arrive if the upload has begun":  {SentElsewhere: 1},
-		"Forward will still send images of this study to other, because they are queued but not listed": {StillQueuedFor: []string{"other"}},
+		"1 study was already being uploaded, so its images may still arrive":                                               {Uploading: []resend.StudyName{{Server: "pacs", Study: "a"}}},
+		"another Orthanc has a job for 1 study, whose images may still arrive if the upload has begun":                     {SentElsewhere: []resend.StudyName{{Server: "pacs", Study: "a"}}},
+		"Forward will still send images of this study to other, because they are queued, and not among the unsent studies": {StillQueuedFor: []string{"other"}},
 	} {
 		selected.Studies = 1
 		result := dropWithResult(t, selected)

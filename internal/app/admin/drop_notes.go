@@ -14,15 +14,24 @@ import (
 
 // noteWhatGetsThrough names the images that may reach an archive although their study has been dropped.
 func (r *UnsentResult) noteWhatGetsThrough(selected resend.Selected) {
-	if selected.Uploading > 0 {
-		r.addNote(diagnosis.Count(selected.Uploading, "study was already being uploaded, so its", "studies were already being uploaded, so their")+" images may still arrive", "check the archive")
+	if names := selected.Uploading; len(names) > 0 {
+		r.addNote(diagnosis.Count(len(names), "study was already being uploaded, so its", "studies were already being uploaded, so their")+" images may still arrive", adviseToCheck(names))
 	}
-	if selected.SentElsewhere > 0 {
-		r.addNote("another Orthanc has a job for "+diagnosis.Count(selected.SentElsewhere, "study", "studies")+", whose images may still arrive if the upload has begun", "check the archive")
+	if names := selected.SentElsewhere; len(names) > 0 {
+		r.addNote("another Orthanc has a job for "+diagnosis.Count(len(names), "study", "studies")+", whose images may still arrive if the upload has begun", adviseToCheck(names))
 	}
 	if len(selected.StillQueuedFor) > 0 {
-		r.addNote("Forward will still send images of this study to "+strings.Join(selected.StillQueuedFor, ", ")+", because they are queued but not listed", "to withhold them, delete the study in Orthanc")
+		r.addNote("Forward will still send images of this study to "+strings.Join(selected.StillQueuedFor, ", ")+", because they are queued, and not among the unsent studies", "to withhold them, delete the study in Orthanc")
 	}
+}
+
+// adviseToCheck names the archives at which some studies may arrive. The recent failures name those studies.
+func adviseToCheck(names []resend.StudyName) string {
+	servers := map[string]bool{}
+	for _, name := range names {
+		servers[name.Server] = true
+	}
+	return `look for the images in "` + strings.Join(slices.Sorted(maps.Keys(servers)), `" and "`) + `"`
 }
 
 // noteStillListed names the servers for which any of the dropped studies is still waiting or held.
@@ -36,14 +45,14 @@ func (r *UnsentResult) noteStillListed(ctx context.Context, backlog Backlog, sel
 	}
 	servers, studies := map[string]bool{}, map[string]bool{}
 	for _, e := range backlog.List(ctx) {
-		if dropped[e.Study] && e.Study != "" && e.Server != "" && e.State != resend.StateLost {
+		if dropped[e.Study] && canBeSent(e) {
 			servers[e.Server] = true
 			studies[e.Study] = true
 		}
 	}
 	if len(servers) > 0 {
 		names := strings.Join(slices.Sorted(maps.Keys(servers)), ", ")
-		r.addNote(diagnosis.Count(len(studies), "dropped study is", "dropped studies are")+" still listed for "+names+", and can be sent there",
+		r.addNote(diagnosis.Count(len(studies), "dropped study is", "dropped studies are")+" still unsent for "+names+", and can be sent there",
 			"to withhold a study from every server, run orthanc-oauth unsent drop --study STUDY")
 	}
 }

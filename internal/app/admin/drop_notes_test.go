@@ -17,7 +17,7 @@ func TestDrop_NamesTheServersThatStillListADroppedStudy(t *testing.T) {
 	}
 	for want, entries := range map[string][]resend.Entry{
 		"": harmless,
-		"2 dropped studies are still listed for offsite, pacs, and can be sent there": append([]resend.Entry{
+		"2 dropped studies are still unsent for offsite, pacs, and can be sent there": append([]resend.Entry{
 			{Server: "pacs", Study: "a", State: resend.StateHeld},
 			{Server: "offsite", Study: "a", State: resend.StateWaiting},
 			{Server: "offsite", Study: "b", State: resend.StateWaiting},
@@ -70,5 +70,36 @@ func TestUnsentActions_AcceptFurtherServersOnlyForTheDropOfOneStudy(t *testing.T
 		})
 		w := serveRequest(t, h, http.MethodPost, routePrefix+"unsent/"+c.action, c.body, "Content-Type", "application/json")
 		wantEqual(t, c.action+" "+c.body, fmt.Sprint(w.Code, alsoFor), c.want)
+	}
+}
+
+func TestDrop_AtASidecarIsRefusedUnlessRecordedOrForced(t *testing.T) {
+	const recorded = `"recorded": {"entry": "2027-01-01T00:00:00Z"}`
+	for _, c := range []struct {
+		isSidecar      bool
+		route, fields  string
+		status, narrow int
+	}{
+		{true, "drop", `"server": "pacs"`, http.StatusConflict, 0},
+		{true, "drop", `"force": false`, http.StatusConflict, 0},
+		{true, "drop", `"recorded": null`, http.StatusBadRequest, 0},
+		{true, "drop", `"force": true`, http.StatusOK, 0},
+		{true, "drop", recorded, http.StatusOK, 1},
+		{true, "acknowledge", `"server": "pacs"`, http.StatusOK, 0},
+		{true, "acknowledge", recorded, http.StatusBadRequest, 0},
+		{false, "drop", recorded, http.StatusBadRequest, 0},
+	} {
+		var selections []resend.Selection
+		h := newTestHandler(t, func(config *Config) {
+			config.Backlog = &fakeBacklog{capabilities: resend.Capabilities{Known: true, IsSidecar: c.isSidecar}, act: func(s resend.Selection) (resend.Selected, error) {
+				selections = append(selections, s)
+				return resend.Selected{}, nil
+			}}
+		})
+		w := serveRequest(t, h, http.MethodPost, routePrefix+"unsent/"+c.route, `{"all": true, `+c.fields+`}`, "Content-Type", "application/json")
+		hasActed := len(selections) > 0
+		if w.Code != c.status || hasActed != (c.status == http.StatusOK) || hasActed && len(selections[0].Recorded) != c.narrow {
+			t.Errorf("%+v: status %d, with the selections %+v", c, w.Code, selections)
+		}
 	}
 }

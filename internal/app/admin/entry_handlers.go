@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/app/proxylist"
 )
 
 // This file has the routes through which the command resend works on single entries of the proxy's list.
@@ -18,7 +19,7 @@ type Confirmation struct {
 
 const adviceOnChangedEntry = "the entry has left the list or has failed again; run orthanc-oauth unsent"
 
-// serveEntry responds with the record of an entry, which has no study if the entry has left the list.
+// serveEntry responds with the record of an entry, which has no uploads if the entry has left the list.
 func (a *adminHandler) serveEntry(w http.ResponseWriter, r *http.Request) {
 	a.respondOK(w, a.cfg.Entry(r.URL.Query().Get("id")))
 }
@@ -33,4 +34,30 @@ func (a *adminHandler) serveConfirm(w http.ResponseWriter, r *http.Request) {
 	}
 	err := a.cfg.Confirm(body.ID, body.FailedAt)
 	a.respondWithResult(w, map[string]string{"status": "confirmed"}, explainBacklogError(err, adviceOnChangedEntry))
+}
+
+// serveExtend lists a study that the caller has found in a failed job.
+func (a *adminHandler) serveExtend(w http.ResponseWriter, r *http.Request) {
+	var body proxylist.JobStudy
+	if json.NewDecoder(r.Body).Decode(&body) != nil || !orthancIDPattern.MatchString(body.Study) || len(body.Uploads) == 0 {
+		a.respondWithProblem(w, "", problem.CallerError(http.StatusBadRequest, problem.CodeRequest, "the request body does not name a study and its uploads",
+			`send a JSON object with "doubt", "study" and "partial_uploads"`))
+		return
+	}
+	a.respondWithResult(w, map[string]string{"status": "extended"}, explainBacklogError(a.cfg.Extend(r.Context(), body), adviceOnChangedEntry))
+}
+
+// HoldRequest is the request body of POST /dicomweb-oauth/unsent/hold.
+type HoldRequest struct {
+	ID string `json:"id"`
+}
+
+// serveHold holds an entry whose study the server's rules leave out.
+func (a *adminHandler) serveHold(w http.ResponseWriter, r *http.Request) {
+	var body HoldRequest
+	if json.NewDecoder(r.Body).Decode(&body) != nil || body.ID == "" {
+		a.respondWithProblem(w, "", problem.CallerError(http.StatusBadRequest, problem.CodeRequest, "the request body does not name an entry", `send a JSON object with "id"`))
+		return
+	}
+	a.respondWithResult(w, map[string]string{"status": "held"}, explainBacklogError(a.cfg.Hold(body.ID), adviceOnChangedEntry))
 }

@@ -12,17 +12,17 @@ var orthancIDPattern = regexp.MustCompile(`^([0-9a-f]{8}-){4}[0-9a-f]{8}$`)
 
 // adviseOnNoMatch explains why an action has not found its study. Often the list has changed since the operator read it.
 func (a *adminHandler) adviseOnNoMatch(r *http.Request, s resend.Selection) string {
-	const rule = "only lost studies can be acknowledged, and only waiting and held ones can be resent or dropped"
+	const rule = "only lost and unchecked studies can be acknowledged, and lost ones cannot be resent or dropped"
 	if !orthancIDPattern.MatchString(s.Study) {
 		return "run orthanc-oauth unsent to see the studies and their states; select a study by the Orthanc ID in its column STUDY, not by its accession number; " + rule
 	}
 	for _, e := range a.cfg.Backlog.List(r.Context()) {
 		if e.Study == s.Study && (s.Server == "" || s.Server == e.Server) {
-			return "study " + s.Study + " is listed as " + string(e.State) + "; " + rule
+			return "study " + s.Study + " is " + string(e.State) + "; " + rule
 		}
 	}
 	if path.Base(r.URL.Path) == "acknowledge" {
-		return "if study " + s.Study + " was listed as lost, somebody has acknowledged it already"
+		return "if study " + s.Study + " was lost, somebody has acknowledged it already"
 	}
-	return "if study " + s.Study + " was listed, it has probably been sent in the meantime, unless somebody has dropped it; check the archive"
+	return "if study " + s.Study + " was unsent, it has probably been sent in the meantime, unless somebody has dropped it; check the archive"
 }

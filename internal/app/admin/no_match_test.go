@@ -20,7 +20,7 @@ func TestUnsentActions_SayWhyAStudyWasNotFound(t *testing.T) {
 		{"drop", gone, "probably been sent"},
 		{"resend", gone, "probably been sent"},
 		{"acknowledge", gone, "acknowledged it already"},
-		{"drop", held, "is listed as held"},
+		{"drop", held, " is held"},
 		{"drop", "A12345", "not by its accession number"},
 	} {
 		body := `{"server": "pacs", "state": "waiting", "study": "` + c.study + `"}`

@@ -46,8 +46,11 @@ func redactFile(content []byte) []byte {
 func redactJSONValue(name string, value any) any {
 	switch v := value.(type) {
 	case map[string]any:
-		for name, element := range v {
-			v[name] = redactJSONValue(name, element)
+		for key, element := range v {
+			if name == "rules" && key == "text" { // It repeats the patterns.
+				element = "[redacted]"
+			}
+			v[key] = redactJSONValue(key, element)
 		}
 	case []any:
 		for i, element := range v {
@@ -63,6 +66,10 @@ func redactJSONValue(name string, value any) any {
 func redactString(name, text string) string {
 	if userNameKey.MatchString(name) && text != "" || name == "said" || name == "study_id" || name == "request_id" && !requestid.IsMachineGenerated(text) {
 		return "[redacted]"
+	}
+	if strings.EqualFold(name, "match") || strings.EqualFold(name, "exclude") { // A pattern may name a patient.
+		tag, _, _ := strings.Cut(text, "=")
+		return tag + "=[redacted]"
 	}
 	text = stripProviderText(text)
 	for _, s := range secretPatterns {
@@ -83,8 +90,8 @@ var (
 )
 
 // stripProviderText removes the provider's free text from the error messages in text, because
-// providers may name their users. It has to read the messages, because stored failures and the replies
-// of 1.9.4 do not mark that text in any other way.
+// providers may name their users. It has to read the messages, because stored failures do not
+// mark that text in any other way.
 func stripProviderText(text string) string {
 	return providerResponsePattern.ReplaceAllStringFunc(text, func(whole string) string {
 		parts := providerResponsePattern.FindStringSubmatch(whole)

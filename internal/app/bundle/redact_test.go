@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/app/rules"
 	"orthanc-oauth/internal/app/transfers"
 	"orthanc-oauth/tokens/provider"
 )
@@ -27,6 +29,20 @@ func TestBundle_RedactsSecretsAndNames(t *testing.T) {
 	} {
 		if got := string(redactFile([]byte(text))); got != want {
 			t.Errorf("%s\nbecame %s", text, got)
+		}
+	}
+}
+
+func TestBundle_HasNoValueOfARule(t *testing.T) {
+	t.Parallel()
+	set, err := rules.Texts{Match: []string{"PatientID=canary"}, Exclude: []string{"PatientName=canary=^x"}}.Parse()
+	if err != nil {
+		t.Fatal(err)
+	}
+	servers, _ := json.Marshal(diagnosis.ServerStatus{Rules: diagnosis.StatusOfRules(set, rules.Counts{}, false)})
+	for _, file := range []string{string(servers), `{"Servers": [{"Match": ["PatientID=canary"], "Exclude": ["PatientName=canary"]}]}`} {
+		if got := string(redactFile([]byte(file))); strings.Contains(got, "canary") || !strings.Contains(got, "PatientName=[redacted]") {
+			t.Errorf("%s\nbecame %s", file, got)
 		}
 	}
 }

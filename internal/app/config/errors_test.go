@@ -40,6 +40,7 @@ func TestParse_BadInputs(t *testing.T) {
 		{"unknown key in a server", withServer(`"ClientIdd": "x", `, ``), []string{pacs + `unknown key "ClientIdd", did you mean "ClientId"?`}},
 		{"two keys that differ in case", withServer(`"Clientid": "x", `, ``), []string{pacs + `found both "ClientId" and "Clientid", which differ only in upper and lower case; keep one`}},
 		{"a key twice in other cases", withServer(`"SCOPE": "x", "scope": "y", `, ``), []string{pacs + `found both "Scope" and "scope", which differ only in upper and lower case; keep one`}},
+		{"Include is not Exclude", withServer(`"Include": [], `, ``), []string{pacs + `unknown key "Include"; to send only certain studies, use "Match"`}},
 		{"unknown key in the section", withServer(``, `"CachBackend": "redis", `), []string{`DicomWeb.OAuth: unknown key "CachBackend", did you mean "CacheBackend"?`}},
 		{"unknown key in Redis", withServer(``, `"Redis": {"Hots": "x"}, `), []string{`DicomWeb.OAuth.Redis: unknown key "Hots", did you mean "Host"?`}},
 		{"unknown key in TLS", withServer(``, `"Gossip": {"TLS": {"CAFiles": "x"}}, `), []string{`DicomWeb.OAuth.Gossip.TLS: unknown key "CAFiles", did you mean "CAFile"?`}},

@@ -32,7 +32,7 @@ func warnDisabledForward(c *checker, cfg *Config, server keyPath) {
 // DescribeDisabledForward says what it means that a server with Forward is disabled, and what to do.
 func DescribeDisabledForward(server string) string {
 	return "new images are not forwarded, now or later, because the server is disabled; enable it, even during the archive's maintenance. " +
-		"To send the skipped studies, run orthanc-oauth send " + sanitize.ShellArgOrPlaceholder(server, "server") + " --since 7d, or with a longer period"
+		"To list the skipped studies, run orthanc-oauth send " + sanitize.ShellArgOrPlaceholder(server, "server") + " --since 7d --dry-run, or with a longer period; send only the studies that belong in that archive"
 }
 
 // CountForwarding returns the number of enabled servers that have Forward.

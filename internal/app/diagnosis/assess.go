@@ -6,8 +6,10 @@ import (
 	"slices"
 	"time"
 
+	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/app/resend/upload"
 	"orthanc-oauth/internal/app/transfers"
 )
 
@@ -35,15 +37,21 @@ func Assess(backlog Backlog, fleet Fleet, readServers func() []ServerStatus) Ass
 		facts := serverFacts{
 			server: server, unsent: result.Backlog.Servers[server.Name], now: time.Now(),
 			site: result.site, isResendBroken: result.Backlog.Fault != nil,
-			isReadingJobs: result.Backlog.JobsBeingRead > 0, scope: fleet.scope(),
+			isReadingJobs: result.Backlog.JobsBeingRead > 0, scope: fleet.scope(), list: result.ListStateOf(server.Name),
 		}
 		facts.restoreOutage()
 		facts.completeProblem()
-		notices := describeServer(facts)
-		if server.State = StateOf(server, notices); server.State == StateLastFailed {
-			notices = addLastFailure(notices, server)
-		}
+		notices := addLastFailure(describeServer(facts), server)
 		facts.adviseOnOverdueQueue(notices)
+		if facts.onlyStuckStudiesFail() { // The fault lies with those studies.
+			server.Problem = nil
+		}
+		for i := range notices {
+			notices[i] = notices[i].judged()
+		}
+		if server.State, server.Notice = stateOf(server, notices); server.Problem != nil && server.Notice.isServersProblem {
+			server.Notice = nil
+		}
 		for _, notice := range notices {
 			if notice.Degrades && len(notice.Reasons) == 0 {
 				notice.Reasons = []string{"server " + cmp.Or(server.Name, resend.Unknown) + ": " + notice.String()}
@@ -69,6 +77,9 @@ func Assess(backlog Backlog, fleet Fleet, readServers func() []ServerStatus) Ass
 	if result.site.UsesProxyList() && !result.site.IsSidecar {
 		result.Notices = append(result.Notices, describeRestart(result.ServerArgument()))
 	}
+	for i := range result.Notices {
+		result.Notices[i] = result.Notices[i].judged()
+	}
 	slices.SortStableFunc(result.Notices, func(a, b Notice) int { return a.rank() - b.rank() })
 	return result
 }
@@ -81,20 +92,29 @@ func (a Assessment) Server(name string) ServerStatus {
 	return ServerStatus{}
 }
 
+// ListStateOf returns the state of the list for the entries of a server.
+func (a Assessment) ListStateOf(server string) ListState {
+	return ListState{
+		Site: a.site, Server: a.Backlog.Servers[server], IsServerRemoved: a.Server(server).Name == "",
+		IsAnyWaiting: a.Backlog.Total.Waiting.Studies > 0,
+	}
+}
+
 // ServerArgument returns the server for a command that may be about any of the servers.
 func (a Assessment) ServerArgument() string { return ServerArgument(namesOf(a.Servers)...) }
 
 // addNotice appends a notice, or adds its server to an earlier notice that says the same.
 func addNotice(notices []Notice, n Notice) []Notice {
 	i := slices.IndexFunc(notices, func(other Notice) bool {
-		return n.textFor != nil && other.textFor != nil && n.Advice == other.Advice && n.textFor("", n.at) == other.textFor("", n.at)
+		return n.textFor != nil && other.textFor != nil && n.Kind == other.Kind && n.Advice == other.Advice && n.textFor("", n.at) == other.textFor("", n.at)
 	})
 	if i < 0 {
 		return append(notices, n)
 	}
 	same := &notices[i]
 	same.Servers = append(same.Servers, n.Servers...)
-	same.Reasons = append(same.Reasons, n.Reasons...)
+	same.Reasons = slices.Compact(append(same.Reasons, n.Reasons...))
+	same.lacksToken = same.lacksToken || n.lacksToken
 	if n.at.After(same.at) {
 		same.at = n.at
 	}
@@ -126,6 +146,27 @@ func (f serverFacts) restoreOutage() {
 		s.Archive.NeedsUpload = transfers.AffectsOnlyUploads(p)
 	}
 	s.Problem = WorstProblem(s)
+}
+
+// Outages returns why uploads fail to the servers for which studies wait, so that restoreOutage can say so after a restart.
+func (a Assessment) Outages() map[string]resend.Outage {
+	outages := map[string]resend.Outage{}
+	for _, s := range a.Servers {
+		unsent := a.Backlog.Servers[s.Name]
+		if s.Problem == nil || !s.State.StopsImages() || unsent.Waiting.Studies == 0 {
+			continue
+		}
+		p := s.Archive.Problem
+		if s.Problem.Side == problem.SideToken {
+			p = cmp.Or(s.TokenProblem, s.NoToken)
+		}
+		since, _ := time.Parse(time.RFC3339, s.Problem.Since) // A problem with the token has no time.
+		outages[s.Name] = resend.Outage{
+			Since: since, Cause: cause.Cause{Kind: p.CauseKind, Text: s.Problem.Cause}, Advice: p.AdviceLine(),
+			Origin: upload.Origin{Side: p.Side, Code: p.Code, RemoteStatus: p.RemoteStatus},
+		}
+	}
+	return outages
 }
 
 // completeProblem adds to the advice for a failing server who has to send the missing studies, or the next upload.

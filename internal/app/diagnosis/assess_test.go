@@ -9,12 +9,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/forward"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/upload"
 	"orthanc-oauth/internal/app/transfers"
-	"orthanc-oauth/internal/app/why"
 )
 
 // site is what the parts of an instance know about its server "pacs". At first, it has Forward, and its
@@ -83,10 +83,10 @@ func withArchiveDown(s *site) {
 
 func withRefusedStudy(s *site) {
 	s.unsent.Held = studiesSince(1, 0)
-	s.unsent.HeldCause = why.Text("the archive refused it")
+	s.unsent.HeldCause = cause.Text("the archive refused it")
 }
 
-func withFailedRetry(cause why.Cause, minutes time.Duration) func(*site) {
+func withFailedRetry(cause cause.Cause, minutes time.Duration) func(*site) {
 	return func(s *site) {
 		s.unsent.Waiting = studiesSince(1, 10)
 		s.unsent.Failed = s.unsent.Waiting
@@ -129,13 +129,13 @@ func withStuckStudy(s *site) {
 	s.unsent.Waiting = studiesSince(1, 20)
 	s.unsent.Failed = s.unsent.Waiting
 	s.unsent.Stuck = s.unsent.Waiting
-	s.unsent.StuckCause = why.Text("a gateway fails")
+	s.unsent.StuckCause = cause.Text("a gateway fails")
 }
 
-func afterRestart(origin upload.Origin, cause, advice string) func(*site) {
+func afterRestart(origin upload.Origin, reason, advice string) func(*site) {
 	return func(s *site) {
 		s.server = ServerStatus{Name: "pacs", Archive: transfers.ArchiveStatus{State: transfers.ArchiveUnknown}}
-		s.unsent.Outage = &resend.Outage{Since: time.Now(), Cause: why.Text(cause), Advice: advice, Origin: origin, IsRestored: true}
+		s.unsent.Outage = &resend.Outage{Since: time.Now(), Cause: cause.Text(reason), Advice: advice, Origin: origin, IsRestored: true}
 	}
 }
 
@@ -158,11 +158,11 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 	const (
 		since      = "Requests have failed since 2000-01-01 00:00 UTC. "
 		forwardOff = "\nok forward_off: Forward is off for pacs, so only the studies that a user or a script sends are uploaded"
-		lastFailed = "warning cannot_send: The last request to pacs failed 2 min ago. It is down. No study is waiting; ask its operator; "
+		lastFailed = "warning may_be_over!: The last request to pacs failed 2 min ago. It is down. No study is waiting; ask its operator; "
 		retried    = "warning retrying: 1 study (3 images) for pacs failed earlier, and will be sent again automatically. The last retry failed: "
 		thirtyWait = "30 studies (90 images) are waiting, and will be sent automatically when uploads work again; "
 		down       = "Cannot send to pacs. It is down. " + since + thirtyWait + "ask its operator [list]"
-		noToken    = "error cannot_send: Cannot send to pacs. The secret has expired. " + thirtyWait + "add one [list]"
+		noToken    = "error cannot_send!: Cannot send to pacs. The secret has expired. " + thirtyWait + "add one [list]"
 		upToDate   = "ok up_to_date: No study is waiting for pacs; the last upload was 3 min ago"
 		incomplete = "info list_incomplete: The list of unsent studies is incomplete, because the images that Forward had queued for pacs are still being added to it; look again in a few seconds"
 		catchingUp = "Catching up: 12 studies (36 images) are left for pacs. They are being sent now; no action is needed"
@@ -174,8 +174,8 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 			"find out from the archive's log or its operator why the uploads fail, or drop each study that the archive does not need [list]"
 		raiseLimit = "if this keeps happening, raise the time limit of the gateway, load balancer or firewall in front of the archive, so that the study's largest file can pass; " +
 			"if there is no such limit, find out from the archive's log or its operator why the uploads fail [list]"
-		verify = "; find the studies that the archive lacks (if Orthanc deletes or recycles studies, also compare the archive with your RIS), " +
-			"run the send command that verify prints unless they were withheld on purpose, and then acknowledge the entry: " +
+		verify = "; find the studies that the archive lacks (if Orthanc deletes or recycles studies, also compare the archive with your RIS); " +
+			"send only the studies that belong in that archive, and none that was withheld, with the send command that verify prints, and first with --dry-run; then acknowledge the entry: " +
 			"orthanc-oauth verify pacs --since 7d, then orthanc-oauth unsent acknowledge --server pacs --study unknown"
 	)
 	type changes = []func(*site)
@@ -186,9 +186,9 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 		changes changes
 		want    string
 	}{
-		"the archive is down":       {changes{withArchiveDown, listed(30, 5)}, "error cannot_send: " + down},
+		"the archive is down":       {changes{withArchiveDown, listed(30, 5)}, "error cannot_send!: " + down},
 		"it is down for long":       {changes{withArchiveDown, listed(30, 17)}, "error cannot_send!: " + down},
-		"a restart meanwhile":       {changes{restartedWithArchiveDown, listed(30, 5)}, "error cannot_send: " + down},
+		"a restart meanwhile":       {changes{restartedWithArchiveDown, listed(30, 5)}, "error cannot_send!: " + down},
 		"a restart with no study":   {changes{restartedWithArchiveDown}, "ok up_to_date: No study is waiting for pacs"},
 		"there is no token":         {changes{withoutToken, listed(30, 5)}, noToken},
 		"a restart without a token": {changes{restartedWithoutToken, listed(30, 5)}, strings.Replace(noToken, thirtyWait, since+thirtyWait, 1)},
@@ -233,7 +233,7 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 		},
 		"jobs after a failed request": {
 			changes{withArchiveDown, withJobs(resend.JobCounts{Total: 1})},
-			"error cannot_send: Cannot send to pacs. It is down. " + strings.TrimSuffix(since, ". ") + "; ask its operator; this message clears after the next successful upload" +
+			"error cannot_send!: Cannot send to pacs. It is down. " + strings.TrimSuffix(since, ". ") + "; ask its operator; this message clears after the next successful upload" +
 				"\nok unfinished_jobs: Orthanc has 1 unfinished upload job for pacs",
 		},
 		"a failed job is being read":  {changes{func(s *site) { s.backlog.summary.JobsBeingRead = 1 }}, ""},
@@ -247,7 +247,7 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 		},
 		"overdue images have no job": {
 			changes{func(s *site) { s.queue.DueAt = time.Now().Add(-20 * time.Minute) }},
-			"warning forward_problem!: Forwarding to pacs is overdue by 20 min, although no upload is waiting; check Orthanc's database and its log",
+			"warning forward_overdue!: Forwarding to pacs is overdue by 20 min, although no upload is waiting; check Orthanc's database and its log",
 		},
 		"an upload hangs": {
 			changes{unlisted(6, 2), func(s *site) { s.unsent.SilentSince = time.Now().Add(-70 * time.Second) }},
@@ -256,11 +256,19 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 		},
 		"the list is full": {
 			changes{withArchiveDown, listed(20, 5), unlisted(10, 1), func(s *site) { s.unsent.IsListFull = true }},
-			"error cannot_send: " + down + "\nwarning list_full: The list of unsent studies is full for pacs. 10 studies (30 images) are not listed, but will be sent automatically too",
+			"error cannot_send!: " + down + "\nwarning list_full: The list of unsent studies is full for pacs. 10 studies (30 images) are not shown, but will be sent automatically too",
 		},
 		"a study always fails":         {changes{withStuckStudy}, stuck},
 		"that study has just failed":   {changes{withStuckStudy, withArchiveDown}, stuck},
 		"an outage besides that study": {changes{withStuckStudy, withArchiveDown, listed(30, 20)}, "error cannot_send!: " + down},
+		"the secret was repaired during a pause": {
+			changes{withFailedRetry(cause.Text("the secret has expired"), 1), listed(3, 10), func(s *site) {
+				s.unsent.Outage = &resend.Outage{Origin: upload.Origin{Side: problem.SideToken}}
+				s.unsent.NextAttemptAt = time.Now().Add(45 * time.Second)
+			}},
+			"warning retrying: 3 studies (9 images) are waiting for pacs, and will be sent automatically. The next attempt is in 45 s. " +
+				"The last retry failed: the secret has expired; no action is needed unless the next attempt fails too [list]",
+		},
 		"a study has failed once": {
 			changes{listed(1, 1), func(s *site) { s.unsent.Failed = s.unsent.Waiting }},
 			"warning retrying: 1 study (3 images) for pacs failed earlier, and will be sent again automatically; no action is needed unless the next attempt fails too [list]",
@@ -289,33 +297,33 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 			lastFailed + "this message clears after the next successful upload; to check the token and the connection now, run a test: orthanc-oauth test pacs",
 		},
 		"a retry has failed": {
-			changes{withFailedRetry(why.Text("a gateway fails"), 1)}, retried + "a gateway fails; find out from the archive's log or its operator why the uploads fail [list]",
+			changes{withFailedRetry(cause.Text("a gateway fails"), 1)}, retried + "a gateway fails; find out from the archive's log or its operator why the uploads fail [list]",
 		},
 		"a retry was cut off": {
-			changes{withFailedRetry(why.Cause{Kind: why.TimeLimit, Text: "a gateway's time limit cut it off"}, 1)},
+			changes{withFailedRetry(cause.Cause{Kind: cause.TimeLimit, Text: "a gateway's time limit cut it off"}, 1)},
 			retried + "a gateway's time limit cut it off; " + raiseLimit,
 		},
 		"smaller uploads have passed since that retry": {
-			changes{withFailedRetry(why.Cause{Kind: why.TimeLimit, Text: "a gateway's time limit cut it off"}, 4)},
+			changes{withFailedRetry(cause.Cause{Kind: cause.TimeLimit, Text: "a gateway's time limit cut it off"}, 4)},
 			retried + "a gateway's time limit cut it off; " + raiseLimit,
 		},
 		"a retry has outlasted its token": {
-			changes{withFailedRetry(why.Cause{Kind: why.TokenExpired, Text: "the token expired during the upload"}, 1)},
+			changes{withFailedRetry(cause.Cause{Kind: cause.TokenExpired, Text: "the token expired during the upload"}, 1)},
 			retried + "the token expired during the upload; if this keeps happening, " +
 				"have the identity provider issue tokens that last longer than the upload of the study's largest file [list]",
 		},
 		"a study is always cut off": {
 			changes{withStuckStudy, func(s *site) {
-				s.unsent.StuckCause = why.Cause{Kind: why.TimeLimit, Text: "a gateway's time limit cut it off"}
+				s.unsent.StuckCause = cause.Cause{Kind: cause.TimeLimit, Text: "a gateway's time limit cut it off"}
 			}},
 			"warning keeps_failing!: 1 study (3 images) for pacs keeps failing, although other studies have arrived. A gateway's time limit cut it off. " +
 				"It is still waiting, and will be sent automatically once the cause is fixed; " + raiseLimit,
 		},
 		"the archive has worked since that retry": {
-			changes{withFailedRetry(why.Text("it is down"), 4)}, retried + "it is down; no action is needed unless the next attempt fails too [list]",
+			changes{withFailedRetry(cause.Text("it is down"), 4)}, retried + "it is down; no action is needed unless the next attempt fails too [list]",
 		},
 		"Orthanc cannot read a file": {
-			changes{withFailedRetry(why.Cause{Kind: why.NoUpload, Text: "the job failed before it reached the archive"}, 4)},
+			changes{withFailedRetry(cause.Cause{Kind: cause.NoUpload, Text: "the job failed before it reached the archive"}, 4)},
 			retried + "the job failed before it reached the archive; read the job's error in Orthanc's log, and check that Orthanc can read the files in its storage [list]",
 		},
 		"a refused study": {
@@ -325,7 +333,7 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 		"a file that crashes Orthanc": {
 			changes{func(s *site) {
 				s.unsent.Held = studiesSince(1, 0)
-				s.unsent.HeldCause = why.Cause{Kind: why.OutOfMemory, Text: "Orthanc probably runs out of memory"}
+				s.unsent.HeldCause = cause.Cause{Kind: cause.OutOfMemory, Text: "Orthanc probably runs out of memory"}
 			}},
 			"warning held!: 1 study (3 images) for pacs is held, and will not be sent automatically. Orthanc probably runs out of memory; " +
 				"raise Orthanc's memory limit before you resend the study, or Orthanc crashes again [list]",
@@ -335,12 +343,12 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 			"error cannot_send!: Cannot send to pacs. It is down. " + since + "2 studies (6 images) are waiting. This instance cannot resend automatically; " +
 				"ask its operator; once the cause is fixed, " + byCommand,
 		},
-		"a sidecar without a token for queries": {changes{asSidecar, withoutToken}, "error cannot_send: Cannot send to pacs. The secret has expired; add one"},
+		"a sidecar without a token for queries": {changes{asSidecar, withoutToken}, "error cannot_send!: Cannot send to pacs. The secret has expired; add one"},
 		"a sidecar that works":                  {changes{asSidecar}, ""},
 		"a sidecar after a large upload": {
-			changes{asSidecar, unknownLost, func(s *site) { s.unsent.GapCause = why.Text("it was large") }},
-			"error lost!: Some images may not have been sent to pacs. It was large; run orthanc-oauth verify pacs --since 7d on Orthanc's machine to " + adviceToVerify +
-				": orthanc-oauth unsent acknowledge --server pacs --study unknown",
+			changes{asSidecar, unknownLost, func(s *site) { s.unsent.GapCause = cause.Text("it was large") }},
+			"error lost!: Some images may not have been sent to pacs. It was large; " + adviceToVerify +
+				": orthanc-oauth verify pacs --since 7d, then orthanc-oauth unsent acknowledge --server pacs --study unknown",
 		},
 		"Debian 12 just after an outage": {
 			changes{withOldPlugin, listed(2, 1)},
@@ -357,10 +365,10 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 		},
 		"a lost job": {changes{unknownLost}, "error lost!: Images from unknown studies for pacs are lost, and can no longer be resent" + verify},
 		"a renumbered database": {
-			changes{unknownLost, func(s *site) { s.unsent.GapCause = why.Text("the numbers repeat") }},
+			changes{unknownLost, func(s *site) { s.unsent.GapCause = cause.Text("the numbers repeat") }},
 			"error lost!: Some images may not have been sent to pacs. The numbers repeat" + verify,
 		},
-		"some images are deleted": {changes{deleted}, upToDate + "\nok deleted: Since Orthanc started, 72 new images were deleted before being forwarded to pacs"},
+		"some images are deleted": {changes{deleted}, upToDate + "\nok some_deleted: Since Orthanc started, 72 new images were deleted before being forwarded to pacs"},
 		"all images are deleted": {
 			changes{deleted, func(s *site) { s.queue.HasForwarded = false }},
 			"info deleted: Since Orthanc started, 72 new images were deleted before being forwarded to pacs. No image has been forwarded; " +
@@ -470,7 +478,7 @@ func TestAssess_NamesAScriptThatResubmitsJobs(t *testing.T) {
 	}{
 		"studies wait for a retry": {[]func(*site){listed(2, 3), allFailed}, true},
 		"studies are being sent":   {[]func(*site){listed(2, 3)}, true},
-		"a retry has failed":       {[]func(*site){withFailedRetry(why.Text("it is down"), 1)}, true},
+		"a retry has failed":       {[]func(*site){withFailedRetry(cause.Text("it is down"), 1)}, true},
 		"a study keeps failing":    {[]func(*site){withStuckStudy}, true},
 		"resending is manual":      {[]func(*site){withManualResending, listed(2, 3)}, true},
 		"no study waits":           {nil, false},
@@ -491,7 +499,7 @@ func TestDescribeLost_ClaimsNoLossIfStudyAndServerAreUnknown(t *testing.T) {
 		1: "Some interrupted uploads may not have been sent.",
 		2: "1 study and images from unknown studies for an unknown server are lost, and can no longer be resent.",
 	} {
-		n := serverFacts{server: new(ServerStatus), unsent: resend.ServerSummary{Lost: resend.Counts{Studies: studies, UnknownStudies: 1}}}.describeLost()
+		n := serverFacts{server: new(ServerStatus), unsent: resend.ServerSummary{Lost: resend.Counts{Studies: studies, UnknownStudies: 1}}}.describeLost().judged()
 		if n.Text != want || n.Level != LevelError || !n.Degrades {
 			t.Errorf("got %+v, want an error with %q", n, want)
 		}

@@ -26,7 +26,8 @@ type BacklogStatus struct {
 	Waiting        BacklogCounts   `json:"waiting"`
 	Held           BacklogCounts   `json:"held"`
 	Lost           BacklogCounts   `json:"lost"`
-	NeedsAttention bool            `json:"needs_attention"` // a study is held, lost or overdue, nothing will retry one, or resending is not working
+	Unchecked      BacklogCounts   `json:"unchecked"`
+	NeedsAttention bool            `json:"needs_attention"` // a study is held, lost, unchecked or overdue, nothing will retry one, or resending is not working
 	Automatic      bool            `json:"automatic"`       // waiting studies are resent without a request
 	Progress       *ResendProgress `json:"progress,omitempty"`
 
@@ -34,13 +35,14 @@ type BacklogStatus struct {
 	JobsBeingRead int `json:"jobs_being_read"`
 	// UnrecordedDrops counts the dropped studies whose metadata does not say so yet.
 	UnrecordedDrops int `json:"unrecorded_drops,omitempty"`
-	// TracksFailedJobs is nil while Orthanc is starting. It is false only in the reply of a release that has sites
-	// without a list.
+	// TracksFailedJobs is nil while Orthanc is starting, and otherwise true.
 	TracksFailedJobs *bool `json:"tracks_failed_jobs,omitempty"`
 	// ResentByCommand says that the instance cannot submit jobs, so that the command resend does.
 	ResentByCommand bool `json:"resent_by_command,omitempty"`
 	// Sidecar says that the instance's address is not that of Orthanc.
 	Sidecar bool `json:"sidecar,omitempty"`
+	// JobWorkers is the number of jobs that Orthanc runs at a time. A sidecar does not know it.
+	JobWorkers int `json:"job_workers,omitempty"`
 	// Limitations holds only those limitations that affect the current list.
 	Limitations []Limitation `json:"limitations,omitempty"`
 }
@@ -86,8 +88,8 @@ func StatusOfBacklog(b Backlog, summary resend.Summary) *BacklogStatus {
 	total := summary.Total
 	capabilities := b.Capabilities()
 	status := &BacklogStatus{
-		Waiting: CountsOf(total.Waiting), Held: CountsOf(total.Held), Lost: CountsOf(total.Lost),
-		NeedsAttention: total.Held.Studies > 0 || total.Lost.Studies > 0 || IsOverdue(total.Waiting) || summary.Fault != nil,
+		Waiting: CountsOf(total.Waiting), Held: CountsOf(total.Held), Lost: CountsOf(total.Lost), Unchecked: CountsOf(total.Unchecked),
+		NeedsAttention: total.Held.Studies+total.Lost.Studies+total.Unchecked.Studies > 0 || IsOverdue(total.Waiting) || summary.Fault != nil,
 		Automatic:      capabilities.Automatic, Progress: ProgressOf(b),
 		JobsBeingRead: summary.JobsBeingRead, Limitations: RelevantLimitations(capabilities, summary),
 		ResentByCommand: capabilities.UsesProxyList(), Sidecar: capabilities.IsSidecar, UnrecordedDrops: summary.UnrecordedDrops,
@@ -97,6 +99,7 @@ func StatusOfBacklog(b Backlog, summary resend.Summary) *BacklogStatus {
 	}
 	if capabilities.Known {
 		status.TracksFailedJobs = new(true)
+		status.JobWorkers = capabilities.ConcurrentJobs
 	}
 	return status
 }

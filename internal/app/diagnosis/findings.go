@@ -15,9 +15,9 @@ const FindingForward = "forward"
 // studies that have failed.
 func isAboutForwarding(notice Notice, servers []ServerStatus) bool {
 	switch notice.Kind {
-	case NoticeForwardOff:
+	case NoticeForwardOff, NoticeOldScript, NoticeNothingMatches:
 		return true
-	case NoticeHeld, NoticeLost, NoticeKeepsFailing, NoticeRetrying,
+	case NoticeHeld, NoticeLost, NoticeUnchecked, NoticeKeepsFailing, NoticeRetrying,
 		NoticeListFull, NoticeListIncomplete, NoticeUnfinishedJobs:
 		return false
 	}
@@ -43,9 +43,10 @@ func ForwardFindings(assessment Assessment) (findings []doctor.Finding) {
 // checkPeers finds it only if it is in Gossip.Peers.
 func FleetFindings(assessment Assessment) (findings []doctor.Finding) {
 	names := map[NoticeKind]string{
-		NoticePeerTrouble: doctor.FindingAttention,
-		NoticePeerOffline: doctor.FindingAttention,
-		NoticePeerUnknown: "not checked",
+		NoticePeerTrouble:   doctor.FindingAttention,
+		NoticePeerOffline:   doctor.FindingAttention,
+		NoticePeerUnknown:   "not checked",
+		NoticePeerMayBeOver: "not checked",
 	}
 	for _, notice := range assessment.Notices {
 		name := names[notice.Kind]
@@ -83,7 +84,7 @@ func UploadFindings(assessment Assessment, name string) (findings []doctor.Findi
 // isAboutStudies reports whether a notice says more than the checks of the token and the archive do.
 func isAboutStudies(notice Notice) bool {
 	switch notice.Kind {
-	case NoticeQueriesFail, NoticeTokenAtRisk, NoticeLastFailed:
+	case NoticeQueriesFail, NoticeTokenAtRisk, NoticeLastFailed, NoticeMayBeOver, NoticeUnusable:
 		return false
 	case NoticeCannotSend:
 		return notice.HasWaitingStudies()

@@ -40,7 +40,7 @@ func ResendFindings(assessment Assessment) []doctor.Finding {
 // hasFailedUploads reports whether an upload has failed since the start, or a study is unsent from before.
 func hasFailedUploads(assessment Assessment) bool {
 	total := assessment.Backlog.Total
-	if total.Waiting.Studies+total.Held.Studies+total.Lost.Studies > 0 {
+	if total.Waiting.Studies+total.Held.Studies+total.Lost.Studies+total.Unchecked.Studies > 0 {
 		return true
 	}
 	return slices.ContainsFunc(assessment.Servers, func(s ServerStatus) bool { return s.LastFailedUpload != nil })

@@ -11,8 +11,7 @@ import (
 	"orthanc-oauth/internal/app/doctor"
 )
 
-// This file describes the other instances. None of its notices degrades this instance, because a load
-// balancer would then take the healthy instances out of service too.
+// This file describes the other instances.
 
 // Fleet is what an instance knows about the others. The zero value stands for a single instance.
 type Fleet struct {
@@ -30,34 +29,12 @@ type MemberFlags struct {
 	Waiting       bool `json:"waiting"`              // Studies have failed or are delayed.
 	Held          bool `json:"held"`
 	Lost          bool `json:"lost"`
+	Unchecked     bool `json:"unchecked,omitempty"`
 	Fault         bool `json:"fault"`       // Forwarding or resending has a problem of its own.
 	MayBeOver     bool `json:"may_be_over"` // ServerProblem.MayBeOver is true of every server with a problem.
 }
 
 func (f *MemberFlags) canForward() bool { return f.HasList && !f.ProxyList }
-
-// Flags returns what this instance reports to the others.
-func (a Assessment) Flags() MemberFlags {
-	flags := MemberFlags{HasList: true, ProxyList: a.site.UsesProxyList(), Fault: a.Backlog.Fault != nil}
-	hasServer := func(test func(ServerStatus) bool) bool { return slices.ContainsFunc(a.Servers, test) }
-	flags.Forwards = hasServer(func(s ServerStatus) bool { return s.Forward != nil })
-	flags.ForwardsToAll = flags.Forwards && len(a.serversWithoutForward()) == 0
-	hasCurrentProblem := hasServer(func(s ServerStatus) bool { return s.Problem != nil && !s.Problem.MayBeOver })
-	flags.MayBeOver = !hasCurrentProblem && hasServer(func(s ServerStatus) bool { return s.Problem != nil })
-	for _, n := range a.Notices {
-		switch n.Kind {
-		case NoticeHeld:
-			flags.Held = true
-		case NoticeLost:
-			flags.Lost = true
-		case NoticeForwardProblem:
-			flags.Fault = true
-		default:
-			flags.Waiting = flags.Waiting || n.HasDelayedStudies()
-		}
-	}
-	return flags
-}
 
 func (a Assessment) serversWithoutForward() (names []string) {
 	for _, s := range a.Servers {
@@ -83,9 +60,9 @@ func (a Assessment) CompareForwarding() (notices []Notice) {
 	}
 	add := func(text, where, server string) {
 		notices = append(notices, Notice{
-			Kind: NoticeForwardOff, Level: LevelInfo, Text: text,
-			Advice: `unless that is intended, set "Forward": true ` + where + ", and send the skipped studies with orthanc-oauth send " + server + " --since 7d, or with a longer period",
-		})
+			Kind: NoticeForwardDiffers, Text: text,
+			Advice: `unless that is intended, set "Forward": true ` + where + ", and list the skipped studies with orthanc-oauth send " + server + " --since 7d --dry-run, or with a longer period; " + adviceOnSend,
+		}.judged())
 	}
 	if names := PeerNames(a.fleet.selectPeers(func(m MemberStatus) bool { return forwardsMore(m.Flags, &own) })); len(names) > 0 {
 		add(WithVerb(names, "has", "have")+" Forward, but this instance does not forward to "+AbbreviateNames(a.serversWithoutForward())+".", "here too", ServerArgument(a.serversWithoutForward()...))
@@ -112,6 +89,7 @@ func (m MemberStatus) DescribeProblems() string {
 	add(flags.Lost, "studies are lost")
 	add(flags.Held, "studies are held")
 	add(flags.Waiting, "studies are waiting")
+	add(flags.Unchecked, "failed uploads are unchecked")
 	return strings.Join(parts, ", ")
 }
 
@@ -210,7 +188,7 @@ func (f Fleet) describePeers(server string) (notices []Notice) {
 	idle := f.selectPeers(func(m MemberStatus) bool { return m.DescribeProblems() == "" && m.Flags != nil && m.Flags.MayBeOver })
 	if len(idle) > 0 {
 		notices = append(notices, Notice{
-			Kind: NoticePeerUnknown, Level: LevelInfo, Peers: idle,
+			Kind: NoticePeerMayBeOver, Peers: idle,
 			Text:   "No study is waiting on " + AbbreviateNames(PeerNames(idle)) + ", but the last request there failed.",
 			Advice: "to check whether that is over, run orthanc-oauth test " + server + " there",
 		})
@@ -222,15 +200,15 @@ func (f Fleet) describePeers(server string) (notices []Notice) {
 func DescribePeerTrouble(peers []doctor.Peer) Notice {
 	names := PeerNames(peers)
 	return Notice{
-		Kind: NoticePeerTrouble, Level: LevelWarning, Peers: peers,
+		Kind: NoticePeerTrouble, Peers: peers,
 		Text:   WithVerb(names, "needs", "need") + " attention: " + peers[0].Attention + ".",
 		Advice: "for the cause, run orthanc-oauth status on " + AbbreviateNames(names) + ", or open the web page there",
 	}
 }
 
-// HadUnsentStudies reports whether studies were waiting, held or lost when the instance was last seen.
+// HadUnsentStudies reports whether studies were waiting, held, unchecked or lost when the instance was last seen.
 func (m OfflineMember) HadUnsentStudies() bool {
-	return m.Flags != nil && (m.Flags.Waiting || m.Flags.Held || m.Flags.Lost)
+	return m.Flags != nil && (m.Flags.Waiting || m.Flags.Held || m.Flags.Lost || m.Flags.Unchecked)
 }
 
 // The terms for an instance that has left the fleet. It is only disconnected if it is known to be running.
@@ -280,7 +258,7 @@ func (f Fleet) describeOffline() []Notice {
 		return nil
 	}
 	const check = "check the service and the gossip port (TCP and UDP)"
-	n := Notice{Kind: NoticePeerOffline, Level: LevelWarning, Advice: "unless that is intended, " + check}
+	n := Notice{Kind: NoticePeerOffline, Advice: "unless that is intended, " + check}
 	var withStudies []string
 	for _, m := range offline {
 		n.Peers = append(n.Peers, m.AsPeer())
@@ -318,7 +296,7 @@ func (f Fleet) describeMissing() (notices []Notice) {
 		i := slices.IndexFunc(notices, func(n Notice) bool { return n.Advice == advice })
 		if i < 0 {
 			i = len(notices)
-			notices = append(notices, Notice{Kind: NoticePeerMissing, Level: LevelWarning, Advice: advice})
+			notices = append(notices, Notice{Kind: NoticePeerMissing, Advice: advice})
 		}
 		n := &notices[i]
 		n.Peers = append(n.Peers, doctor.Peer{Name: PeerEntryName(m.Peer, m.Address), Address: f.Cluster.MemberAddress(m.Address)})
@@ -344,13 +322,12 @@ func PeerEntryName(entry, address string) string {
 // mayBeGoProgram reports whether a member says nothing about its transfers, like a Go program that embeds the
 // cache. Its version is then not the product's. An instance says nothing only for a moment after its start.
 func (m MemberStatus) mayBeGoProgram() bool {
-	const versionWithoutState = "1.0.0" // Its first build never reports a state.
-	return m.Flags == nil && m.Sending == "" && m.Version != versionWithoutState
+	return m.Flags == nil && m.Sending == ""
 }
 
 // PreviousRelease is the oldest version that works in one fleet with this build. A test of package
 // compattest requires it to be the latest release before the version in VERSION.
-const PreviousRelease = "1.9.4"
+const PreviousRelease = "1.10.0"
 
 // isTooOld reports whether a member is an instance whose version precedes PreviousRelease. A development
 // build, whose version is not a number, counts as new.
@@ -377,7 +354,7 @@ func (f Fleet) describeOldPeers() []Notice {
 		return nil
 	}
 	return []Notice{{
-		Kind: NoticePeerUnknown, Level: LevelOK, Peers: old, IsAboutOldPeers: true,
+		Kind: NoticePeerUnknown, Peers: old, IsAboutOldPeers: true,
 		Text: WithVerb(PeerNames(old), "is", "are") + " too old to work with this instance, and may not report all problems. " +
 			"Upgrade every instance to " + PreviousRelease + " or newer.",
 	}}
@@ -385,7 +362,7 @@ func (f Fleet) describeOldPeers() []Notice {
 
 // describeUnknownPeers says about whose studies this instance knows nothing.
 func (f Fleet) describeUnknownPeers() []Notice {
-	n := Notice{Kind: NoticePeerUnknown, Level: LevelOK}
+	n := Notice{Kind: NoticePeerUnknown}
 	n.Peers = f.selectPeers(func(m MemberStatus) bool {
 		hasList := m.Flags != nil && m.Flags.HasList
 		return !hasList && !m.isTooOld() && !m.mayBeGoProgram()
@@ -409,7 +386,7 @@ func (f Fleet) describeSilentPeers() []Notice {
 		return nil
 	}
 	return []Notice{{
-		Kind: NoticePeerUnknown, Level: LevelOK, Peers: silent,
+		Kind: NoticePeerUnknown, Peers: silent,
 		Text: WithVerb(PeerNames(silent), "reports", "report") + " no state, which is normal for a Go program or just after a start.",
 	}}
 }

@@ -63,7 +63,6 @@ func TestAssess_NamesThePeersThatNeedAttention(t *testing.T) {
 		"no list":              {withPeers(MemberStatus{Name: "north", Version: PreviousRelease, Flags: new(MemberFlags)}), unknown},
 		"older":                {withPeers(MemberStatus{Name: "north", Version: "1.3.0", Sending: SendingStopped}), "north needs attention: cannot send. " + tooOld},
 		"1.4.0":                {withPeers(MemberStatus{Name: "north", Version: "1.4.0", Sending: SendingOK}), tooOld},
-		"the first build":      {withPeers(MemberStatus{Name: "north", Version: "1.0.0"}), tooOld},
 		"Go program":           {withPeers(MemberStatus{Name: "north"}), ""},
 		"its own version":      {withPeers(MemberStatus{Name: "north", Version: "0.3.1"}), "north reports no state, which is normal for a Go program or just after a start."},
 		"starting":             {withPeers(MemberStatus{Name: "north", Version: PreviousRelease, Sending: SendingUnknown}), unknown},

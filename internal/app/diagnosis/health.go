@@ -5,52 +5,35 @@ import (
 	"slices"
 	"strings"
 
-	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/resend/upload"
 	"orthanc-oauth/tokens"
 )
 
-// This file decides the health of an instance, and lists the reasons.
+// This file collects the notices that lower the health of an instance.
 
-// Degrade lowers the health because of a problem that has no notice in Situation. The advice may be empty.
-func (s *Status) Degrade(health Health, text, advice string) {
-	s.addOther(health, Notice{Kind: NoticeOther, Text: text, Advice: advice}, strings.TrimSuffix(text+"; "+advice, "; "))
+// Degrade records a problem that has no notice in Situation. The advice may be empty.
+func (s *Status) Degrade(text, advice string) {
+	s.addOther(Notice{Kind: NoticeOther, Text: text, Advice: advice}, strings.TrimSuffix(text+"; "+advice, "; "))
 }
 
 // addOther adds a reason that appears neither as a server's Problem nor in Backlog, and the notice for it.
-func (s *Status) addOther(health Health, n Notice, reason string) {
+func (s *Status) addOther(n Notice, reason string) {
 	if slices.Contains(s.OtherReasons, reason) {
 		return
 	}
-	s.addReason(health, reason)
-	s.OtherReasons = append(s.OtherReasons, reason)
-	if slices.ContainsFunc(s.Situation, func(shown Notice) bool { return slices.Contains(shown.Reasons, reason) }) {
-		return
-	}
-	n.Level = LevelWarning
-	if health == Unhealthy {
-		n.Level = LevelError
-	}
 	n.Text = asSentence(n.Text)
-	s.OtherNotices = append(s.OtherNotices, n)
+	n = n.judged()
+	if !slices.ContainsFunc(s.Situation, func(shown Notice) bool { return slices.Contains(shown.Reasons, reason) }) {
+		s.OtherNotices = append(s.OtherNotices, n)
+	}
+	n.Reasons = []string{reason}
+	s.lowerHealth(n)
+	s.OtherReasons = append(s.OtherReasons, reason)
 }
 
-// addReason adds a reason, and lowers the health unless that is already the lowest.
-func (s *Status) addReason(health Health, reason string) {
-	if s.Status != Unhealthy {
-		s.Status = health
-	}
-	if !slices.Contains(s.Reasons, reason) {
-		s.Reasons = append(s.Reasons, reason)
-	}
-}
-
-// AddHostProblem records that the host cannot send any image.
-func (s *Status) AddHostProblem(cause, fix string) {
-	s.Situation = slices.Insert(s.Situation, 0, Notice{
-		Kind: NoticeCannotSend, Level: LevelError, Text: s.Sending.Text, Advice: fix, Reasons: []string{cause + "; " + fix},
-	})
-	s.Degrade(Degraded, cause, fix)
+// AddWaitingSecret records that a changed secret file of the servers is not used until a reload.
+func (s *Status) AddWaitingSecret(servers []string, text, advice string) {
+	s.addOther(Notice{Kind: NoticeSecretWaits, Servers: servers, Text: text, Advice: advice}, text+"; "+advice)
 }
 
 // AddSharingProblem records the problem of the backend. If this instance is alone because its peers have gone,
@@ -66,20 +49,20 @@ func (s *Status) AddSharingProblem(backend string, isAlone bool) {
 		n.Reasons = []string{s.Backend.Summary}
 	}
 	text := "token sharing through " + backend + " has a problem. " + Capitalize(cmp.Or(s.Backend.Reason, s.Backend.State))
-	s.addOther(Degraded, Notice{Kind: NoticeSharing, Text: text}, s.Backend.Summary)
+	s.addOther(Notice{Kind: NoticeSharing, Text: text}, s.Backend.Summary)
 }
 
 // AddTokenProblems records the problems of a token source that fail no request yet.
 func (s *Status) AddTokenProblems(server string, source tokens.SourceStatus, endsEarly bool) {
 	subject := "server " + server + ": "
 	if endsEarly {
-		s.Degrade(Degraded, subject+"the archive repeatedly rejects tokens before they expire", tokens.HintEndsEarly)
+		s.Degrade(subject+"the archive repeatedly rejects tokens before they expire", tokens.HintEndsEarly)
 	}
 	if source.OwnRefusal != nil {
-		s.Degrade(Degraded, subject+ownRefusalText, "run orthanc-oauth doctor on it")
+		s.Degrade(subject+ownRefusalText, "run orthanc-oauth doctor on it")
 	}
 	if source.Asked.Near() {
-		s.Degrade(Degraded, subject+source.Asked.String(), tokens.HintBudget)
+		s.Degrade(subject+source.Asked.String(), tokens.HintBudget)
 	}
 }
 
@@ -87,16 +70,11 @@ func (s *Status) AddTokenProblems(server string, source tokens.SourceStatus, end
 func (s *Status) Complete(a Assessment) {
 	if a.Backlog.Fault != nil {
 		f := a.faultFinding()
-		s.Degrade(Degraded, f.Observed, f.Fix)
+		s.Degrade(f.Observed, f.Fix)
 	}
 	for _, n := range a.Notices {
-		if !n.Degrades {
-			continue
-		}
-		for _, reason := range n.Reasons {
-			s.addReason(Degraded, reason)
-		}
-		if isAboutForwarding(n, a.Servers) && n.Kind != NoticeCannotSend { // s.Backlog and the servers show the rest.
+		s.lowerHealth(n)
+		if n.isAboutHost || n.Degrades && !n.isServersProblem && isAboutForwarding(n, a.Servers) { // s.Backlog and the servers show the rest.
 			s.OtherReasons = append(s.OtherReasons, n.Reasons...)
 		}
 	}
@@ -109,7 +87,7 @@ func (s *Status) Complete(a Assessment) {
 		s.OtherNotices = append(s.OtherNotices, n)
 	}
 	for _, note := range s.Notes {
-		s.OtherNotices = append(s.OtherNotices, Notice{Kind: NoticeOther, Level: LevelWarning, Text: asSentence(note)})
+		s.OtherNotices = append(s.OtherNotices, Notice{Kind: NoticeNote, Text: asSentence(note)}.judged())
 	}
 }
 
@@ -121,21 +99,11 @@ func (s *Status) addServerReasons(server ServerStatus) {
 		}
 	}
 	if f := server.LastUploadFailure(); f != nil && f.CauseKind == upload.KindUnreadableResponse { // Every job will fail.
-		s.Degrade(Degraded, "server "+server.Name+": "+f.Cause, f.Advice)
+		s.Degrade("server "+server.Name+": "+f.Cause, f.Advice)
 	}
-	for i, p := range ProblemsOf(&server) {
-		if i == 0 {
-			p = server.Problem // Its advice is complete.
-		}
-		health := Degraded
-		if p.Side == problem.SideToken && !p.StillWorks {
-			health = Unhealthy
-		}
-		if i == 0 { // The server's own status shows it.
-			s.addReason(health, p.Reason(server.Name))
-			continue
-		}
+	if all := ProblemsOf(&server); len(all) > 1 { // The first one has its notice.
+		p := all[1]
 		text := "server " + server.Name + ": " + p.Effect() + ": " + p.Cause
-		s.addOther(health, Notice{Kind: NoticeOther, Text: text, Advice: p.Advice, Detail: p.Detail}, p.Reason(server.Name))
+		s.addOther(Notice{Kind: NoticeOther, Text: text, Advice: p.Advice, Detail: p.Detail}, p.Reason(server.Name))
 	}
 }

@@ -11,12 +11,16 @@ import (
 // NoticeKind names the subject of a Notice for programs. Its values are part of the API.
 type NoticeKind string
 
-// The values of NoticeKind.
+// The values of NoticeKind. Each has a row in verdict.go.
 const (
 	NoticeCannotSend     NoticeKind = "cannot_send"
+	NoticeMayBeOver      NoticeKind = "may_be_over" // the last request failed, and nothing will repeat it
+	NoticeUnusable       NoticeKind = "unusable"    // a file that the server's requests need cannot be used
 	NoticeQueriesFail    NoticeKind = "queries_fail"
 	NoticeTokenAtRisk    NoticeKind = "token_at_risk"
 	NoticeForwardProblem NoticeKind = "forward_problem"
+	NoticeForwardAtRisk  NoticeKind = "forward_at_risk" // Forward works, but may skip images
+	NoticeForwardOverdue NoticeKind = "forward_overdue"
 	NoticeKeepsFailing   NoticeKind = "keeps_failing" // some studies fail although others arrive
 	NoticeLastFailed     NoticeKind = "last_failed"   // the last upload failed, but the server has no Problem
 	NoticeNoResponse     NoticeKind = "no_response"
@@ -30,18 +34,28 @@ const (
 	NoticeListFull       NoticeKind = "list_full"
 	NoticeHeld           NoticeKind = "held"
 	NoticeLost           NoticeKind = "lost"
+	NoticeUnchecked      NoticeKind = "unchecked" // only a comparison can show whether all images have arrived
 	NoticeRestarted      NoticeKind = "restarted" // Orthanc's restart may have dropped jobs that no list has
-	NoticeDeleted        NoticeKind = "deleted"
+	NoticeDeleted        NoticeKind = "deleted"   // all new images were deleted before they were forwarded
+	NoticeSomeDeleted    NoticeKind = "some_deleted"
+	NoticeNothingMatches NoticeKind = "nothing_matches" // Match has left out many new studies, and passed none
+	NoticeOldScript      NoticeKind = "old_script"      // forward.lua ignores Match and Exclude
 	NoticeForwardOff     NoticeKind = "forward_off"
 	NoticePeerTrouble    NoticeKind = "peer_trouble"
 	NoticePeerOffline    NoticeKind = "peer_offline"
 	NoticePeerMissing    NoticeKind = "peer_missing" // an entry of Gossip.Peers does not respond
+	NoticePeerMayBeOver  NoticeKind = "peer_may_be_over"
 	NoticePeerUnknown    NoticeKind = "peer_unknown" // only the other instance can tell its current state
 
 	// These kinds occur only in Status.OtherNotices.
-	NoticeSharing NoticeKind = "sharing"
-	NoticeExpiry  NoticeKind = "expiry"
-	NoticeOther   NoticeKind = "other"
+	NoticeSharing     NoticeKind = "sharing"
+	NoticeExpiry      NoticeKind = "expiry"
+	NoticeSecretWaits NoticeKind = "secret_waits" // a changed secret file is not used until a reload
+	NoticeOther       NoticeKind = "other"
+	NoticeNote        NoticeKind = "note"
+
+	// NoticeForwardDiffers occurs only in the doctor's findings.
+	NoticeForwardDiffers NoticeKind = "forward_differs"
 )
 
 // Level says how urgent a Notice is.
@@ -59,7 +73,6 @@ const (
 type Notice struct {
 	Servers []string   `json:"servers,omitempty"` // "" stands for an unknown server; nil means the whole instance
 	Kind    NoticeKind `json:"kind"`
-	Level   Level      `json:"level"`
 	Text    string     `json:"text"` // complete sentences, which name the servers
 	Advice  string     `json:"do,omitempty"`
 	Detail  string     `json:"words,omitempty"` // as in ServerProblem
@@ -77,8 +90,15 @@ type Notice struct {
 	// Reasons holds the entries of Status.Reasons that this notice explains.
 	Reasons []string `json:"reasons,omitempty"`
 
-	// Degrades says that the notice makes the status degraded, even if the server has no Problem.
-	Degrades bool `json:"-"`
+	// These fields follow from the row of Kind, and only judged sets them.
+	Level       Level `json:"level"`
+	Degrades    bool  `json:"degrades,omitempty"`
+	StopsImages bool  `json:"stops_images,omitempty"`
+
+	isLate           bool // Its studies have waited too long, or wait for an operator.
+	lacksToken       bool // Its server has no usable token, and cannot get one.
+	isServersProblem bool // The status of its server has it too.
+	isAboutHost      bool // The program around the instance is at fault.
 
 	// IsAboutOldPeers says that the peers run a version before PreviousRelease.
 	IsAboutOldPeers bool `json:"-"`
@@ -91,18 +111,7 @@ type Notice struct {
 
 // IsAboutPeers reports whether a notice describes other instances.
 func (n Notice) IsAboutPeers() bool {
-	return slices.Contains([]NoticeKind{NoticePeerTrouble, NoticePeerOffline, NoticePeerMissing, NoticePeerUnknown}, n.Kind)
-}
-
-// HasDelayedStudies reports whether a notice says that studies have failed or are delayed.
-func (n Notice) HasDelayedStudies() bool {
-	switch n.Kind {
-	case NoticeKeepsFailing, NoticeNoResponse, NoticeWaiting, NoticeRetrying, NoticeNotShrinking:
-		return true
-	case NoticeCannotSend, NoticeCatchingUp:
-		return n.HasWaitingStudies() || n.Degrades
-	}
-	return false
+	return slices.Contains([]NoticeKind{NoticePeerTrouble, NoticePeerOffline, NoticePeerMissing, NoticePeerMayBeOver, NoticePeerUnknown}, n.Kind)
 }
 
 const noneWaitingFor = "No study is waiting for "
@@ -123,7 +132,6 @@ func (n Notice) Steps() doctor.Steps {
 // replaceAdvice turns a notice with NoAction into a warning that retries fail.
 func (n *Notice) replaceAdvice(advice string) {
 	n.Kind = NoticeRetrying
-	n.Level = LevelWarning
 	n.Advice = advice
 	n.NoAction = false
 }

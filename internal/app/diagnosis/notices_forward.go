@@ -9,10 +9,10 @@ func (f serverFacts) describeForwardProblem() *Notice {
 	if queue == nil || queue.limitation.Text == "" {
 		return nil
 	}
-	n := &Notice{Kind: NoticeForwardProblem, Level: LevelWarning, Advice: queue.limitation.Advice, Degrades: true}
+	n := &Notice{Kind: NoticeForwardAtRisk, Advice: queue.limitation.Advice}
 	headline := "Forward may skip images for "
 	if !queue.Working {
-		n.Level = LevelError
+		n.Kind = NoticeForwardProblem
 		headline = "Forward does not work for "
 	}
 	n.textFor = func(names string, _ time.Time) string {
@@ -31,7 +31,7 @@ func (f serverFacts) describeFormerQueue() *Notice {
 		advice = "resume or cancel the plugin's paused jobs, and look again"
 	}
 	return &Notice{
-		Kind: NoticeListIncomplete, Level: LevelInfo, Advice: advice,
+		Kind: NoticeListIncomplete, Advice: advice,
 		Text: "The list of unsent studies is incomplete, because the images that Forward had queued for " + f.name() + " are still being added to it.",
 	}
 }
@@ -44,11 +44,11 @@ func (f serverFacts) describeDeleted() *Notice {
 		return nil
 	}
 	n := &Notice{
-		Kind: NoticeDeleted, Level: LevelOK,
+		Kind: NoticeSomeDeleted,
 		Text: "Since Orthanc started, " + Count(queue.DeletedInstances, "new image was", "new images were") + " deleted before being forwarded to " + f.name() + ".",
 	}
 	if !queue.hasForwarded {
-		n.Level = LevelInfo
+		n.Kind = NoticeDeleted
 		n.Text += " No image has been forwarded."
 		n.Advice = "if that is not intended, check whether a script or a client deletes images when they arrive"
 	}
@@ -57,7 +57,7 @@ func (f serverFacts) describeDeleted() *Notice {
 
 func describeForwardOff(servers []string) Notice {
 	return Notice{
-		Servers: servers, Kind: NoticeForwardOff, Level: LevelOK,
+		Servers: servers, Kind: NoticeForwardOff,
 		Text: "Forward is off for " + AbbreviateNames(servers) + ", so only the studies that a user or a script sends are uploaded.",
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/util/sanitize"
 )
@@ -17,7 +18,7 @@ func (f serverFacts) describeHeld() *Notice {
 		return nil
 	}
 	n := &Notice{
-		Kind: NoticeHeld, Level: LevelWarning, Degrades: true, ListCommand: f.listCommand(f.unsent.Held),
+		Kind: NoticeHeld, ListCommand: f.listCommand(f.unsent.Held),
 		Text:   fmt.Sprintf("%s for %s %s held, and will not be sent automatically.", held, f.name(), held.verb("is", "are")),
 		Advice: "read the cause in the list of unsent studies, then resend or drop each study",
 	}
@@ -40,7 +41,7 @@ func (f serverFacts) describeLost() *Notice {
 		return nil
 	}
 	n := &Notice{
-		Kind: NoticeLost, Level: LevelError, Degrades: true, ListCommand: f.listCommand(lost),
+		Kind: NoticeLost, ListCommand: f.listCommand(lost),
 		Advice: "check whether the archive has the images; if not, and they were not withheld on purpose, send them again from their source; then acknowledge the loss in the list of unsent studies",
 	}
 	subject, verb := amountOf(lost).String(), amountOf(lost).verb("is", "are")
@@ -64,7 +65,7 @@ func (f serverFacts) describeGap() *Notice {
 		return nil
 	}
 	n := &Notice{
-		Kind: NoticeLost, Level: LevelError, Degrades: true,
+		Kind: NoticeLost,
 		Text: "Some images may not have been sent to " + f.name() + ". " + asSentence(f.unsent.GapCause.Text),
 	}
 	f.adviseToVerify(n)
@@ -74,54 +75,97 @@ func (f serverFacts) describeGap() *Notice {
 	return n
 }
 
+// describeUnchecked describes the entries of the proxy's list that only a comparison with the archive can end.
+func (f serverFacts) describeUnchecked() *Notice {
+	unchecked := f.unsent.Unchecked
+	if unchecked.Studies == 0 {
+		return nil
+	}
+	n := &Notice{Kind: NoticeUnchecked, Text: "It is not yet known whether all images have reached " + f.name() + "."}
+	if cause := f.unsent.DoubtCause; !cause.IsZero() {
+		n.Text += " " + asSentence(cause.Text)
+	}
+	steps := stepsForUnchecked(f.server.Name, f.list)
+	n.Advice = steps.Advice
+	n.Commands = steps.Commands
+	return n
+}
+
 // adviseToVerify sets the advice for lost entries whose study is unknown.
 func (f serverFacts) adviseToVerify(n *Notice) {
-	since := f.unsent.Lost.OldestAt
-	n.Advice = adviceToVerify
-	n.Commands = verifyCommands(f.server.Name, since, f.site.IsSidecar)
-	if f.site.IsSidecar {
-		n.Advice = "run " + verifyCommand(f.server.Name, since) + placeOfVerify(true) + " to " + n.Advice
+	steps := stepsForUnknownLoss(f.server.Name, f.unsent.Lost.OldestAt, f.list)
+	n.Advice = steps.Advice
+	n.Commands = steps.Commands
+}
+
+// ListState is what the advice for an entry depends on, besides that entry.
+type ListState struct {
+	Site            resend.Capabilities
+	Server          resend.ServerSummary
+	IsServerRemoved bool
+	IsAnyWaiting    bool // Studies wait for this server or another.
+}
+
+func stepsForUnchecked(server string, list ListState) doctor.Steps {
+	if list.IsServerRemoved {
+		return withAcknowledgement(doctor.Steps{Advice: "add the server to the configuration again, and run orthanc-oauth resend; or, if its archive needs no more studies, acknowledge the entry"},
+			server, resend.StateUnchecked, list)
 	}
-	if f.site.UsesProxyList() && f.hasWaitingStudies() {
-		n.Advice = "first resend the waiting studies; then " + n.Advice
+	return doctor.Steps{
+		Advice:   "once the archive works, run resend, which also compares Orthanc with the archive",
+		Commands: []string{"orthanc-oauth resend " + ServerArgument(server)},
 	}
 }
 
-// placeOfVerify says where to run verify, which needs the address of Orthanc.
-func placeOfVerify(isSidecar bool) string {
-	if isSidecar {
-		return " on Orthanc's machine"
+// stepsForUnknownLoss deals with a lost entry whose study is unknown.
+func stepsForUnknownLoss(server string, since time.Time, list ListState) doctor.Steps {
+	steps := doctor.Steps{Advice: adviceToVerify, Commands: []string{verifyCommand(server, since)}}
+	needsResend := list.IsAnyWaiting || list.Server.Unchecked.Studies > 0 && !list.IsServerRemoved
+	if list.Site.UsesProxyList() && needsResend {
+		steps.Advice = "first run resend; then " + steps.Advice
+		steps.Commands = append([]string{"orthanc-oauth resend"}, steps.Commands...)
 	}
-	return ""
+	return withAcknowledgement(steps, server, resend.StateLost, list)
+}
+
+// withAcknowledgement adds the command that ends an entry without a study. At a site that resends only on request, it
+// is left out while studies wait, because a reader who pastes it would erase the warning before the work is done.
+func withAcknowledgement(steps doctor.Steps, server string, state resend.State, list ListState) doctor.Steps {
+	if list.Site.UsesProxyList() && list.IsAnyWaiting {
+		return steps
+	}
+	command := "orthanc-oauth unsent acknowledge --server " + sanitize.ShellArgOrPlaceholder(cmp.Or(server, resend.Unknown), "SERVER") + " --study " + resend.Unknown
+	if list.Server.Unchecked.Studies > 0 {
+		command += " --state " + string(state)
+	}
+	steps.Commands = append(steps.Commands, command)
+	return steps
 }
 
 // adviceOnRecycling covers the studies that have left Orthanc since an entry was listed, because verify cannot see them.
 const adviceOnRecycling = "if Orthanc deletes or recycles studies, also compare the archive with your RIS"
 
-const adviceToVerify = "find the studies that the archive lacks (" + adviceOnRecycling +
-	"), run the send command that verify prints unless they were withheld on purpose, and then acknowledge the entry"
+// adviceOnSend follows every mention of send, which cannot know which studies anybody has meant to send.
+const adviceOnSend = "send only the studies that belong in that archive, and none that was withheld"
 
-// verifyCommands returns the commands that deal with a lost entry whose study is unknown. Reports add the instance's
-// address to each of them, so for a sidecar only the advice names verify.
-func verifyCommands(server string, since time.Time, isSidecar bool) []string {
-	acknowledge := "orthanc-oauth unsent acknowledge --server " + sanitize.ShellArgOrPlaceholder(cmp.Or(server, resend.Unknown), "SERVER") + " --study " + resend.Unknown
-	if isSidecar {
-		return []string{acknowledge}
-	}
-	return []string{verifyCommand(server, since), acknowledge}
-}
+const adviceToVerify = "find the studies that the archive lacks (" + adviceOnRecycling + "); " + adviceOnSend +
+	", with the send command that verify prints, and first with --dry-run; then acknowledge the entry"
 
-// verifyCommand returns a command that checks the studies from about a week before a time until now. A job can send a
-// study long after its last change, and the default period of verify would miss most of a weekend.
+// VerifyMargin is how long before a failure a comparison begins. A job can send a study long after its last change, and
+// the default period of verify would miss most of a weekend.
+const VerifyMargin = 7 * day
+
+const day = 24 * time.Hour
+
+// verifyCommand returns a command that checks the studies from about VerifyMargin before a time until now.
 func verifyCommand(server string, since time.Time) string {
-	const secondsPerDay, daysBefore = 24 * 3600, 7
-	return fmt.Sprintf("orthanc-oauth verify %s --since %dd", ServerArgument(server), ageInSeconds(since)/secondsPerDay+daysBefore)
+	return fmt.Sprintf("orthanc-oauth verify %s --since %dd", ServerArgument(server), (time.Duration(ageInSeconds(since))*time.Second+VerifyMargin)/day)
 }
 
 // describeRestart is for an Orthanc whose queued jobs no list has. The plugin cannot tell whether there were any.
 func describeRestart(server string) Notice {
 	return Notice{
-		Kind: NoticeRestarted, Level: LevelOK, Text: "A restart of Orthanc drops its queued uploads without listing them.",
+		Kind: NoticeRestarted, Text: "A restart of Orthanc drops its queued uploads without listing them.",
 		Advice: "after a restart, find the missing studies", Commands: []string{verifyCommand(server, time.Now())},
 	}
 }

@@ -6,10 +6,34 @@ import (
 	"strings"
 	"time"
 
-	"orthanc-oauth/internal/app/why"
+	"orthanc-oauth/internal/app/cause"
+	"orthanc-oauth/internal/app/problem"
 )
 
 // This file describes a server whose requests fail.
+
+// describeHostProblem says that the program around the instance cannot send to any server.
+func (f serverFacts) describeHostProblem() *Notice {
+	host := f.server.HostProblem
+	if host.Text == "" {
+		return nil
+	}
+	return &Notice{
+		Kind: NoticeCannotSend, Advice: host.Advice, Cause: host.Text, Reasons: []string{host.Text + "; " + host.Advice}, isAboutHost: true,
+		textFor: func(string, time.Time) string { return "Cannot send images. " + asSentence(host.Text) },
+	}
+}
+
+func (f serverFacts) describeUnusable() *Notice {
+	if f.server.Unusable == nil {
+		return nil
+	}
+	cause := f.server.Unusable.Error()
+	return &Notice{
+		Kind: NoticeUnusable, Cause: cause, Reasons: []string{"server " + f.server.Name + ": " + cause}, isAboutHost: true,
+		textFor: func(names string, _ time.Time) string { return "Cannot send to " + names + ". " + asSentence(cause) },
+	}
+}
 
 // describeProblem says why requests fail. If uploads do, it also says what becomes of the studies.
 func (f serverFacts) describeProblem() *Notice {
@@ -17,12 +41,13 @@ func (f serverFacts) describeProblem() *Notice {
 	if p == nil || f.onlyStuckStudiesFail() {
 		return nil
 	}
-	n := &Notice{Kind: NoticeCannotSend, Level: LevelError, Cause: p.Cause, Advice: p.Advice, Detail: p.Detail, Reasons: []string{p.Reason(f.server.Name)}}
+	n := &Notice{Kind: NoticeCannotSend, Cause: p.Cause, Advice: p.Advice, Detail: p.Detail, Reasons: []string{p.Reason(f.server.Name)}}
+	n.isServersProblem = true
+	n.lacksToken = p.Side == problem.SideToken && !p.StillWorks
 	headline := "Cannot send to %s. "
 	switch {
 	case p.StillWorks:
 		n.Kind = NoticeTokenAtRisk
-		n.Level = LevelWarning
 		headline = "Uploads to %s will fail in " + FormatSeconds(f.server.ExpiresIn) + ". "
 	case p.QueriesOnly:
 		n.Kind = NoticeQueriesFail
@@ -44,7 +69,7 @@ func (f serverFacts) describeProblem() *Notice {
 		f.addWhoResends(n, " when uploads work again")
 		n.Text += f.describeSilence()
 		n.ListCommand = f.listCommand(f.unsent.Waiting)
-		n.Degrades = n.Degrades || f.isQueueOverdue() || f.isOlderThanLimit(f.unsent.Waiting)
+		n.isLate = n.isLate || f.isQueueOverdue() || f.isOlderThanLimit(f.unsent.Waiting)
 	default:
 		n.textFor = describe
 	}
@@ -54,7 +79,7 @@ func (f serverFacts) describeProblem() *Notice {
 // failingSince returns when the server's problem began, or the zero time if that is unknown. The engine
 // also knows the time before a restart, and that of uploads without a token.
 func (f serverFacts) failingSince() time.Time {
-	if outage := f.unsent.Outage; outage != nil && f.uploadsFail() && f.hasWaitingStudies() {
+	if outage := f.unsent.Outage; outage != nil && !outage.Since.IsZero() && f.uploadsFail() && f.hasWaitingStudies() {
 		return outage.Since
 	}
 	since, _ := time.Parse(time.RFC3339, f.server.Problem.Since)
@@ -64,7 +89,9 @@ func (f serverFacts) failingSince() time.Time {
 // describeLastRequest words the notice of a problem that may be over.
 func (f serverFacts) describeLastRequest(n *Notice) {
 	p := f.server.Problem
-	n.Level = LevelWarning
+	if n.Kind == NoticeCannotSend {
+		n.Kind = NoticeMayBeOver
+	}
 	n.at = f.server.LastFailureAt
 	n.textFor = func(names string, at time.Time) string {
 		return fmt.Sprintf("The last request to %s failed %s ago. %s No study is waiting%s.", names, f.since(at), asSentence(p.Cause), f.scope)
@@ -92,8 +119,10 @@ func (f serverFacts) describeStuck() *Notice {
 		return nil
 	}
 	n := &Notice{
-		Kind: NoticeKeepsFailing, Level: LevelWarning, ListCommand: f.listCommand(f.unsent.Stuck), Degrades: f.isOlderThanLimit(f.unsent.Stuck),
-		Cause: f.unsent.StuckCause.Text,
+		Kind: NoticeKeepsFailing, ListCommand: f.listCommand(f.unsent.Stuck),
+		// If no other upload has been tried since, the archive may be down as well.
+		isLate: f.isOlderThanLimit(f.unsent.Stuck) || f.onlyStuckStudiesFail(),
+		Cause:  f.unsent.StuckCause.Text,
 		Text: fmt.Sprintf("%s for %s %s failing, although other studies have arrived. %s %s still waiting",
 			stuck, f.name(), stuck.verb("keeps", "keep"), asSentence(f.unsent.StuckCause.Text), stuck.verb("It is", "They are")),
 		Advice: cmp.Or(f.unsent.StuckCause.Kind.AdviceIfFailing(),
@@ -103,15 +132,12 @@ func (f serverFacts) describeStuck() *Notice {
 		n.Advice = adviceOnEmptyUploads
 	}
 	f.addWhoResends(n, " once the cause is fixed")
-	if f.onlyStuckStudiesFail() {
-		n.Reasons = []string{f.server.Problem.Reason(f.server.Name)}
-	}
 	return n
 }
 
 // adviseOnFailedJobs says where to find out more about a cause.
-func adviseOnFailedJobs(cause why.Cause) string {
-	if cause.Is(why.NoUpload) {
+func adviseOnFailedJobs(reason cause.Cause) string {
+	if reason.Is(cause.NoUpload) {
 		return "read the job's error in Orthanc's log, and check that Orthanc can read the files in its storage"
 	}
 	return "find out from the archive's log or its operator why the uploads fail"

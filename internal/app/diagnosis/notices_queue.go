@@ -6,7 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"orthanc-oauth/internal/app/why"
+	"orthanc-oauth/internal/app/cause"
+	"orthanc-oauth/internal/app/problem"
 )
 
 // This file describes the studies that wait for a server.
@@ -31,9 +32,9 @@ func (f serverFacts) describeQueue() *Notice {
 		return f.describeEmptyQueue()
 	}
 	isListOverdue := f.isOlderThanLimit(u.Waiting) && !f.isOlderThanLimit(u.Stuck)
-	n := &Notice{Level: LevelWarning, Degrades: f.isQueueOverdue() || isListOverdue, ListCommand: f.listCommand(u.Waiting)}
+	n := &Notice{isLate: f.isQueueOverdue() || isListOverdue, ListCommand: f.listCommand(u.Waiting)}
 	haveAllFailed := u.Unlisted.Studies == 0 && u.Failed.Studies == u.Waiting.Studies && u.Sending.Studies == 0
-	isOnlyNew := u.Waiting.Studies == u.Stuck.Studies && f.unlistedTime() < backlogAfter && !n.Degrades
+	isOnlyNew := u.Waiting.Studies == u.Stuck.Studies && f.unlistedTime() < backlogAfter && !n.isLate
 	switch {
 	case !u.SilentSince.IsZero():
 		n.Kind = NoticeNoResponse
@@ -50,9 +51,13 @@ func (f serverFacts) describeQueue() *Notice {
 		n.Kind = NoticeWaiting
 		n.Text = Capitalize(left.are()) + " waiting for " + f.name()
 		f.addWhoResends(n, "")
-	case haveAllFailed:
+	case haveAllFailed, u.Outage != nil && !u.NextAttemptAt.IsZero(): // The pause after an outage can outlast its cause.
 		n.Kind = NoticeRetrying
 		n.Text = fmt.Sprintf("%s for %s failed earlier, and will be sent again automatically.", Capitalize(left.String()), f.name())
+		if !haveAllFailed {
+			n.Text = fmt.Sprintf("%s waiting for %s, and will be sent automatically.", Capitalize(left.are()), f.name())
+		}
+		n.Text += f.describeNextAttempt()
 		n.Advice = "no action is needed unless the next attempt fails too"
 		n.NoAction = true
 	case u.IsNotShrinking && f.waitingTime() >= trendPeriod:
@@ -63,16 +68,14 @@ func (f serverFacts) describeQueue() *Notice {
 		f.addWhoResends(n, "")
 	case isOnlyNew:
 		n.Kind = NoticeUpToDate
-		n.Level = LevelOK
 		n.Text = "Forwarding " + left.String() + " to " + f.name() + "."
 		n.ListCommand = ""
 	default:
 		n.Kind = NoticeCatchingUp
-		n.Level = LevelInfo
 		n.Text = fmt.Sprintf("Catching up: %s left for %s. %s being sent now.", left.are(), f.name(), left.verb("It is", "They are"))
 		n.Advice = "no action is needed"
 		n.NoAction = true
-		if n.Degrades {
+		if n.isLate {
 			n.Advice += "; the status is degraded only until the overdue studies have arrived"
 		}
 	}
@@ -83,6 +86,14 @@ func (f serverFacts) describeQueue() *Notice {
 			left.studies-u.Unlisted.Studies, verifyCommand(f.server.Name, u.Unlisted.OldestAt), u.Unlisted.Studies)
 	}
 	return n
+}
+
+// describeNextAttempt returns a further sentence if nothing is sent until some time, and otherwise "".
+func (f serverFacts) describeNextAttempt() string {
+	if f.unsent.NextAttemptAt.IsZero() {
+		return ""
+	}
+	return " The next attempt is in " + FormatSeconds(max(1, int64(f.unsent.NextAttemptAt.Sub(f.now)/time.Second))) + "."
 }
 
 // unlistedTime returns how long the oldest due study that is not listed has waited.
@@ -99,16 +110,19 @@ func (f serverFacts) describeEmptyQueue() *Notice {
 	isForwarding := queue != nil && queue.Working
 	lastSentAt, err := time.Parse(time.RFC3339Nano, f.server.LastSent)
 	hasSent := err == nil
-	n := &Notice{Kind: NoticeUpToDate, Level: LevelOK, Text: noneWaitingFor + f.name() + f.scope}
-	switch hasOthers := f.unsent.Stuck.Studies+f.unsent.Held.Studies+f.unsent.Lost.Studies > 0; {
+	n := &Notice{Kind: NoticeUpToDate, Text: noneWaitingFor + f.name() + f.scope}
+	switch hasOthers := f.unsent.Stuck.Studies+f.unsent.Held.Studies+f.unsent.Lost.Studies+f.unsent.Unchecked.Studies > 0; {
 	case f.isQueueOverdue(): // The images have not even become a job.
 		return &Notice{
-			Kind: NoticeForwardProblem, Level: LevelWarning, Degrades: true, Advice: "check Orthanc's database and its log",
+			Kind: NoticeForwardOverdue, Advice: "check Orthanc's database and its log",
 			Text: "Forwarding to " + f.name() + " is overdue by " + FormatSeconds(queue.OverdueSeconds) + ", although no upload is waiting.",
 		}
 	case isForwarding && queue.ArrivingStudies > 0:
 		arriving := amount{studies: queue.ArrivingStudies, images: queue.ArrivingInstances, isPartial: queue.More}
 		n.Text = Capitalize(arriving.are()) + " arriving in Orthanc, and will then be forwarded to " + f.name()
+		if f.server.Rules != nil {
+			n.Text += " as far as its rules allow"
+		}
 	case isForwarding && queue.More:
 		n.Text = "The queue for " + f.name() + " is still being read"
 	case hasOthers || !f.isListComplete(): // The sentence would seem to say that everything has arrived.
@@ -130,7 +144,7 @@ const adviceOnResubmit = `and not with Orthanc's "Resubmit", which skips images`
 
 // addWhoResends ends a sentence about waiting studies. The condition says when they are sent automatically.
 func (f serverFacts) addWhoResends(n *Notice, condition string) {
-	n.Degrades = n.Degrades || awaitsRequest(f.unsent)
+	n.isLate = n.isLate || awaitsRequest(f.unsent)
 	switch {
 	case f.site.UsesProxyList():
 		n.Text += ". This instance cannot resend automatically."
@@ -148,7 +162,7 @@ func (f serverFacts) addWhoResends(n *Notice, condition string) {
 }
 
 // addFailedRetry names the cause once a retry has failed. The cause needs no fix if the archive was at
-// fault, and has stored an upload since.
+// fault, and has stored an upload since, or if a token was missing, and is no longer.
 func (f serverFacts) addFailedRetry(n *Notice) {
 	u := f.unsent
 	if u.RetryCause.IsZero() {
@@ -158,8 +172,9 @@ func (f serverFacts) addFailedRetry(n *Notice) {
 	n.Cause = u.RetryCause.Text
 	lastSentAt, _ := time.Parse(time.RFC3339Nano, f.server.LastSent) // It is zero if nothing was sent.
 	adviceOnTime := u.RetryCause.Kind.AdviceIfFailing()              // Smaller uploads can succeed although that cause remains.
-	isOver := lastSentAt.After(u.RetriedAt) && !u.RetryCause.Is(why.NoUpload) && adviceOnTime == ""
-	if !isOver && n.NoAction {
+	isOver := lastSentAt.After(u.RetriedAt) && !u.RetryCause.Is(cause.NoUpload) && adviceOnTime == ""
+	hasTokenAgain := u.Outage != nil && u.Outage.Side == problem.SideToken && f.server.Problem == nil
+	if !isOver && !hasTokenAgain && n.NoAction {
 		n.replaceAdvice(cmp.Or(adviceOnTime, adviseOnFailedJobs(u.RetryCause)))
 	}
 }
@@ -170,7 +185,7 @@ const adviceOnEmptyUploads = "Orthanc keeps sending uploads without images, so l
 // each time never ends, so the engine sees no failed retry, and the job keeps its place from others.
 func (f serverFacts) addEmptyUploads(n *Notice) {
 	switch {
-	case !f.server.Archive.GetsEmptyUploads, n.Level == LevelOK:
+	case !f.server.Archive.GetsEmptyUploads, n.Kind == NoticeUpToDate:
 	case n.NoAction:
 		n.replaceAdvice(adviceOnEmptyUploads)
 	default:
@@ -184,7 +199,7 @@ func (f serverFacts) describeUnfinishedJobs() *Notice {
 	if jobs.Total == 0 {
 		return nil
 	}
-	n := &Notice{Kind: NoticeUnfinishedJobs, Level: LevelOK, Text: DescribeJobCounts(jobs) + " for " + f.name() + "."}
+	n := &Notice{Kind: NoticeUnfinishedJobs, Text: DescribeJobCounts(jobs) + " for " + f.name() + "."}
 	mayWait := func(names string, _ time.Time) string {
 		return DescribeJobCounts(jobs) + ", so studies may be waiting for " + names + "."
 	}
@@ -204,7 +219,7 @@ func (f serverFacts) describeFullList() *Notice {
 	omitted := amountOf(f.unsent.Unlisted)
 	omitted.isPartial = f.waiting().isPartial
 	return &Notice{
-		Kind: NoticeListFull, Level: LevelWarning,
-		Text: fmt.Sprintf("The list of unsent studies is full for %s. %s not listed, but will be sent automatically too.", f.name(), Capitalize(omitted.are())),
+		Kind: NoticeListFull,
+		Text: fmt.Sprintf("The list of unsent studies is full for %s. %s not shown, but will be sent automatically too.", f.name(), Capitalize(omitted.are())),
 	}
 }

@@ -112,55 +112,36 @@ func ProblemsOf(s *ServerStatus) (all []*ServerProblem) {
 	return all
 }
 
-// SummarizeSending summarizes the state of all servers. Their Problem fields must be set.
+// SummarizeSending describes the state of all servers of an assessment.
 func SummarizeSending(servers []ServerStatus) *SendingSummary {
-	var stopped, atRisk []ServerStatus
-	idle := 0
-	for _, s := range servers {
-		switch {
-		case s.Problem == nil && s.LastSent == "":
-			idle++
-		case s.Problem == nil:
-		case s.Problem.StillWorks:
-			atRisk = append(atRisk, s)
-		default:
-			stopped = append(stopped, s)
-		}
+	inState := func(state ServerState) []ServerStatus {
+		return slices.DeleteFunc(slices.Clone(servers), func(s ServerStatus) bool { return s.State != state })
 	}
+	state := sendingStateOf(servers)
+	stopped := inState(StateStopped)
+	if i := slices.IndexFunc(stopped, func(s ServerStatus) bool { return s.Notice != nil }); i >= 0 {
+		return &SendingSummary{State: state, Text: stopped[i].Notice.Text, Advice: stopped[i].Notice.Advice}
+	}
+	mayBeOver, atRisk, queriesFail := inState(StateMayBeOver), inState(StateAtRisk), inState(StateQueriesFail)
 	lastFailed := slices.IndexFunc(servers, func(s ServerStatus) bool { return s.LastUploadFailure() != nil })
 	switch {
 	case len(servers) == 0:
-		return &SendingSummary{State: SendingUnknown, Text: "No server is configured.", Advice: "add an archive to Servers in the configuration, or run orthanc-oauth init"}
-	case len(stopped) == len(servers)-idle && len(stopped) > 0:
-		return summarizeStopped(SendingStopped, stopped)
+		return &SendingSummary{State: state, Text: "No server is configured.", Advice: "add an archive to Servers in the configuration, or run orthanc-oauth init"}
 	case len(stopped) > 0:
-		return summarizeStopped(SendingPartial, stopped)
+		return summarizeFailing(state, "Cannot send to %s.", slices.Concat(stopped, mayBeOver))
+	case len(mayBeOver) > 0:
+		return summarizeFailing(state, "The last request to %s failed.", mayBeOver)
 	case len(atRisk) > 0:
-		return summarizeFailing(SendingAtRisk, "Uploads to %s will fail "+describeFirstExpiry(atRisk)+".", atRisk)
-	case lastFailed >= 0: // Older instances know no state for this, and a single failure is no alarm.
+		return summarizeFailing(state, "Uploads to %s will fail "+describeFirstExpiry(atRisk)+".", atRisk)
+	case len(queriesFail) > 0:
+		return summarizeFailing(state, "Queries to %s fail.", queriesFail)
+	case lastFailed >= 0: // A single failure is no alarm.
 		n := DescribeLastFailure(&servers[lastFailed])
-		summary := &SendingSummary{State: SendingOK, Text: n.Text, Advice: n.Advice}
-		if idle == len(servers) {
-			summary.State = SendingUnknown
-		}
-		return summary
-	case idle == len(servers):
-		return &SendingSummary{State: SendingUnknown, Text: "Nothing has been sent since the start.", Advice: "use Test, or orthanc-oauth test " + ServerArgument(namesOf(servers)...) + ", to check the token and the connection"}
+		return &SendingSummary{State: state, Text: n.Text, Advice: n.Advice}
+	case state == SendingUnknown:
+		return &SendingSummary{State: state, Text: "Nothing has been sent since the start.", Advice: "use Test, or orthanc-oauth test " + ServerArgument(namesOf(servers)...) + ", to check the token and the connection"}
 	}
-	return &SendingSummary{State: SendingOK, Text: "Uploads are working."}
-}
-
-// summarizeStopped summarizes servers whose requests fail. Failed uploads take precedence over
-// failed queries.
-func summarizeStopped(state SendingState, servers []ServerStatus) *SendingSummary {
-	withFailedUploads := slices.DeleteFunc(slices.Clone(servers), func(s ServerStatus) bool { return s.Problem.QueriesOnly })
-	if len(withFailedUploads) == 0 {
-		return summarizeFailing(state, "Queries to %s fail.", servers)
-	}
-	if !slices.ContainsFunc(withFailedUploads, func(s ServerStatus) bool { return !s.Problem.MayBeOver }) {
-		return summarizeFailing(state, "The last request to %s failed.", withFailedUploads)
-	}
-	return summarizeFailing(state, "Cannot send to %s.", withFailedUploads)
+	return &SendingSummary{State: state, Text: "Uploads are working."}
 }
 
 // summarizeFailing names the servers that have the same cause as the first server, and counts the

@@ -43,6 +43,10 @@ func serverWithTokenTimeout(name string, valid bool) ServerStatus {
 	})
 }
 
+func summarize(servers ...ServerStatus) SendingSummary {
+	return *SummarizeSending(Assess(nil, Fleet{}, func() []ServerStatus { return servers }).Servers)
+}
+
 func TestSummarizeSending_DescribesEachState(t *testing.T) {
 	const secret = "Entra ID: the client secret has expired."
 	idle := ServerStatus{Name: "idle", Archive: transfers.ArchiveStatus{State: transfers.ArchiveUnknown}}
@@ -64,7 +68,7 @@ func TestSummarizeSending_DescribesEachState(t *testing.T) {
 		for i := range c.servers {
 			c.servers[i].Problem = WorstProblem(&c.servers[i])
 		}
-		if got := *SummarizeSending(c.servers); got != c.want {
+		if got := summarize(c.servers...); got != c.want {
 			t.Errorf("%s:\n got %+v\nwant %+v", name, got, c.want)
 		}
 	}
@@ -98,17 +102,17 @@ func TestSummarizeSending_MentionsAJobThatFailedAfterItsUploadSucceeded(t *testi
 		"2030-01-01T12:00:00.5Z": "Uploads are working.",
 	} {
 		server := ServerStatus{Name: "a", LastSent: lastSent, LastFailedUpload: &transfers.Failure{Time: failedAt, Job: "7f2d", Cause: "unreadable response"}}
-		wantEqual(t, lastSent, SummarizeSending([]ServerStatus{server}).Text, want)
+		wantEqual(t, lastSent, summarize(server).Text, want)
 	}
 }
 
 func TestSummarizeSending_DoesNotCallFailedQueriesFailedUploads(t *testing.T) {
 	queries := ServerStatus{Name: "a", Problem: &ServerProblem{Cause: "the token is rejected", QueriesOnly: true}}
 	uploads := ServerStatus{Name: "b", Problem: &ServerProblem{Cause: "the storage is full"}}
-	if got := SummarizeSending([]ServerStatus{queries}).Text; got != "Queries to a fail. The token is rejected." {
+	if got := summarize(queries); got.Text != "Queries to a fail. The token is rejected." || got.State != SendingUnknown {
 		t.Errorf("only queries fail: %q", got)
 	}
-	if got := SummarizeSending([]ServerStatus{queries, uploads}).Text; got != "Cannot send to b. The storage is full." {
+	if got := summarize(queries, uploads).Text; got != "Cannot send to b. The storage is full." {
 		t.Errorf("uploads fail too: %q", got)
 	}
 }

@@ -19,6 +19,7 @@ type serverFacts struct {
 	site           resend.Capabilities
 	isResendBroken bool
 	isReadingJobs  bool
+	list           ListState
 	scope          string // See Fleet.scope.
 }
 
@@ -52,9 +53,10 @@ func (a amount) are() string { return a.String() + " " + a.verb("is", "are") }
 // describeServer decides the situation of a server. It depends only on the facts.
 func describeServer(f serverFacts) (notices []Notice) {
 	for _, describe := range []func() *Notice{
-		f.describeForwardProblem, f.describeProblem, f.describeStuck, f.describeQueue,
+		f.describeHostProblem, f.describeUnusable, f.describeForwardProblem, f.describeProblem, f.describeStuck, f.describeQueue,
 		f.describeFormerQueue, f.describeUnfinishedJobs, f.describeFullList,
-		f.describeHeld, f.describeLost, f.describeGap, f.describeDeleted,
+		f.describeHeld, f.describeUnchecked, f.describeLost, f.describeGap, f.describeDeleted,
+		f.describeOldScript, f.describeUnmatched,
 	} {
 		n := describe()
 		if n == nil {

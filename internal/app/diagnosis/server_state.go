@@ -27,36 +27,6 @@ const (
 	StateUnknown      ServerState = "unknown" // nothing has been sent yet
 )
 
-// StateOf decides the state of a server, given its notices.
-func StateOf(s *ServerStatus, notices []Notice) ServerState {
-	has := func(kind NoticeKind) bool {
-		return slices.ContainsFunc(notices, func(n Notice) bool { return n.Kind == kind })
-	}
-	switch p := s.Problem; {
-	case has(NoticeKeepsFailing):
-		return StateKeepsFailing
-	case p != nil && p.MayBeOver:
-		return StateMayBeOver
-	case p != nil && p.StillWorks:
-		return StateAtRisk
-	case p != nil && p.QueriesOnly:
-		return StateQueriesFail
-	case p != nil:
-		return StateStopped
-	case s.LastUploadFailure() != nil:
-		return StateLastFailed
-	case has(NoticeNoResponse):
-		return StateNoResponse
-	case has(NoticeNotShrinking):
-		return StateNotShrinking
-	case has(NoticeCatchingUp):
-		return StateCatchingUp
-	case s.LastSent != "":
-		return StateSending
-	}
-	return StateUnknown
-}
-
 // LastUploadFailure is the one rule for whether the last upload has failed, whichever side was at fault. It returns
 // the failure of an upload or a job, unless the archive has stored an upload since.
 func (s *ServerStatus) LastUploadFailure() *transfers.Failure {
@@ -74,7 +44,7 @@ func DescribeLastFailure(s *ServerStatus) Notice {
 	if f.RequestID == "" && f.Job != "" { // None of the job's uploads failed.
 		headline = "The last job for %s failed in Orthanc. "
 	}
-	n := Notice{Servers: []string{s.Name}, Kind: NoticeLastFailed, Level: LevelWarning, Cause: f.Cause, Advice: f.Advice}
+	n := Notice{Servers: []string{s.Name}, Kind: NoticeLastFailed, Cause: f.Cause, Advice: f.Advice}
 	if f.CauseKind == upload.KindUnreadableResponse { // See addServerReasons.
 		n.Reasons = []string{"server " + s.Name + ": " + f.Cause + "; " + f.Advice}
 	}
@@ -83,10 +53,16 @@ func DescribeLastFailure(s *ServerStatus) Notice {
 	return n
 }
 
-// addLastFailure adds the notice for StateLastFailed. It neither repeats a cause that another notice names, nor
+// addLastFailure adds the notice about a failed upload, unless a graver one describes the server. It neither repeats a cause that another notice names, nor
 // contradicts one that says to await a retry.
 func addLastFailure(notices []Notice, s *ServerStatus) []Notice {
+	if s.LastUploadFailure() == nil {
+		return notices
+	}
 	last := DescribeLastFailure(s)
+	if state, _ := stateOf(s, append(slices.Clip(notices), last)); state != StateLastFailed {
+		return notices
+	}
 	if slices.ContainsFunc(notices, func(n Notice) bool { return n.Cause == last.Cause }) {
 		last.Text = "The last upload to " + s.Name + " failed."
 		last.Cause = ""

@@ -49,9 +49,9 @@ func TestAssess_DoesNotContradictTheAdviceToAwaitARetry(t *testing.T) {
 func TestStatus_HasOtherNoticesOnlyForWhatTheSituationLacks(t *testing.T) {
 	for isAlone, want := range map[bool]int{true: 1, false: 2} {
 		s := Status{Backend: BackendStatus{State: "alone"}, Situation: []Notice{{Kind: NoticePeerOffline}}}
-		s.Degrade(Unhealthy, "the file is missing; it was there", "restore it")
+		s.Degrade("the file is missing; it was there", "restore it")
 		s.AddSharingProblem("gossip", isAlone)
-		if s.Status != Unhealthy || len(s.Reasons) != 2 || len(s.OtherNotices) != want || s.OtherNotices[0].Advice != "restore it" || s.OtherNotices[0].Level != LevelError {
+		if s.Status != Degraded || len(s.Reasons) != 2 || len(s.OtherNotices) != want || s.OtherNotices[0].Advice != "restore it" || s.OtherNotices[0].Level != LevelWarning {
 			t.Errorf("%+v", s)
 		}
 	}

@@ -41,6 +41,9 @@ type Status struct {
 	Instance string   `json:"instance,omitempty"` // the name of this instance
 	TimeZone TimeZone `json:"time_zone,omitzero"` // set by the route
 
+	// CredentialsDirectory is the folder with the copies that systemd has made of the instance's files, if it uses any.
+	CredentialsDirectory string `json:"credentials_directory,omitempty"`
+
 	// Situation says whether studies reach each server, and what to do.
 	Situation []Notice `json:"situation,omitempty"`
 
@@ -51,6 +54,8 @@ type Status struct {
 
 	Backlog             *BacklogStatus     `json:"backlog,omitempty"`              // nil if the plugin is idle
 	ExpiringCredentials []CredentialExpiry `json:"expiring_credentials,omitempty"` // those that have Soon set
+
+	degrading []Notice // These notices have lowered the health.
 }
 
 // TimeZone is the zone of the times in an instance's sentences.
@@ -74,7 +79,7 @@ type CredentialExpiry struct {
 
 // Notice returns the reminder of a credential that expires soon.
 func (e CredentialExpiry) Notice() Notice {
-	return Notice{Servers: []string{e.Server}, Kind: NoticeExpiry, Level: LevelWarning, Text: e.Text, Advice: e.Advice, Commands: e.Commands}
+	return Notice{Servers: []string{e.Server}, Kind: NoticeExpiry, Text: e.Text, Advice: e.Advice, Commands: e.Commands}.judged()
 }
 
 // BackendStatus describes the state of the shared token cache.
@@ -126,15 +131,21 @@ type ServerStatus struct {
 
 	State   ServerState             `json:"state"`
 	LastDay transfers.UploadsByHour `json:"uploads_last_day"`
-	Problem *ServerProblem          `json:"trouble,omitempty"` // nil if images can be sent
+	Problem *ServerProblem          `json:"trouble,omitempty"` // nil if requests work
+	// Notice has decided State. It is nil if Problem says the same, or if there is nothing to say.
+	Notice *Notice `json:"notice,omitempty"`
 
 	Forward *ForwardStatus `json:"forward,omitempty"` // nil unless the server has the setting Forward
+	Rules   *RulesStatus   `json:"rules,omitempty"`   // nil unless the server has Match or Exclude
 
 	CredentialExpiries []CredentialExpiry `json:"credentials_expire,omitempty"` // the earliest first
 
 	// ProblemsOf reads these two and Archive.Problem. They are nil in a status decoded from JSON.
 	TokenProblem *problem.Problem `json:"-"` // set if the last token request failed
 	NoToken      *problem.Problem `json:"-"` // set if the last transfer had no usable token
+
+	HostProblem Limitation `json:"-"` // set if the program around the instance cannot send any image
+	Unusable    error      `json:"-"` // set if no request can be made, as without a usable CA file
 
 	LastFailureAt time.Time `json:"-"` // see transfers.Record
 }
@@ -175,6 +186,10 @@ type TestResult struct {
 	Summary string             `json:"summary,omitempty"` // covers both the token and the archive
 	Archive *proxy.ProbeResult `json:"archive,omitempty"` // nil if the archive was not probed
 }
+
+// NoteSystemdCopy is the Note of a test that has used systemd's copy of a secret. The service cannot read the
+// original, so only a command on its machine can compare the two.
+const NoteSystemdCopy = "systemd copied the secret when the service started, so restart the service before you test a new one"
 
 // AddServerState turns a successful result into a failure if the server's uploads are failing
 // although the probe succeeded. A single failed upload is only mentioned. It must be called after AddProbe.

@@ -29,18 +29,24 @@ type UnsentStudy struct {
 
 	ID         string `json:"id,omitempty"`         // names the entry, if BacklogStatus.ResentByCommand is set
 	Incomplete bool   `json:"incomplete,omitempty"` // more images of the study than Instances may be unsent
+	StudyUID   uint64 `json:"study_uid,omitempty"`  // a hash of the study's UID, if Orthanc may know the study under another ID
 }
 
 // UnsentStudyOf describes an entry, and says what to do about it.
-func UnsentStudyOf(e resend.Entry, isSidecar bool) UnsentStudy {
+func UnsentStudyOf(e resend.Entry, list ListState) UnsentStudy {
 	study := UnsentStudy{
 		Server: e.Server, Study: e.Study, State: e.State, Hold: e.Hold, Instances: len(e.Instances) + e.Unnamed, UnknownJobs: e.UnknownJobs,
-		Since: e.Since.UTC(), AgeSeconds: ageInSeconds(e.Since), Cause: e.Cause.Text, Advice: adviceFor(e, isSidecar),
+		Since: e.Since.UTC(), AgeSeconds: ageInSeconds(e.Since), Cause: e.Cause.Text, Advice: adviceFor(e),
 		Attempts: e.Attempts, NextAttempt: e.NextAttemptAt.UTC(), Sending: e.Sending,
-		Label: e.Label, Queued: e.IsQueued, Gap: e.IsGap, ID: e.ID, Incomplete: e.IsIncomplete,
+		Label: e.Label, Queued: e.IsQueued, Gap: e.IsGap, ID: e.ID, Incomplete: e.IsIncomplete, StudyUID: e.StudyUID,
 	}
 	if needsVerify(e) {
-		study.Commands = verifyCommands(e.Server, e.Since, isSidecar)
+		study.Commands = stepsForUnknownLoss(e.Server, e.Since, list).Commands
+	}
+	if e.State == resend.StateUnchecked {
+		steps := stepsForUnchecked(e.Server, list)
+		study.Advice = steps.Advice
+		study.Commands = steps.Commands
 	}
 	return study
 }
@@ -67,12 +73,13 @@ const adviceOnDropped = "somebody may have dropped this study to withhold it, so
 const adviceOnSharedUID = "look up the study in the archive, which may have it under another patient; if it is wrong there, have it deleted there and resend it; " +
 	"if it is right, or has been corrected there, drop it; different images with the same UID need new UIDs"
 
-func adviceFor(e resend.Entry, isSidecar bool) string {
+func adviceFor(e resend.Entry) string {
 	switch {
 	case needsVerify(e):
-		advice := "run " + verifyCommand(e.Server, e.Since) + placeOfVerify(isSidecar) + " to find the studies that the archive lacks, then the send command that it prints, unless they were withheld on purpose"
+		advice := "run " + verifyCommand(e.Server, e.Since) + " to find the studies that the archive lacks; " + adviceOnSend +
+			", with the send command that it prints, and first with --dry-run"
 		if len(e.Instances) > 0 {
-			advice += "; verify cannot see the deleted images, so send those again from their source, with the same exception"
+			advice += "; verify cannot see the deleted images, so send those again from their source, unless they were withheld on purpose"
 		} else {
 			advice += "; " + adviceOnRecycling
 		}

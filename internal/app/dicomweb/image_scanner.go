@@ -5,11 +5,8 @@ import (
 	"sync"
 )
 
-// firstHeadLength is enough to identify most images. The scanner doubles it for the others.
-const firstHeadLength = 4 << 10
-
 // ImageScanner identifies the images of a multipart upload while it is streamed. It keeps only the
-// beginning of the current image. It is safe for concurrent use, because an archive can respond
+// identifiers of the current image. It is safe for concurrent use, because an archive can respond
 // while the upload is still being read.
 //
 // DICOM libraries for Go are not used, because they need a blocking reader and parse the whole
@@ -19,14 +16,14 @@ type ImageScanner struct {
 	parts  *InstanceCounter
 	images []Image
 
-	head       []byte
-	headLength int // The next attempt needs this many bytes. It is 0 once the image is identified.
+	head         headParser
+	isIdentified bool // The current file is in images already.
 }
 
 // NewImageScanner returns a scanner for a body of this content type. It finds no images if the type
 // is not multipart.
 func NewImageScanner(contentType string) *ImageScanner {
-	s := &ImageScanner{parts: NewInstanceCounter(contentType), headLength: firstHeadLength}
+	s := &ImageScanner{parts: NewInstanceCounter(contentType), head: newHeadParser(nil)}
 	if s.parts != nil {
 		s.parts.onContent = s.scanContent
 	}
@@ -50,6 +47,16 @@ func (s *ImageScanner) Images() []Image {
 	return slices.Clone(s.images)
 }
 
+// First returns what is known of the first image, and whether the rest of the upload cannot change that.
+func (s *ImageScanner) First() (image Image, isFinal bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.images) > 0 {
+		return s.images[0], true
+	}
+	return s.head.image(), false
+}
+
 // IsComplete reports whether the scanner has seen the end of the upload.
 func (s *ImageScanner) IsComplete() bool {
 	s.mu.Lock()
@@ -60,22 +67,12 @@ func (s *ImageScanner) IsComplete() bool {
 
 // scanContent takes a piece of a file. IsLast is true for the piece that ends the file.
 func (s *ImageScanner) scanContent(piece []byte, isLast bool) {
-	for s.headLength > 0 {
-		n := min(len(piece), s.headLength-len(s.head))
-		s.head = append(s.head, piece[:n]...)
-		piece = piece[n:]
-		hasWholeFile := isLast && len(piece) == 0
-		if len(s.head) < s.headLength && !hasWholeFile {
-			return
-		}
-		s.headLength *= 2
-		if image, complete := identifyImage(s.head); complete || hasWholeFile || len(s.head) >= MaxHeadLength {
-			s.images = append(s.images, image)
-			s.headLength = 0
-		}
+	if !s.isIdentified && s.head.feed(piece, isLast) {
+		s.images = append(s.images, s.head.image())
+		s.isIdentified = true
 	}
 	if isLast {
-		s.head = s.head[:0]
-		s.headLength = firstHeadLength
+		s.head = newHeadParser(s.head.buffer)
+		s.isIdentified = false
 	}
 }

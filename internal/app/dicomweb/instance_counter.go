@@ -50,13 +50,15 @@ func (c *InstanceCounter) Feed(piece []byte) {
 			continue
 		}
 		text, rest, complete := bytes.Cut(piece, []byte("\n"))
-		if piece = rest; len(c.line)+len(text) > maxLineLength {
+		piece = rest
+		c.line = append(c.line, text[:min(len(text), maxLineLength+1)]...)
+		line := strings.TrimSuffix(string(c.line), "\r")
+		// The closing delimiter needs no line break, so what follows it must not matter.
+		c.closed = !c.inHeader && strings.HasPrefix(line, c.delimiter+"--")
+		if !c.closed && len(c.line) > maxLineLength {
 			c.gaveUp = true
 			return
 		}
-		c.line = append(c.line, text...)
-		line := strings.TrimSuffix(string(c.line), "\r")
-		c.closed = !c.inHeader && line == c.delimiter+"--" // The closing delimiter needs no line break.
 		if complete {
 			c.parseLine(line)
 			c.line = c.line[:0]

@@ -2,6 +2,7 @@ package dicomweb
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -47,4 +48,31 @@ func TestInstanceCounter_WorksForEveryPieceSize(t *testing.T) {
 			}
 		}
 	}
+}
+
+func FuzzInstanceCounter(f *testing.F) {
+	f.Add(multipartUpload("DICM", "", "\r\n--edge--\r\n"), uint8(0))
+	f.Add("\r\n"+multipartUpload("DICM")+"\r\nepilogue", uint8(6))
+	f.Add("--edge\nContent-Length: 9223372036854775807\n\nDICM", uint8(2))
+	f.Add("--edge--"+strings.Repeat("0", maxLineLength), uint8(0))
+	f.Add(strings.Repeat("-", 2*maxLineLength), uint8(200))
+	f.Fuzz(func(t *testing.T, body string, size uint8) {
+		read := func(body string, pieceSize int) (count int, isKnown bool, content string) {
+			counter := NewInstanceCounter(multipartType)
+			var files strings.Builder
+			counter.onContent = func(piece []byte, _ bool) { files.Write(piece) }
+			for piece := range slices.Chunk([]byte(body), pieceSize) {
+				counter.Feed(piece)
+			}
+			count, isKnown = counter.Count()
+			return count, isKnown, files.String()
+		}
+		count, isKnown, content := read(body, len(body)+1)
+		if n, ok, text := read(body, int(size)+1); n != count || ok != isKnown || text != content {
+			t.Errorf("%d %v %q, but in pieces %d %v %q", count, isKnown, content, n, ok, text)
+		}
+		if n, ok, text := read(multipartUpload(body, body), int(size)+1); n != 2 || !ok || text != body+body {
+			t.Errorf("as the content of two parts: %d %v %q", n, ok, text)
+		}
+	})
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"maps"
 	"math/rand/v2"
+	"net/http"
 	"reflect"
 	"slices"
 	"strings"
@@ -264,4 +265,34 @@ func TestStoreResult_SOPInstanceUIDNamesAnItemWithoutAReference(t *testing.T) {
 			t.Errorf("%s: %+v, want %+v; counted %+v", response, got, want, counted)
 		}
 	}
+}
+
+func FuzzStoreResult(f *testing.F) {
+	for _, sample := range sampleResponses {
+		f.Add(sample.text, uint8(0), uint8(2))
+	}
+	f.Fuzz(func(t *testing.T, response string, size, sent uint8) {
+		parse := func(pieceSize int) (counts [5]int, items []StoreItem) {
+			r := NewStoreResult("")
+			r.OnItem = func(item StoreItem) { items = append(items, item) }
+			for piece := range slices.Chunk([]byte(response), pieceSize) {
+				r.Feed(piece)
+			}
+			r.Finish().Reconcile(int(sent))
+			if r.Duplicates > r.Failed || r.Stored+r.Failed+r.Unconfirmed < int(sent) {
+				t.Errorf("of %d images: %+v", sent, r)
+			}
+			if r.Stored < int(sent) && !r.IsFailure(http.StatusOK) {
+				t.Errorf("%d of %d images are stored, which is no failure", r.Stored, sent)
+			}
+			return [...]int{r.Stored, r.Failed, r.Duplicates, r.Unconfirmed, r.Reason}, items
+		}
+		counts, items := parse(len(response) + 1)
+		if inPieces, itemsInPieces := parse(int(size) + 1); inPieces != counts || !slices.Equal(itemsInPieces, items) {
+			t.Errorf("%v %v, but in pieces %v %v", counts, items, inPieces, itemsInPieces)
+		}
+		if slices.ContainsFunc(items, func(item StoreItem) bool { return item.UID == "" || len(item.UID) > maxUIDLength }) {
+			t.Errorf("an item has an empty or unbounded UID: %v", items)
+		}
+	})
 }

@@ -12,10 +12,10 @@ import (
 	"net/http"
 	"slices"
 
-	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/orthanc"
 )
 
-// Metadata is Orthanc's number for the record, and its key in /studies/ID/metadata?expand.
+// Metadata is Orthanc's number for the record. See orthanc.MayBeUnderName.
 const Metadata = "7950"
 
 const (
@@ -50,6 +50,15 @@ func Parse(text string) Record {
 		slices.Sort(list)
 	}
 	return Record{ids}
+}
+
+// Read returns the record of a study. It is empty if the study has been deleted.
+func Read(api API, study string) (Record, error) {
+	stored, err := api.Do(orthanc.Request{Method: http.MethodGet, URI: "/studies/" + study + "/metadata/" + Metadata})
+	if err != nil && !errors.Is(err, orthanc.ErrNotFound) {
+		return Record{}, fmt.Errorf("read the dropped images of study %s: %w", study, err)
+	}
+	return Parse(string(stored.Body)), nil
 }
 
 // Has reports whether the image with this Orthanc ID was dropped for a server.

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"testing"
 
-	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 const (

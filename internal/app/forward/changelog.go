@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 const (

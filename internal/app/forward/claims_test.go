@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 func (s *site) newClaims(process string) *claims {

@@ -7,6 +7,7 @@
 //	read     The changeLog returns it once, even if it appears late (changelog.go).
 //	queued   It waits in memory until its study is quiet (queue.go).
 //	due      Orthanc still had the image then. From now on, deleting the image is a loss.
+//	         If the server's rules leave the study out, the change is marked at once (left_out.go).
 //	ordered  The resend engine has the image, and decides when to send it or to list it as unsent.
 //	claimed  The engine is about to do so, and this Orthanc has the study's lease (claims.go).
 //	marked   The study's metadata says that the change needs nothing more (marks.go).

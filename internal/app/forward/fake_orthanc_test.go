@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/app/resend/orthanc"
 )
 
 // The fakes imitate what the tests of package plugin and of chaos/forward observe with real Orthancs.

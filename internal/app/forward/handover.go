@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 // An Orthanc that replaces another one on a shared database begins at the end of the log, and cannot read

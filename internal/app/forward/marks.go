@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 const marksMetadata = "7948"
@@ -15,8 +15,20 @@ type mark struct {
 	// Changes covers only Seqs that its writer has read. An image whose change appears late, or is
 	// older than the writer's position, is thus never hidden by the mark.
 	Changes   seqSet    `json:"changes,omitempty"`
+	LeftOut   leftOut   `json:"left_out,omitzero"`
 	WrittenAt time.Time `json:"written_at,omitzero"`
 	orthanc.Lease
+}
+
+// isSettled reports whether an Orthanc has delivered, listed or dropped the image of a change. An image that was
+// left out is not settled, because this Orthanc may have ordered it after a later series.
+func (m mark) isSettled(c *change) bool {
+	return (c.isRecalled || m.Changes.contains(c.seq)) && !m.LeftOut.has(c.image)
+}
+
+// removes reports whether a change leaves the queue because of the mark.
+func (m mark) removes(c *change) bool {
+	return c.order == nil && (m.isSettled(c) || !c.isRecalled && m.Changes.contains(c.seq))
 }
 
 // markStore reads and writes the marks of one destination. It is safe for concurrent use.

@@ -1,11 +1,12 @@
 package forward
 
 import (
+	"encoding/json"
 	"slices"
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 // A mark that covers too much skips an image, and one that covers too little repeats it.
@@ -37,5 +38,27 @@ func TestMark_CoversOnlyTheChangesThatItWasWrittenFor(t *testing.T) {
 		if !slices.Equal(covered, test.want) {
 			t.Errorf("%s: it covers %v, want %v", test.name, covered, test.want)
 		}
+	}
+}
+
+// namedMarks is an Orthanc whose setting UserMetadata has a name for the marks.
+type namedMarks struct {
+	orthanc.API
+	text string
+}
+
+func (o namedMarks) Do(request orthanc.Request) (orthanc.Response, error) {
+	if request.URI == "/studies/a/metadata/"+marksMetadata {
+		return orthanc.Response{Body: []byte(o.text)}, nil
+	}
+	body, err := json.Marshal(map[string]string{"LastUpdate": "20270101T000000", "Forwarded": o.text})
+	return orthanc.Response{Body: body}, err
+}
+
+func TestMark_IsFoundAlthoughItsNumberHasAName(t *testing.T) {
+	client := orthanc.Client{API: namedMarks{text: `{"` + position{}.server().Hash() + `": {"changes": [[4, 5]]}}`}}
+	f := &follower{client: client, marks: newMarkStore(client, "process", position{})}
+	if facts, err := f.readFacts("a"); err != nil || !facts.mark.Changes.contains(4) {
+		t.Errorf("the facts are %+v, %v", facts, err)
 	}
 }

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/app/resend/orthanc"
 )
 
 // positionsProperty is the global property that holds the positions. It lies just below those of the
@@ -76,7 +76,7 @@ func readPositions(client orthanc.Client) (positions, error) {
 	}
 	stored := positions{}
 	if text != "" && (json.Unmarshal([]byte(text), &stored) != nil || stored == nil) {
-		return nil, fmt.Errorf("global property %d in Orthanc's database is damaged; delete it, and run orthanc-oauth send SERVER --since 7d with a period that covers the time without forwarding", positionsProperty)
+		return nil, fmt.Errorf("global property %d in Orthanc's database is damaged; delete it, and run orthanc-oauth send SERVER --since 7d --dry-run with a period that covers the time without forwarding; then send the studies that belong in that archive", positionsProperty)
 	}
 	return stored, nil
 }

@@ -23,6 +23,7 @@ type change struct {
 	dueAt     time.Time  // It is zero until the study has been quiet.
 	order     *openOrder // It is nil until the engine has the change.
 
+	isRecalled   bool      // The rules had left the image out, and the Seq is that of another change; see follower.recall.
 	isStable     bool      // Orthanc has called the study stable while it had the image.
 	deletedAt    time.Time // This Orthanc has reported the deletion of the image then.
 	missingSince time.Time // An inspection has first missed the image then.
@@ -41,6 +42,7 @@ type study struct {
 	id      string
 	changes []*change // They are sorted by their Seq.
 
+	seemsLeftOut bool      // The rules left the study out when it was last judged.
 	blockedUntil time.Time // A call has failed.
 	inspectAt    time.Time // The changes are to be compared with the database then. It is zero for never.
 }

@@ -3,7 +3,7 @@ package forward
 import (
 	"time"
 
-	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 // MySQL before 8 and MariaDB before 10.2.4 continue after the highest Seq that still exists when they

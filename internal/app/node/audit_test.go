@@ -111,7 +111,13 @@ func startAuditedNode(t *testing.T, section map[string]any) (*Node, securityLogF
 	if err != nil {
 		t.Fatal(err)
 	}
-	read := func(*safefile.DebouncedReader) (*config.Config, error) { return parseSection(t, section), nil }
+	read := func(*safefile.DebouncedReader) (*config.Config, error) {
+		raw, err := json.Marshal(map[string]any{"DicomWeb": map[string]any{"OAuth": section}})
+		if err != nil {
+			return nil, err
+		}
+		return config.Parse(raw, config.Options{})
+	}
 	n, err := New(Config{
 		Config: parseSection(t, section), Reread: read, Log: slog.New(slog.DiscardHandler),
 		Authorize: func(r *http.Request) error {

@@ -17,8 +17,8 @@ import (
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/app/resend/orthanc"
 	"orthanc-oauth/internal/app/resend/upload"
 )
 

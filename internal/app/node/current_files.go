@@ -35,6 +35,11 @@ func (n *Node) applyCurrentFiles(ctx context.Context, name string) (note string,
 			advice+"; until then, the instance uses the file's previous content, so do not delete the old secret")
 	}
 	const keepOldSecret = "; until then, the instance uses the previous settings, so do not delete the old secret"
+	for _, f := range n.withheldFiles() {
+		if slices.Contains(f.servers, name) {
+			return "", problem.CallerError(http.StatusConflict, problem.CodeRequest, "nothing was tested: "+f.describe(), withheldAdvice)
+		}
+	}
 	switch conf, err := n.previewConfig(); {
 	case isOnlyAboutOtherServers(err, name):
 		note = "the configuration has errors in other servers, so changes to it were not tested; run orthanc-oauth check FILE"
@@ -45,9 +50,18 @@ func (n *Node) applyCurrentFiles(ctx context.Context, name string) (note string,
 		return "", problem.CallerError(http.StatusConflict, problem.CodeRequest, "nothing was tested, because the configuration files have settings for this server that are not in use",
 			"run orthanc-oauth reload, then test again"+keepOldSecret)
 	case slices.ContainsFunc(s.credentialFiles(), isSystemdCredential):
-		note = "systemd copied the secret when the service started, so restart the service before you test a new one"
+		note = diagnosis.NoteSystemdCopy
 	}
 	return note, nil
+}
+
+// credentialsDirectory returns the folder in which systemd has put copies of a sidecar's files, or "". The
+// plugin has none, because credentials of Orthanc's own service are not the product's files.
+func credentialsDirectory(conf *config.Config) string {
+	if conf.Sidecar.Listen == "" {
+		return ""
+	}
+	return os.Getenv("CREDENTIALS_DIRECTORY")
 }
 
 // isSystemdCredential reports whether a file is a copy that systemd has made for LoadCredential.
@@ -137,6 +151,8 @@ func (n *Node) diagnoseWithCurrentFiles(ctx context.Context) (doctor.Report, err
 	report, err := n.doctor.Diagnose(ctx)
 	if err == nil {
 		report.SharedTokens = n.sharedTokens(ctx) // A reused report must not list a token that has been renewed since.
+		status := n.status(ctx)
+		status.AddToReport(&report)
 	}
 	return report, err
 }
@@ -145,6 +161,9 @@ func (n *Node) diagnoseWithCurrentFiles(ctx context.Context) (doctor.Report, err
 func (n *Node) checkStaleFiles(context.Context) (findings []doctor.Finding) {
 	for _, reason := range n.watcher.unusableFiles() {
 		findings = append(findings, doctor.Finding{Name: "secret file", State: doctor.StateFailed, Observed: reason, Fix: "correct the file, and keep the old secret valid until then"})
+	}
+	for _, f := range n.withheldFiles() {
+		findings = append(findings, doctor.Finding{Name: "secret file", State: doctor.StateFailed, Observed: f.describe(), Fix: withheldAdvice})
 	}
 	if n.watcher.isApplying.Load() && len(findings) == 0 { // Every poll applies an unusable file again.
 		return []doctor.Finding{{

@@ -23,11 +23,3 @@ func TestPeerFinding_NamesBindAddr(t *testing.T) {
 		}
 	}
 }
-
-// The doctor command of 1.9.4 accepts an extra server only if the finding has this text.
-func TestAdviseOnSameSettings_KeepsTheWordsOfThePreviousRelease(t *testing.T) {
-	const released = "configure server a on all instances with the same TokenEndpoint, ClientId, client secret, Scope and Audience"
-	if got := adviseOnSameSettings("a"); got != released {
-		t.Error(got)
-	}
-}

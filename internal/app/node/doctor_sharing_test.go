@@ -201,3 +201,34 @@ func TestExcuseForNotSharing_AdvisesNoUpgradeOfAGoProgram(t *testing.T) {
 		}
 	}
 }
+
+// Both servers have one cache key while their secrets are equal, so the second member has the first one's key.
+func TestDoctor_FindsTheForgottenFileOfASecondServer(t *testing.T) {
+	t.Parallel()
+	const newSecret = "the-second-secret-of-some-length"
+	env := newTestEnv(t)
+	start := func(researchSecret string, gossip map[string]any) *Node {
+		section := env.configSection(secretFile(t, newSecret), gossip)
+		servers := section["Servers"].(map[string]any)
+		servers["research"] = withSetting(servers["pacs"], "ClientSecretFile", secretFile(t, researchSecret))
+		n, _ := startNode(t, section)
+		return n
+	}
+	done := start(newSecret, gossipSettings("done"))
+	backend := done.backend.(*gossipBackend)
+	forgotten := start(oldSecret, gossipSettings("forgotten", backend.Cluster.Addr().String()))
+	eventually(t, func() error {
+		findings := backend.checkTokenSharing(t.Context(), done.currentState().servers)
+		if len(findings) != 1 || findings[0].State != doctor.StateFailed || findings[0].Server != "research" {
+			return fmt.Errorf("the doctor says %+v", findings)
+		}
+		return nil
+	})
+	if findings := done.checkSecretsOfClients(t.Context()); len(findings) != 0 {
+		t.Errorf("with equal secrets: %+v", findings)
+	}
+	findings := forgotten.checkSecretsOfClients(t.Context())
+	if len(findings) != 1 || findings[0].State != doctor.StateNote || findings[0].Observed != "server pacs has the same client as research, but a different secret" {
+		t.Errorf("with different secrets: %+v", findings)
+	}
+}

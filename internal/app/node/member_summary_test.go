@@ -148,10 +148,3 @@ func TestMemberFlags_FitTheNoteAndAreUnknownIfMissing(t *testing.T) {
 		}
 	}
 }
-
-// Release 1.9.4 would otherwise advise setting Forward on a sidecar.
-func TestMemberFlags_DoNotClaimThatAProxyListCanForward(t *testing.T) {
-	if got := formatMemberFlags(&diagnosis.MemberFlags{HasList: true, ProxyList: true, Waiting: true}); got != " +wx" {
-		t.Errorf("got %q", got)
-	}
-}

@@ -7,7 +7,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/resend"
 )
 
@@ -26,6 +25,7 @@ var (
 	tokenFailing = newGaugeDesc("orthanc_oauth_token_failing", "1 if the last token request failed, otherwise 0.", "server")
 	lastSuccess  = newGaugeDesc("orthanc_oauth_last_success_timestamp_seconds", "Unix time of the last successful transfer to or from the archive; 0 if there has been none.", "server")
 	archiveOK    = newGaugeDesc("orthanc_oauth_archive_ok", "0 if the archive rejects requests, does not respond or does not store uploads, or if the instance cannot buffer them, otherwise 1.", "server")
+	sendingOK    = newGaugeDesc("orthanc_oauth_sending_ok", "0 if images do not reach the server, for any reason, otherwise 1.", "server")
 	configInfo   = newGaugeDesc("orthanc_oauth_config_fingerprint_info", "Always 1. Compare the fingerprint label between instances: it differs if their versions or settings differ. Secrets are not compared.", "fingerprint")
 	healthy      = newGaugeDesc("orthanc_oauth_healthy", "1 if the status of this instance is healthy, 0 if it is degraded or unhealthy.")
 	buildInfo    = newGaugeDesc("orthanc_oauth_build_info", "Always 1. The labels give the versions of orthanc-oauth and Go.", "version", "goversion")
@@ -37,8 +37,9 @@ var (
 	forwardOldest = newGaugeDesc("orthanc_oauth_forward_oldest_age_seconds", "Seconds since the oldest queued DICOM instance arrived; 0 if there is none.", "server")
 
 	forwardDeleted = prometheus.NewDesc("orthanc_oauth_forward_deleted_instances_total", "New DICOM instances that were deleted before they were due, and so were not forwarded.", []string{"server"}, nil)
+	rulesLeftOut   = prometheus.NewDesc("orthanc_oauth_rules_left_out_studies_total", "New studies that Match or Exclude have kept from being forwarded. Only servers with rules appear.", []string{"server"}, nil)
 
-	unsentStudies   = newGaugeDesc("orthanc_oauth_unsent_studies", "Studies that the archive has not confirmed, by state: waiting, held or lost.", "server", "state")
+	unsentStudies   = newGaugeDesc("orthanc_oauth_unsent_studies", "Studies that the archive has not confirmed, by state: waiting, held, unchecked or lost.", "server", "state")
 	unsentInstances = newGaugeDesc("orthanc_oauth_unsent_instances", "DICOM instances that the archive has not confirmed, by state.", "server", "state")
 	unsentOldest    = newGaugeDesc("orthanc_oauth_unsent_oldest_age_seconds", "Seconds since the first failure of the oldest unsent study, by state; 0 if there is none.", "server", "state")
 	resendOK        = newGaugeDesc("orthanc_oauth_resend_ok", "0 if a part of resending keeps failing, or the list of unsent studies cannot be stored, otherwise 1.")
@@ -47,8 +48,8 @@ var (
 // Describe implements prometheus.Collector.
 func (c statusCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		tokenValid, tokenExpires, tokenFailing, lastSuccess, archiveOK, configInfo, healthy, buildInfo,
-		forwardOK, forwardQueued, forwardOldest, forwardDeleted,
+		tokenValid, tokenExpires, tokenFailing, lastSuccess, archiveOK, sendingOK, configInfo, healthy, buildInfo,
+		forwardOK, forwardQueued, forwardOldest, forwardDeleted, rulesLeftOut,
 		credentialExpiry, unsentStudies, unsentInstances, unsentOldest, resendOK,
 	} {
 		ch <- d
@@ -64,13 +65,14 @@ func (c statusCollector) Collect(ch chan<- prometheus.Metric) {
 	emit(configInfo, 1, state.conf.Fingerprint())
 	assessment := c.node.assess(context.Background())
 	status := c.node.statusOf(assessment)
-	emit(healthy, boolToFloat(status.Status == diagnosis.Healthy))
+	emit(healthy, boolToFloat(status.Status.IsFine()))
 	emit(buildInfo, 1, Version, runtime.Version())
 	for _, s := range assessment.Servers {
 		emit(tokenValid, boolToFloat(s.TokenValid), s.Name)
 		emit(tokenExpires, float64(s.ExpiresIn), s.Name)
 		emit(tokenFailing, boolToFloat(s.LastErrorCode != ""), s.Name)
-		emit(archiveOK, boolToFloat(s.Problem == nil || s.Problem.Side == problem.SideToken), s.Name)
+		emit(archiveOK, boolToFloat(s.IsArchiveOK()), s.Name)
+		emit(sendingOK, boolToFloat(!s.State.StopsImages()), s.Name)
 		var last float64
 		if at := c.node.proxy.Record(s.Name).LastSuccessAt; !at.IsZero() {
 			last = float64(at.UnixMilli()) / 1e3
@@ -82,6 +84,9 @@ func (c statusCollector) Collect(ch chan<- prometheus.Metric) {
 			emit(forwardOldest, float64(f.OldestSeconds), s.Name)
 			ch <- prometheus.MustNewConstMetric(forwardDeleted, prometheus.CounterValue, float64(f.DeletedInstances), s.Name)
 		}
+		if s.Rules != nil {
+			ch <- prometheus.MustNewConstMetric(rulesLeftOut, prometheus.CounterValue, float64(s.Rules.LeftOutStudies), s.Name)
+		}
 		for _, e := range s.CredentialExpiries {
 			emit(credentialExpiry, float64(e.Expires.Unix()), s.Name, e.Kind)
 		}
@@ -91,7 +96,9 @@ func (c statusCollector) Collect(ch chan<- prometheus.Metric) {
 		emit(resendOK, boolToFloat(backlog.Fault == nil))
 	}
 	for name, server := range backlog.Servers {
-		for state, counts := range map[resend.State]resend.Counts{resend.StateWaiting: server.Waiting, resend.StateHeld: server.Held, resend.StateLost: server.Lost} {
+		for state, counts := range map[resend.State]resend.Counts{
+			resend.StateWaiting: server.Waiting, resend.StateHeld: server.Held, resend.StateLost: server.Lost, resend.StateUnchecked: server.Unchecked,
+		} {
 			emit(unsentStudies, float64(counts.Studies), name, string(state))
 			emit(unsentInstances, float64(counts.Instances), name, string(state))
 			emit(unsentOldest, float64(diagnosis.CountsOf(counts).OldestSeconds), name, string(state))

@@ -22,6 +22,7 @@ import (
 	"orthanc-oauth/internal/app/proxy"
 	"orthanc-oauth/internal/app/proxylist"
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/app/rules"
 	"orthanc-oauth/internal/util/gctune"
 	"orthanc-oauth/internal/util/safefile"
 	"orthanc-oauth/internal/util/taskgroup"
@@ -78,6 +79,9 @@ type Config struct {
 	Resend *resend.Engine
 	// Forward sends new images to the servers that have that setting. It is nil outside of Orthanc.
 	Forward *forward.Forwarder
+	// Rules counts the effect of the servers' rules, and Judge answers forward.lua. Both are nil outside of Orthanc.
+	Rules *rules.Registry
+	Judge func(ctx context.Context, server, study string) admin.Verdict
 }
 
 // Node is one running instance, either on its own or as a member of a fleet.
@@ -97,9 +101,12 @@ type Node struct {
 	files     *safefile.DebouncedReader // reads all files that are needed at run time
 	doctor    *doctor.Doctor
 
-	jobSettings config.JobSettings // those at the start, because Orthanc does not read them again
+	jobSettings  config.JobSettings // those at the start, because Orthanc does not read them again
+	hasOldScript bool               // The forward.lua that Orthanc has read at the start ignores rules.
 
 	lastComparison atomic.Value // the last result of compareConfigFiles; a change makes the doctor's report stale
+
+	withheld atomic.Pointer[[]withheldFile] // the changed secret files that wait for a reload
 
 	tasks     *taskgroup.Group              // background goroutines
 	closers   []func(context.Context) error // close the components; called in reverse order
@@ -132,8 +139,9 @@ func New(cfg Config) (*Node, error) {
 	n.state.Store(&configState{conf: conf})
 	n.backlog = backlogOf(cfg)
 	n.jobSettings = conf.Orthanc.Jobs
+	n.hasOldScript = conf.HasScriptThatIgnoresRules()
 	n.doctor = doctor.New(cfg.Log, n.doctorChecks)
-	n.watcher = secretWatcher{log: cfg.Log, files: n.files, onChange: n.doctor.ForgetReport, polls: taskgroup.New(cfg.Log), changeLock: make(chan struct{}, 1)}
+	n.watcher = secretWatcher{log: cfg.Log, files: n.files, releaseFiles: n.releaseSecretFiles, onChange: n.doctor.ForgetReport, polls: taskgroup.New(cfg.Log), changeLock: make(chan struct{}, 1)}
 	n.clients = newOAuthClients(conf)
 	n.clients.log = cfg.Log
 	n.watcher.systemRoots.reloadIfChanged()

@@ -56,8 +56,10 @@ func (n *Node) Reload(ctx context.Context) (config.Change, error) {
 	n.files.WaitUntilStable(ctx) // include secret files that changed together with the configuration
 	n.watcher.isApplying.Store(true)
 	defer n.watcher.isApplying.Store(false)
+	withholdAgain := n.files.Release(n.files.Withheld()...) // The new settings are validated with their own secrets.
 	change, err := n.applyConfigFiles()
 	if err != nil {
+		withholdAgain()
 		hint := "correct the error and reload; run orthanc-oauth check FILE before the next restart, because an invalid configuration prevents the start"
 		if _, isValid := errors.AsType[*RestartError](err); isValid {
 			hint = "restart this instance to apply all changes, or undo the changes to these settings and reload"
@@ -68,6 +70,7 @@ func (n *Node) Reload(ctx context.Context) (config.Change, error) {
 		n.state.Store(&next)
 		return change, err
 	}
+	n.setWithheldFiles(nil)
 	requestid.Logger(ctx, n.cfg.Log).Info("configuration reloaded", audit.Key, "reloaded", "added", change.Added, "changed", change.Changed, "removed", change.Removed)
 	n.logNewWarnings(oldWarnings)
 	if len(change.Added)+len(change.Changed) > 0 {

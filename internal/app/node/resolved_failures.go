@@ -2,17 +2,33 @@ package node
 
 import (
 	"orthanc-oauth/internal/app/dicomweb"
+	"orthanc-oauth/internal/app/resend/upload"
 	"orthanc-oauth/internal/app/transfers"
 )
 
-// markResolved sets the Resolved field of each failure.
+// markResolved says of each failure what has become of it.
 func (n *Node) markResolved(failures []transfers.Failure) {
 	var unsent map[string]map[string]bool
 	if n.backlog != nil && len(failures) > 0 {
 		unsent = n.backlog.UnsentStudies()
 	}
 	for i, f := range failures {
-		failures[i].Resolved = isResolved(f, n.proxy.Record(f.Server), unsent[f.Server])
+		if f.Listing != nil {
+			setFate(&failures[i], f.Listing.Fate())
+		} else {
+			failures[i].Resolved = isResolved(f, n.proxy.Record(f.Server), unsent[f.Server])
+		}
+	}
+}
+
+func setFate(f *transfers.Failure, fate upload.Fate) {
+	switch fate {
+	case upload.FateUnsent:
+		f.Unsent = true
+	case upload.FateArrived:
+		f.Resolved = true
+	default:
+		f.Discarded = fate
 	}
 }
 

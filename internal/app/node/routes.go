@@ -27,6 +27,7 @@ func (n *Node) newAdminHandler(conf *config.Config, metrics *reply.Metrics) http
 		Failures:   n.listFailures,
 		Doctor:     n.diagnoseWithCurrentFiles,
 		Redacted:   func() any { return n.currentState().conf.Redacted() },
+		Judge:      n.cfg.Judge,
 		Backlog:    n.backlog,
 		Auth:       n.cfg.Operators,
 		Metrics:    metrics,
@@ -35,6 +36,10 @@ func (n *Node) newAdminHandler(conf *config.Config, metrics *reply.Metrics) http
 	if n.cfg.Unsent != nil {
 		routes.Entry = n.cfg.Unsent.Record
 		routes.Confirm = n.cfg.Unsent.Confirm
+		routes.Extend = n.cfg.Unsent.Extend
+	}
+	if n.cfg.Unsent != nil && n.cfg.Rules != nil {
+		routes.Hold = n.cfg.Unsent.HoldLeftOut
 	}
 	if n.cfg.Resend != nil {
 		// Only in the plugin do admin requests and transfers use the same pool of threads.

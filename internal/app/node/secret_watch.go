@@ -48,6 +48,8 @@ type secretWatcher struct {
 	files    *safefile.DebouncedReader
 	onChange func() // called after a change has been applied, or has been found unusable
 
+	releaseFiles func() // called by each poll, after it has read the files and before it applies them
+
 	unusable atomic.Pointer[[]string] // changed files that the last poll could not apply, with reasons
 
 	// isApplying is set while a poll or a reload applies files that it has read. Deriving the keys of new
@@ -171,6 +173,7 @@ func (s *secretWatcher) findStale(watches []*fileWatch) error {
 func (s *secretWatcher) reloadChanged(ctx context.Context) {
 	s.systemRoots.reloadIfChanged()
 	s.files.WaitUntilStable(ctx)
+	s.releaseFiles()
 	var unusable []string
 	for _, w := range slices.Concat(s.watches, s.serverWatches) {
 		if ctx.Err() != nil {

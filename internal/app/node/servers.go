@@ -84,6 +84,7 @@ func (n *Node) installServers(conf *config.Config, servers []*serverState) error
 		s.startDiscovery()
 		s.loadExpiries(conf)
 	}
+	n.guardSecretFiles(conf)
 	err := n.tokens.Replace(sources)
 	n.state.Store(&configState{conf: conf, servers: servers})
 	for _, s := range previous {
@@ -132,10 +133,8 @@ func (s *serverState) startDiscovery() {
 
 // credentialFiles returns the files that loadTokenConfig reads.
 func (s *serverState) credentialFiles() []string {
-	conf := s.conf
-	return slices.Concat(conf.Certificate.Files(), conf.Assertion.Files(), []string{
-		conf.Account.File, conf.Account.AWS.SessionToken.Path(), conf.ClientSecret.Path(), s.caFile(conf.TokenVerifySSL),
-	})
+	isReadPerRequest := func(file string) bool { return file == s.conf.Assertion.File.Path() }
+	return append(slices.DeleteFunc(s.conf.SecretFiles(), isReadPerRequest), s.caFile(s.conf.TokenVerifySSL))
 }
 
 // loadTokenConfig reads the server's credentials and returns its configuration for package tokens.

@@ -114,3 +114,10 @@ func (s *serverState) sharingStatus() (shared bool, words string) {
 	defer s.mu.Unlock()
 	return s.sharing.shared, s.sharing.description
 }
+
+// clientSecret returns the secret that is in use, for a server that has a client secret.
+func (s *serverState) clientSecret() config.Secret {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.sharing.secret
+}

@@ -264,7 +264,14 @@ func TestStates_SixViewsAgree(t *testing.T) {
 			var failures admin.Failures
 			s.callAdmin(http.MethodGet, "status", &status)
 			s.callAdmin(http.MethodGet, "servers", &servers)
-			if status.Sending.State != c.want {
+			// Failed queries do not show that uploads fail.
+			isSendingRight := func() bool {
+				if p := servers.Servers[0].Problem; p != nil && p.QueriesOnly {
+					return status.Sending.State != diagnosis.SendingStopped
+				}
+				return status.Sending.State == c.want
+			}
+			if !isSendingRight() {
 				t.Errorf("status: %+v", status.Sending)
 			}
 			server, side := servers.Servers[0], ""
@@ -293,7 +300,7 @@ func TestStates_SixViewsAgree(t *testing.T) {
 			if code := s.callAdmin(http.MethodPost, "servers/pacs/test", &tested); (code == http.StatusOK) != works {
 				t.Errorf("test: %d, %+v", code, tested)
 			}
-			if s.callAdmin(http.MethodGet, "status", &status); status.Sending.State != c.want || !works && !strings.Contains(status.Sending.Text, c.cause) {
+			if s.callAdmin(http.MethodGet, "status", &status); !isSendingRight() || !works && !strings.Contains(status.Sending.Text, c.cause) {
 				t.Errorf("status after the test: %+v", status.Sending)
 			}
 			if code := s.callAdmin(http.MethodGet, "live", new(any)); code != http.StatusOK {

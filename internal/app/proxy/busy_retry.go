@@ -77,6 +77,9 @@ func (u *upstreamRequest) retryIfBusy(ctx context.Context, resp *http.Response) 
 			"hint", "no action is needed unless this repeats; then lower ConcurrentJobs in Orthanc, or raise the archive's rate limit")
 	}
 	deadline, requested := u.waitDeadline(outageAt), retryAfter(resp, time.Now())
+	if requested > 0 {
+		u.up.quirks.retryAt.Store(time.Now().Add(requested).UnixMilli())
+	}
 	// A failed Rewind would cut the upload off, and with it the response that the caller needs.
 	if time.Until(deadline) <= requested || u.body != nil && !u.body.canRewind() || !u.acquireWaitSlot(ctx) {
 		return false

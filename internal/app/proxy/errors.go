@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/transfers"
-	"orthanc-oauth/internal/app/why"
 	"orthanc-oauth/internal/netx/netutil"
 	"orthanc-oauth/internal/netx/tcpwatch"
 )
@@ -44,7 +44,7 @@ func sendProblem(ctx context.Context, err error) *problem.Problem {
 	} else if f.Side != problem.SideArchive {
 		return f
 	}
-	namesAmbiguity := f.CauseKind == why.InvalidProxy // See proxyFunc.
+	namesAmbiguity := f.CauseKind == cause.InvalidProxy // See proxyFunc.
 	if ambiguous, ok := errors.AsType[*netutil.AmbiguousProxyError](err); ok && !namesAmbiguity {
 		explained := *f // Other requests may share f.
 		explained.FirstHint = ambiguous.Hint
@@ -81,7 +81,7 @@ func networkProblem(err error) *problem.Problem {
 	case !netutil.IsDial(err):
 		f.Message, f.Err = "the archive did not send a complete response", redactTransportError(err)
 		f.Hints = []string{hintSchemeAndPort, hintCheckLogs}
-		f.CauseKind = why.NoFullResponse
+		f.CauseKind = cause.NoFullResponse
 	case netutil.IsConnRefused(err):
 		f.Cause = "the archive is down, or Url has a wrong port: the connection was refused"
 	}
@@ -115,7 +115,7 @@ const (
 func (t *transfer) incompleteResponseProblem(ctx context.Context, err error) *problem.Problem {
 	f := sendProblem(ctx, err)
 	addressWorks := t.remoteStatus != 0
-	if f.CauseKind == why.NoFullResponse && addressWorks {
+	if f.CauseKind == cause.NoFullResponse && addressWorks {
 		f.Hints = []string{hintCheckLogs}
 	}
 	switch redacted, ok := errors.AsType[*redactedError](f.Err); {

@@ -25,7 +25,7 @@ func (p *proxyFixture) newSlowJobUpload(images int, pause time.Duration, ended <
 				return
 			case <-time.After(pause):
 			}
-			file := idptest.Instance{SOP: fmt.Sprint("1.2.", i)}.Encode(20_000)
+			file := idptest.Instance{Study: "1.2", SOP: fmt.Sprint("1.2.", i)}.Encode(20_000)
 			fmt.Fprintf(w, "--%s\r\nContent-Type: application/dicom\r\nContent-Length: %d\r\n\r\n%s\r\n", boundaryOfOrthanc, len(file), file)
 		}
 		fmt.Fprintf(w, "--%s--", boundaryOfOrthanc)

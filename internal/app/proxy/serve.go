@@ -69,7 +69,7 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request, t *transfer) {
 		p.respondWithProblem(w, t, f)
 		return
 	}
-	if p.serveHolds(w, r, t) {
+	if p.serveHolds(w, r, t) || p.serveRefusal(w, r, t) {
 		return
 	}
 	p.cfg.Metrics.active.Inc()

@@ -10,8 +10,8 @@ import (
 	"os"
 	"time"
 
+	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/problem"
-	"orthanc-oauth/internal/app/why"
 	"orthanc-oauth/internal/netx/dnscache"
 	"orthanc-oauth/internal/netx/netutil"
 	"orthanc-oauth/internal/netx/tcpwatch"
@@ -118,7 +118,7 @@ func proxyFunc(configured string) func(*http.Request) (*url.URL, error) {
 			if ambiguity := netutil.FindProxyAmbiguity(req.URL, configured, os.Getenv); ambiguity != nil {
 				hints = append(hints, ambiguity.String()) // The address may be valid for the program that ALL_PROXY is meant for.
 			}
-			return nil, &problem.Problem{Code: problem.CodeConnection, Message: "the HTTP proxy cannot be used, because its configured address is not valid", CauseKind: why.InvalidProxy, Hints: hints, Err: err, Side: problem.SideArchive, Result: problem.ResultUnreachable}
+			return nil, &problem.Problem{Code: problem.CodeConnection, Message: "the HTTP proxy cannot be used, because its configured address is not valid", CauseKind: cause.InvalidProxy, Hints: hints, Err: err, Side: problem.SideArchive, Result: problem.ResultUnreachable}
 		}
 		return proxy, nil
 	}

@@ -10,6 +10,7 @@ import (
 
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/runloop"
+	"orthanc-oauth/internal/app/resend/upload"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
@@ -19,7 +20,7 @@ var ErrUseCommand = errors.New("this instance cannot submit jobs to Orthanc itse
 // Resend fails for the entries of this list, because the command submits their jobs.
 func (l *List) Resend(ctx context.Context, selection resend.Selection) (resend.Selected, error) {
 	switch {
-	case len(l.selectEntries(ctx, selection, false)) > 0:
+	case len(l.selectEntries(ctx, selection, isResendable)) > 0:
 		return resend.Selected{}, ErrUseCommand
 	case l.cfg.Engine != nil:
 		return l.cfg.Engine.Resend(ctx, selection)
@@ -27,15 +28,21 @@ func (l *List) Resend(ctx context.Context, selection resend.Selection) (resend.S
 	return resend.Selected{}, errorIfNamed(selection)
 }
 
-// Drop removes the selected waiting and held studies.
+// Drop removes the selected entries that have a study.
 func (l *List) Drop(ctx context.Context, selection resend.Selection) (resend.Selected, error) {
-	entries := l.selectEntries(ctx, selection, false)
+	entries := l.selectEntries(ctx, selection, isDroppable)
 	if len(entries) == 0 && l.cfg.Engine != nil {
 		return l.cfg.Engine.Drop(ctx, selection)
 	}
+	if selection.Recorded != nil {
+		entries = slices.DeleteFunc(entries, func(e *entry) bool {
+			failedAt, isRecorded := selection.Recorded[e.id]
+			return !isRecorded || !failedAt.Equal(l.Record(e.id).FailedAt)
+		})
+	}
 	l.unlocatedDrops.Add(int64(len(entries))) // They must be counted before they leave the list, until recordDrops counts them.
 	defer l.unlocatedDrops.Add(-int64(len(entries)))
-	selected, dropped := l.remove(ctx, entries)
+	selected, dropped := l.remove(ctx, entries, upload.FateDropped)
 	selected.LogDrop(l.cfg.Log)
 	switch {
 	case selected.Studies == 0:
@@ -75,14 +82,13 @@ func (l *List) recordDrops(ctx context.Context, dropped []Record) int {
 	return len(dropped) - int(located.Load()) + l.cfg.Engine.AwaitDropRecords(ctx)
 }
 
-// Acknowledge removes the selected entries for unknown studies.
+// Acknowledge removes the selected lost and unchecked entries.
 func (l *List) Acknowledge(ctx context.Context, selection resend.Selection) (resend.Selected, error) {
-	entries := l.selectEntries(ctx, selection, true)
+	entries := l.selectEntries(ctx, selection, isAcknowledgeable)
 	if len(entries) == 0 && l.cfg.Engine != nil {
 		return l.cfg.Engine.Acknowledge(ctx, selection)
 	}
-	selected, _ := l.remove(ctx, entries)
-	selected.UnknownStudies = selected.Studies
+	selected, _ := l.remove(ctx, entries, upload.FateAcknowledged)
 	selected.LogAcknowledgement(l.cfg.Log)
 	if selected.Studies == 0 {
 		return selected, errorIfNamed(selection)
@@ -98,8 +104,15 @@ func errorIfNamed(selection resend.Selection) error {
 	return nil
 }
 
-// selectEntries returns the selected entries that are lost, or else those that are not. The oldest comes first.
-func (l *List) selectEntries(ctx context.Context, selection resend.Selection, lost bool) (entries []*entry) {
+// These functions say to which entries an action applies.
+func isResendable(e resend.Entry) bool { return e.State != resend.StateLost }
+func isDroppable(e resend.Entry) bool  { return e.Study != "" }
+func isAcknowledgeable(e resend.Entry) bool {
+	return e.State == resend.StateLost || e.State == resend.StateUnchecked
+}
+
+// selectEntries returns the selected entries to which an action applies. The oldest comes first.
+func (l *List) selectEntries(ctx context.Context, selection resend.Selection, applies func(resend.Entry) bool) (entries []*entry) {
 	l.awaitLoading(ctx)
 	if !l.isInUse() {
 		return nil
@@ -109,10 +122,11 @@ func (l *List) selectEntries(ctx context.Context, selection resend.Selection, lo
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, e := range l.entries {
-		state := configured.describe(e).State
-		isNamed := matches(selection.Server, e.To.Server) && matches(string(selection.State), string(state))
-		isSelected := matches(selection.Study, e.Study) && (isNamed || slices.Contains(selection.AlsoFor, e.To.Server))
-		if isSelected && lost == (state == resend.StateLost) {
+		described := configured.describe(e)
+		isNamed := matches(selection.Server, e.To.Server) && matches(string(selection.State), string(described.State))
+		isCounted := selection.Counted == nil || selection.Counted[described.Fingerprint()]
+		isSelected := matches(selection.Study, described.Study) && (isNamed && isCounted || slices.Contains(selection.AlsoFor, e.To.Server))
+		if isSelected && applies(described) {
 			entries = append(entries, e)
 		}
 	}
@@ -121,25 +135,34 @@ func (l *List) selectEntries(ctx context.Context, selection resend.Selection, lo
 }
 
 // remove removes those of the entries that are still listed, and returns their counts and records.
-func (l *List) remove(ctx context.Context, entries []*entry) (selected resend.Selected, removed []Record) {
+func (l *List) remove(ctx context.Context, entries []*entry, fate upload.Fate) (selected resend.Selected, removed []Record) {
 	defer l.flushSoon(ctx) // A crash must not bring the studies back.
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	seen := map[resend.StudyName]bool{}
+	dropped := map[string][]SeenStudy{}
 	for _, e := range entries {
 		if l.entries[e.id] != e {
 			continue
 		}
-		l.removeLocked(e)
+		l.removeLocked(e, fate)
 		removed = append(removed, e.Record)
-		selected.Instances += len(e.Images)
-		if name := (resend.StudyName{Server: e.To.Server, Study: e.Study}); !seen[name] {
+		selected.Instances += e.Images.Len()
+		if fate == upload.FateDropped {
+			dropped[e.To.Hash] = append(dropped[e.To.Hash], SeenStudy{Study: e.Study, StudyUID: e.StudyUID, IsDropped: true})
+		}
+		if name := (resend.StudyName{Server: e.To.Server, Study: e.shownStudy()}); !seen[name] {
 			seen[name] = true
 			selected.Names = append(selected.Names, name)
-			if e.Study != "" && l.running[e.key()] > 0 {
-				selected.Uploading++
+			if e.Study == "" {
+				selected.UnknownStudies++
+			} else if l.running[e.key()] > 0 {
+				selected.Uploading = append(selected.Uploading, name)
 			}
 		}
+	}
+	for hash, studies := range dropped { // Even a drop that Orthanc has no record of must keep resend from sending a job's study.
+		l.noteInDoubtLocked(hash, studies...)
 	}
 	selected.Studies = len(selected.Names)
 	return selected, removed
@@ -155,15 +178,15 @@ func (l *List) Record(id string) Record {
 	return Record{}
 }
 
-// Confirm removes a study after a comparison has found it in the archive. FailedAt is that of the record which was
+// Confirm removes a study or a doubt after a comparison with the archive. FailedAt is that of the record which was
 // compared. If another upload has failed since, the entry stays and the error is resend.ErrNoMatch.
 func (l *List) Confirm(id string, failedAt time.Time) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	e := l.entries[id]
-	if e == nil || e.Study == "" || !e.FailedAt.Equal(failedAt) {
+	if e == nil || e.isLoss() || !e.FailedAt.Equal(failedAt) {
 		return resend.ErrNoMatch
 	}
-	l.removeLocked(e)
+	l.removeLocked(e, upload.FateArrived)
 	return nil
 }

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"orthanc-oauth/internal/app/dicomweb"
-	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/resend/upload"
 )
 
@@ -29,7 +29,7 @@ func (l *List) findDoubtfulDuplicates(hash string, result upload.Result) map[dic
 	doubtful := map[dicomweb.Image]bool{}
 	for image := range result.Images {
 		// Deleting the other image from Orthanc does not change which of the two the archive has kept.
-		wasDoubtful := slices.ContainsFunc(l.byStudy[studyKey{hash, image.Study}], func(e *entry) bool { return e.SharesUID && e.Has(image.UID) })
+		wasDoubtful := slices.ContainsFunc(l.byStudy[studyKey{hash, image.Study}], func(e *entry) bool { return e.SharesUID && e.Images.Has(KeyOf(image.SeriesUID, image.UID)) })
 		if result.Duplicates[image.UID] > 0 && (shared[image.ID] != "" || wasDoubtful) {
 			doubtful[image] = true
 		}

@@ -1,43 +1,45 @@
 package proxylist
 
 import (
-	"crypto/sha256"
-	"encoding/binary"
-	"slices"
+	"cmp"
+	"encoding/json"
+	"strings"
 	"time"
 
+	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/archives"
-	"orthanc-oauth/internal/app/why"
+	"orthanc-oauth/internal/app/resend/upload"
 )
-
-// Hash stands for a UID. It has 52 bits, so that every reader of JSON keeps it exact.
-type Hash uint64
-
-// HashOf returns the hash of a UID.
-func HashOf(uid string) Hash {
-	sum := sha256.Sum256([]byte(uid))
-	return Hash(binary.BigEndian.Uint64(sum[:]) >> 12)
-}
 
 // Record describes the unsent images of one study for one destination. It is stored as JSON, and the command resend
 // reads it. It has no UID, patient ID or value of a header.
 type Record struct {
 	To archives.Destination `json:"to"`
-	// Study is Orthanc's id. It is empty in the one record of a destination that stands for unknown studies.
+	// Study is Orthanc's id, as the proxy has derived it. It is empty in the two records of a destination that stand
+	// for unknown studies: its loss and its doubt.
 	Study string      `json:"study,omitempty"`
 	Hold  resend.Hold `json:"hold,omitempty"`
-	Cause why.Cause   `json:"cause"`
+	Cause cause.Cause `json:"cause"`
 	Since time.Time   `json:"since"`
 
-	Images []Hash `json:"images,omitempty"` // The hashes of the SOP Instance UIDs are sorted.
+	Images ImageSet `json:"series,omitempty"`
 	// IsIncomplete says that further images of the study may be unsent.
 	IsIncomplete bool `json:"incomplete,omitempty"`
+	// Confirmed has the images of an incomplete study that the archive has confirmed since.
+	Confirmed ImageSet `json:"confirmed,omitempty"`
+	// PartialUploads has the uploads that have made the study incomplete, or have caused the doubt.
+	PartialUploads []PartialUpload `json:"partial_uploads,omitempty"`
+	// Seen is set only in a doubt.
+	Seen []SeenStudy `json:"seen,omitempty"`
+
 	// StudyUID is set if Orthanc may have derived another id for the study; see dicomweb.Image.Uncertain.
 	StudyUID Hash `json:"study_uid,omitempty"`
+	// OrthancID is the id that the plugin has found for such a study.
+	OrthancID string `json:"orthanc_id,omitempty"`
 	// SharesUID says that the archive may have kept other images with the same UIDs. No duplicate clears such a record.
 	SharesUID bool `json:"shares_uid,omitempty"`
-	// Uploads counts the failed uploads.
+	// Uploads counts the failed uploads. It is 0 only in the zero value.
 	Uploads int `json:"uploads"`
 
 	// Host is the name and port under which Orthanc has called the sidecar.
@@ -49,17 +51,51 @@ type Record struct {
 	SlowAt time.Time `json:"slow_at,omitzero"`
 }
 
-// Has reports whether the image with this SOP Instance UID is listed.
-func (r *Record) Has(uid string) bool {
-	_, isListed := slices.BinarySearch(r.Images, HashOf(uid))
-	return isListed
+// storedRecord is the JSON form of a Record. Its field "images" is all that the format of 1.10.0 says about the images.
+type storedRecord struct {
+	recordFields
+	UIDs []Hash `json:"images,omitempty"`
 }
+
+type recordFields Record
+
+// MarshalJSON implements json.Marshaler.
+func (r Record) MarshalJSON() ([]byte, error) {
+	return json.Marshal(storedRecord{recordFields(r), r.Images.uids()})
+}
+
+// UnmarshalJSON reads the records of every release.
+func (r *Record) UnmarshalJSON(text []byte) error {
+	var stored storedRecord
+	err := json.Unmarshal(text, &stored)
+	*r = Record(stored.recordFields)
+	if len(r.Images) == 0 && len(stored.UIDs) > 0 {
+		r.Images = ImageSet{anySeries: stored.UIDs}
+	}
+	if len(r.PartialUploads) == 0 && (r.IsIncomplete || r.IsDoubt()) {
+		r.PartialUploads = untraceable()
+	}
+	return err
+}
+
+// IsDoubt reports whether the record says that unknown studies may be unsent, although no loss is known.
+func (r *Record) IsDoubt() bool { return r.Study == "" && r.Cause.Is(cause.PartlyRead|cause.NotClosed) }
+
+func (r *Record) isLoss() bool { return r.Study == "" && !r.IsDoubt() }
+
+// shownStudy returns the id under which operators know the study.
+func (r *Record) shownStudy() string { return cmp.Or(r.OrthancID, r.Study) }
+
+// size is what the record counts against the limits of the list.
+func (r *Record) size() int { return r.Images.Len() + r.Confirmed.Len() }
 
 // entry is a Record in the list.
 type entry struct {
 	Record
 	id      string // It is the key in the journal.
 	headers string // See upload.Request.Headers. It is never stored, so a restored entry has lost it.
+	// fate outlives the entry in the listings of its failures. List.mu guards it.
+	fate *upload.Fate
 }
 
 // studyKey names a study on its way to a destination.
@@ -76,22 +112,31 @@ func (e *entry) isFor(headers string) bool {
 }
 
 // merge adds a later failure of the same study. A possible cancel is never forgotten, whereas a rejection
-// is replaced by the next result.
+// is replaced by the next result. A record without a study keeps all of its causes.
 func (r *Record) merge(later Record) {
-	r.Images = slices.Concat(r.Images, later.Images)
-	slices.Sort(r.Images)
-	r.Images = slices.Compact(r.Images)
+	failed := later.Images.keys()
+	r.Images = r.Images.with(failed)
+	r.Confirmed = r.Confirmed.Without(failed).with(later.Confirmed.keys())
 	r.IsIncomplete = r.IsIncomplete || later.IsIncomplete
+	r.addPartialUploads(later.PartialUploads)
+	r.addSeen(later.Seen)
 	r.SharesUID = r.SharesUID || later.SharesUID
 	r.StudyUID = max(r.StudyUID, later.StudyUID)
+	r.OrthancID = cmp.Or(later.OrthancID, r.OrthancID)
 	r.Uploads += later.Uploads
-	r.Host = later.Host
-	r.FailedAt = later.FailedAt
+	r.Host = cmp.Or(later.Host, r.Host)
+	if later.FailedAt.After(r.FailedAt) || r.Study != "" {
+		r.FailedAt = later.FailedAt
+	}
 	r.Since = earliest(r.Since, later.Since)
 	r.SlowAt = earliest(r.SlowAt, later.SlowAt)
-	if r.Hold != resend.HoldCancelled && !r.Cause.Is(why.ListFull) {
+	switch {
+	case r.Study != "" && r.Hold == resend.HoldCancelled:
+	case r.Study != "", r.Cause.IsZero():
 		r.Hold = later.Hold
 		r.Cause = later.Cause
+	case !strings.Contains(r.Cause.Text, later.Cause.Text):
+		r.Cause = r.Cause.And(later.Cause)
 	}
 }
 

@@ -42,6 +42,12 @@ func (s *site) start() {
 	synctest.Wait()
 }
 
+// restart stops the process, and starts another.
+func (s *site) restart() {
+	s.Close(s.Context())
+	s.start()
+}
+
 // kill ends the process after its next write, and starts another.
 func (s *site) kill(meanwhile ...func()) {
 	time.Sleep(2 * writePause)
@@ -52,26 +58,38 @@ func (s *site) kill(meanwhile ...func()) {
 	s.start()
 }
 
+// killAndCheck is like kill, and then ends the doubts that every kill leaves.
+func (s *site) killAndCheck(meanwhile ...func()) {
+	s.kill(meanwhile...)
+	s.Acknowledge(s.Context(), resend.Selection{State: resend.StateUnchecked})
+}
+
 // attempt describes an upload. Its zero value is a complete one to "pacs" that fails at once.
 type attempt struct {
 	server, headers, batch    string
+	series                    string
 	outcome                   upload.Outcome
 	isIncomplete, isBrokenOff bool
 	meanwhile                 func()
+	onListed                  func(upload.Listing)
 }
 
 var stored = attempt{outcome: upload.OutcomeStored}
 
 func (s *site) upload(a attempt, images ...string) {
 	server := s.servers[max(0, slices.IndexFunc(s.servers, func(server resend.Server) bool { return server.Name == a.server }))]
-	_, finish := s.BeginUpload(upload.Request{Server: server.Name, URL: server.URL, Headers: a.headers, Batch: a.batch})
+	request := upload.Request{Server: server.Name, URL: server.URL, Headers: a.headers, Batch: a.batch, OnListed: a.onListed}
+	if len(images) > 0 {
+		request.First.UID = "uid-" + images[0]
+	}
+	_, finish := s.BeginUpload(request)
 	if a.meanwhile != nil {
 		a.meanwhile()
 	}
 	result := upload.Result{Failed: !a.outcome.IsConfirmed(), IsComplete: !a.isIncomplete, IsInterrupted: a.isBrokenOff, Images: map[dicomweb.Image]upload.Outcome{}}
 	for _, name := range images {
 		study, _, _ := strings.Cut(name, ".")
-		result.Images[dicomweb.Image{ID: name, Study: study, UID: "uid-" + name, StudyUID: "uid-" + study, Uncertain: true}] = a.outcome
+		result.Images[dicomweb.Image{ID: name, Study: study, UID: "uid-" + name, StudyUID: "uid-" + study, SeriesUID: a.series, Uncertain: true}] = a.outcome
 	}
 	finish(result)
 }
@@ -85,11 +103,14 @@ func (s *site) want(entries ...string) {
 		if e.IsGap {
 			text = e.Server + " unknown"
 		}
+		if e.State == resend.StateUnchecked {
+			text = strings.TrimSpace(e.Server+" "+e.Study) + " unchecked"
+		}
 		got = append(got, strings.TrimSpace(text))
 	}
 	slices.Sort(got)
 	slices.Sort(entries)
-	if total := s.Summary().Total; !slices.Equal(got, entries) || total.Waiting.Studies+total.Held.Studies+total.Lost.Studies != len(got) {
+	if total := s.Summary().Total; !slices.Equal(got, entries) || total.Waiting.Studies+total.Held.Studies+total.Lost.Studies+total.Unchecked.Studies != len(got) {
 		s.Errorf("the list is %q, want %q; its summary is %+v", got, entries, total)
 	}
 }
@@ -97,7 +118,7 @@ func (s *site) want(entries ...string) {
 func (s *site) recordOf(study string) (id string, r Record) {
 	s.Helper()
 	for _, e := range s.List.List(s.Context()) {
-		if e.Study == study {
+		if e.Study == study && e.ID != "" && e.Server == "pacs" {
 			return e.ID, s.Record(e.ID)
 		}
 	}

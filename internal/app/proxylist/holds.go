@@ -22,10 +22,14 @@ func (l *List) Holds(ctx context.Context, server, headers string) (holds upload.
 			holds.FailedAt = e.FailedAt
 			holds.Cause = e.Cause.Text
 		}
-		hold := configured.describe(e).Hold
+		described := configured.describe(e)
+		hold := described.Hold
 		hasSameHeaders := hold == resend.HoldOwnHeaders && e.isFor(headers)
-		if hold != "" && hold != resend.HoldRefused && !hasSameHeaders {
-			holds.Studies = append(holds.Studies, e.Study)
+		if hold.NeedsDecision() && !hasSameHeaders {
+			holds.Studies = append(holds.Studies, described.Study)
+			if described.StudyUID != 0 {
+				holds.StudyUIDs = append(holds.StudyUIDs, described.StudyUID)
+			}
 		}
 	}
 	return holds

@@ -8,16 +8,17 @@ import (
 	"sync/atomic"
 	"time"
 
+	"orthanc-oauth/internal/app/cause"
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/journal"
-	"orthanc-oauth/internal/app/resend/orthanc"
-	"orthanc-oauth/internal/app/why"
+	"orthanc-oauth/internal/app/resend/upload"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // limits bounds the memory and the stored data.
 type limits struct {
-	entries int // A further study is only covered by its destination's entry for unknown studies.
+	entries int // A further study is only covered by its destination's lost entry.
 	images  int // Beyond this and the next limit, an entry becomes incomplete.
 	// imagesOfStudy also bounds the cost of one failure, which rewrites the entry.
 	imagesOfStudy int
@@ -28,6 +29,9 @@ type Config struct {
 	Log *slog.Logger
 	// Servers returns the configured servers.
 	Servers func() []resend.Server
+
+	// Outages, if it is set, returns why uploads fail, by server. It may call the list.
+	Outages func() map[string]resend.Outage
 
 	// Folder is where a sidecar stores the list.
 	Folder string
@@ -52,14 +56,15 @@ type List struct {
 
 	unlocatedDrops atomic.Int64 // It counts the dropped entries that the engine has yet to get for its records.
 
-	mu       sync.Mutex
-	entries  map[string]*entry
-	byStudy  map[studyKey][]*entry // A study has one entry, and one more for each set of a job's own headers.
-	running  map[studyKey]int      // It counts the running uploads by the study of their first image.
-	images   int
-	cancelAt time.Time // A user last asked to cancel a job then.
-	isLoaded bool
-	fault    *resend.Fault
+	mu              sync.Mutex
+	entries         map[string]*entry
+	byStudy         map[studyKey][]*entry // A study has one entry, and one more for each set of a job's own headers.
+	running         map[studyKey]int      // It counts the running uploads by the study of their first image.
+	images          int
+	cancelAt        time.Time                // A user last asked to cancel a job then.
+	restoredOutages map[string]resend.Outage // An earlier process has left them, by the hash of their destination.
+	isLoaded        bool
+	fault           *resend.Fault
 }
 
 // New returns a list that reads and writes nothing before Start.
@@ -97,58 +102,79 @@ func (l *List) Capabilities() resend.Capabilities {
 // isInUse reports whether this list replaces the engine's.
 func (l *List) isInUse() bool { return l.Capabilities().UsesProxyList() }
 
-// addLocked enters a failure into the entry of its study, within the limits.
-func (l *List) addLocked(failure Record, headers string) {
-	var e *entry
-	if i := slices.IndexFunc(l.byStudy[failure.key()], func(e *entry) bool { return e.isFor(headers) }); i >= 0 {
-		e = l.byStudy[failure.key()][i]
-	} else if len(l.entries) >= l.limits.entries && failure.Study != "" {
-		l.addGapLocked(failure, causeFull)
-		return
-	} else {
+// addLocked enters a failure into the entry of its study, within the limits. It returns the entry that has taken it.
+func (l *List) addLocked(failure Record, headers string) *entry {
+	e := l.findLocked(failure, headers)
+	if e == nil && len(l.entries) >= l.limits.entries && failure.Study != "" {
+		return l.addLossLocked(failure, causeFull)
+	}
+	if e == nil {
 		id := journal.Key(failure.To.Hash, failure.Study)
-		if headers != "" {
+		if headers != "" || failure.IsDoubt() {
 			id = journal.Key(id, rand.Text())
 		}
 		e = l.createLocked(id, failure)
 		e.headers = headers
 	}
-	before := len(e.Images)
-	e.merge(failure)
-	if room := max(before, min(l.limits.imagesOfStudy, before+l.limits.images-l.images)); len(e.Images) > room {
-		e.Images = slices.Clone(e.Images[:room])
-		e.IsIncomplete = true
-		l.addGapLocked(failure, causeFull)
-	}
-	l.images += len(e.Images) - before
-	l.journal.Put(e.id, e.Record)
+	l.updateLocked(e, func() { e.merge(failure) })
+	return e
 }
 
-// addGapLocked notes that unknown studies may not have reached the destination of a failure.
-func (l *List) addGapLocked(failure Record, cause why.Cause) {
-	gap := Record{To: failure.To, Cause: cause, Since: failure.Since, FailedAt: failure.FailedAt, Uploads: 1}
-	isKnown := slices.ContainsFunc(l.byStudy[gap.key()], func(e *entry) bool { return e.Cause.Is(cause.Kind) })
-	if cause.Is(why.ListFull) && !isKnown {
-		l.cfg.Log.Warn("the list of unsent studies is full", "server", gap.To.Server, "studies", len(l.entries), "instances", l.images,
+// findLocked returns the entry to which an upload with these headers adds a record, or nil.
+func (l *List) findLocked(r Record, headers string) *entry {
+	for _, e := range l.byStudy[r.key()] {
+		if e.isFor(headers) && e.IsDoubt() == r.IsDoubt() {
+			return e
+		}
+	}
+	return nil
+}
+
+// updateLocked changes an entry within the limits, and stores it.
+func (l *List) updateLocked(e *entry, change func()) {
+	before := e.size()
+	change()
+	room := max(before, min(l.limits.imagesOfStudy, before+l.limits.images-l.images))
+	e.Confirmed = e.Confirmed.atMost(room - e.Images.Len()) // A comparison finds the others in the archive.
+	isFull := e.Images.Len() > room
+	if isFull {
+		e.Images = e.Images.atMost(room)
+		e.IsIncomplete = true
+		e.addPartialUploads(untraceable())
+	}
+	l.images += e.size() - before
+	l.journal.Put(e.id, e.Record)
+	if isFull {
+		l.addLossLocked(e.Record, causeFull)
+	}
+}
+
+// addLossLocked notes that unknown studies have probably not reached the destination of a failure.
+func (l *List) addLossLocked(failure Record, reason cause.Cause) *entry {
+	loss := Record{To: failure.To, Cause: reason, Since: failure.Since, FailedAt: failure.FailedAt, Uploads: 1}
+	isKnown := slices.ContainsFunc(l.byStudy[loss.key()], func(e *entry) bool { return e.Cause.Is(reason.Kind) })
+	if reason.Is(cause.ListFull) && !isKnown {
+		l.cfg.Log.Warn("the list of unsent studies is full", "server", loss.To.Server, "studies", len(l.entries), "instances", l.images,
 			"hint", "fix the cause of the failures, and then follow the advice of orthanc-oauth unsent")
 	}
-	l.addLocked(gap, "")
+	return l.addLocked(loss, "")
 }
 
 // createLocked adds an empty entry for the study of a record.
 func (l *List) createLocked(id string, r Record) *entry {
-	e := &entry{id: id, Record: Record{To: r.To, Study: r.Study}}
+	e := &entry{id: id, Record: Record{To: r.To, Study: r.Study}, fate: new(upload.FateUnsent)}
 	l.entries[id] = e
 	l.byStudy[e.key()] = append(l.byStudy[e.key()], e)
 	return e
 }
 
-func (l *List) removeLocked(e *entry) {
+func (l *List) removeLocked(e *entry, fate upload.Fate) {
+	*e.fate = fate
 	delete(l.entries, e.id)
 	l.byStudy[e.key()] = slices.DeleteFunc(l.byStudy[e.key()], func(other *entry) bool { return other == e })
 	if len(l.byStudy[e.key()]) == 0 {
 		delete(l.byStudy, e.key())
 	}
-	l.images -= len(e.Images)
+	l.images -= e.size()
 	l.journal.Remove(e.id)
 }

@@ -1,12 +1,14 @@
 package proxylist
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
 
-	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/app/resend/upload"
 )
 
 // Location says where Orthanc has the images of a record.
@@ -25,16 +27,16 @@ type Locator struct {
 	studiesByUID map[Hash][]string // It is nil until a study has to be searched for.
 }
 
-// resource is a study or an instance in a response of Orthanc.
+// resource is a study, a series or an instance in a response of Orthanc.
 type resource struct {
-	ID            string
-	MainDicomTags struct{ SOPInstanceUID, StudyInstanceUID string }
+	ID, ParentSeries string
+	MainDicomTags    struct{ SOPInstanceUID, SeriesInstanceUID, StudyInstanceUID string }
 }
 
 // FindStudy returns Orthanc's id of the study of a record. Orthanc need not have that study.
 func (l *Locator) FindStudy(r Record) (string, error) {
-	if r.StudyUID == 0 {
-		return r.Study, nil
+	if r.StudyUID == 0 || r.OrthancID != "" {
+		return r.shownStudy(), nil
 	}
 	if err := l.get("/studies/"+r.Study, new(resource)); !errors.Is(err, orthanc.ErrNotFound) {
 		return r.Study, err
@@ -51,20 +53,25 @@ func (l *Locator) Locate(r Record) (found Location, err error) {
 	if found.Study, err = l.FindStudy(r); err != nil {
 		return found, err
 	}
-	var instances []resource
-	if err := l.get("/studies/"+found.Study+"/instances", &instances); err != nil && !errors.Is(err, orthanc.ErrNotFound) {
+	var series, instances []resource
+	err = cmp.Or(l.get("/studies/"+found.Study+"/instances", &instances), l.get("/studies/"+found.Study+"/series", &series))
+	if err != nil && !errors.Is(err, orthanc.ErrNotFound) {
 		return found, err
 	}
-	present := map[string]bool{}
+	seriesUIDs := map[string]string{}
+	for _, s := range series {
+		seriesUIDs[s.ID] = s.MainDicomTags.SeriesInstanceUID
+	}
+	var present []ImageKey
 	for _, instance := range instances {
-		if uid := instance.MainDicomTags.SOPInstanceUID; r.Has(uid) {
-			present[uid] = true
+		if key := KeyOf(seriesUIDs[instance.ParentSeries], instance.MainDicomTags.SOPInstanceUID); r.Images.Has(key) {
+			present = append(present, key)
 			found.Listed = append(found.Listed, instance.ID)
 		} else if r.IsIncomplete {
 			found.Others = append(found.Others, instance.ID)
 		}
 	}
-	found.Deleted = len(r.Images) - len(present)
+	found.Deleted = r.Images.Without(present).Len()
 	return found, nil
 }
 
@@ -101,4 +108,29 @@ func (l *Locator) get(route string, result any) error {
 		return fmt.Errorf("read %s from Orthanc: %w", route, err)
 	}
 	return nil
+}
+
+// findOtherIDs returns Orthanc's ids of the unsent studies of an upload, by the uncertain ids that the proxy has derived.
+// Only the plugin can ask for them. After an error, the readers of the list search for the study.
+func (l *List) findOtherIDs(result upload.Result) map[string]string {
+	if l.cfg.Engine == nil {
+		return nil
+	}
+	others := map[string]string{}
+	for image, outcome := range result.Images {
+		if image.Study == "" { // A search without a UID would match every study.
+			continue
+		}
+		if _, isAsked := others[image.Study]; isAsked || !image.Uncertain || outcome.IsConfirmed() && result.IsComplete {
+			continue
+		}
+		var ids []string
+		query := map[string]any{"Level": "Study", "Query": map[string]string{"StudyInstanceUID": image.StudyUID}, "Limit": 2}
+		others[image.Study] = ""
+		err := orthanc.NewClient(l.cfg.Orthanc).Call(http.MethodPost, "/tools/find", query, &ids)
+		if err == nil && len(ids) == 1 {
+			others[image.Study] = ids[0]
+		}
+	}
+	return others
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/app/resend/upload"
 )
 
 // moveBatch is how many entries share one write of each journal.
@@ -39,14 +40,14 @@ func (l *List) moveToEngine(ctx context.Context) error {
 		}
 		l.mu.Lock()
 		for _, e := range batch {
-			l.removeLocked(e)
+			l.removeLocked(e, upload.FateUnsent)
 		}
 		l.mu.Unlock()
 		if err := l.flush(); err != nil {
 			return err
 		}
 	}
-	l.cfg.Log.Info("moved the unsent studies that were listed before the DICOMweb plugin was upgraded", "studies", len(entries))
+	l.cfg.Log.Info("moved the unsent studies from before the DICOMweb plugin was upgraded", "studies", len(entries))
 	return nil
 }
 

@@ -12,17 +12,18 @@ import (
 	"testing/synctest"
 	"time"
 
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/journal"
-	"orthanc-oauth/internal/app/resend/orthanc"
 )
 
 // database is an Orthanc without jobs that has the images 1 to 3 of the study "a", under the id "real-a".
 type database struct {
-	mu         sync.Mutex
-	properties map[int]string
-	dicomWeb   string
-	failsBelow atomic.Value // Requests fail if their URI begins with this string.
+	mu           sync.Mutex
+	properties   map[int]string
+	dicomWeb     string
+	findsStudies bool
+	failsBelow   atomic.Value // Requests fail if their URI begins with this string.
 }
 
 func (d *database) GlobalProperty(id int) (string, error) {
@@ -54,6 +55,10 @@ func (d *database) Do(request orthanc.Request) (orthanc.Response, error) {
 		body = object{"Version": d.dicomWeb}
 	case uri == "/studies/real-a/instances", uri == "/series/s/instances":
 		body = []object{image("a.1"), image("a.2"), image("a.3")}
+	case uri == "/studies/real-a/series":
+		body = []object{{"ID": "s"}}
+	case uri == "/tools/find" && d.findsStudies:
+		body = []string{"real-a"}
 	case uri == "/series/s":
 		body = object{"ParentStudy": "real-a"}
 	case strings.HasPrefix(uri, "/instances/a."):
@@ -99,11 +104,52 @@ func TestPlugin_OrthancsOnOneDatabaseKeepTheirOwnEntries(t *testing.T) {
 		time.Sleep(3 * journal.AbandonedAfter)
 		killNorth()
 		north, _ = d.startPlugin(t, "north")
-		north.want("pacs a 1")
+		north.want("pacs a 1", "pacs unchecked")
 		south.want("pacs b 1")
 		killSouth()
 		time.Sleep(2 * journal.AbandonedAfter)
-		north.want("pacs a 1", "pacs b 1")
+		north.want("pacs a 1", "pacs b 1", "pacs unchecked")
+	})
+}
+
+func TestPlugin_HasADoubtOnlyAfterAnOrthancWasKilled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := &database{properties: map[int]string{}, dicomWeb: "1.7"}
+		north, _ := d.startPlugin(t, "north")
+		south, _ := d.startPlugin(t, "south")
+		west, killWest := d.startPlugin(t, "west")
+		south.upload(attempt{}, "a.1")
+		time.Sleep(time.Second)
+		south.upload(stored, "a.1") // An emptied list must not look abandoned either.
+		time.Sleep(10 * journal.AbandonedAfter)
+		south.Close(t.Context())
+		time.Sleep(3 * journal.AbandonedAfter)
+		north.want()
+		west.want()
+		killWest()
+		time.Sleep(3 * journal.AbandonedAfter)
+		north.want("pacs unchecked")
+	})
+}
+
+func TestPlugin_HasNoDoubtIfTheEngineFollowsTheJobs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := &database{properties: map[int]string{}, dicomWeb: "1.20"}
+		_, kill := d.startPlugin(t, "north")
+		kill()
+		s, _ := d.startPlugin(t, "north")
+		s.want()
+	})
+}
+
+func TestPlugin_ListsAStudyUnderOrthancsID(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := (&database{properties: map[int]string{}, dicomWeb: "1.7", findsStudies: true}).startPlugin(t, "north")
+		s.upload(attempt{}, "a.1", "a.2", "a.3")
+		s.upload(stored, "a.1")
+		s.want("pacs real-a 2")
+		s.Drop(t.Context(), resend.Selection{Study: "real-a"})
+		s.want()
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 
+	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/backlog"
 )
@@ -13,6 +14,9 @@ import (
 
 // noteIncomplete ends the cause of an incomplete entry.
 const noteIncomplete = "; only a part of the upload was read, so more images of the study may be missing"
+
+// causeSeenArrived is shown for an incomplete entry whose images have been confirmed piece by piece.
+var causeSeenArrived = cause.Text("the images that are known to have failed have arrived")
 
 // destinations holds the hash of each configured server, by name.
 type destinations map[string]string
@@ -28,12 +32,17 @@ func (l *List) destinations() destinations {
 // describe returns what operators are told about an entry.
 func (d destinations) describe(e *entry) resend.Entry {
 	described := resend.Entry{
-		ID: e.id, Server: e.To.Server, Study: e.Study, State: resend.StateHeld, Hold: e.Hold, Cause: e.Cause, Since: e.Since,
-		Unnamed: len(e.Images), Attempts: e.Uploads - 1, IsIncomplete: e.IsIncomplete, HasSharedUID: e.SharesUID,
+		ID: e.id, Server: e.To.Server, Study: e.shownStudy(), State: resend.StateHeld, Hold: e.Hold, Cause: e.Cause, Since: e.Since,
+		Unnamed: e.Images.Len(), Attempts: e.Uploads - 1, IsIncomplete: e.IsIncomplete, HasSharedUID: e.SharesUID,
+	}
+	if e.OrthancID == "" {
+		described.StudyUID = uint64(e.StudyUID)
 	}
 	hash, isConfigured := d[e.To.Server]
 	switch {
-	case e.Study == "":
+	case e.IsDoubt():
+		return resend.Entry{ID: e.id, Server: e.To.Server, State: resend.StateUnchecked, Cause: e.Cause, Since: e.Since, PartialUploads: e.Uploads, IsGap: true}
+	case e.isLoss():
 		return resend.Entry{Server: e.To.Server, State: resend.StateLost, Cause: e.Cause, Since: e.Since, UnknownJobs: e.Uploads, IsGap: true}
 	case !isConfigured:
 		described.Hold = resend.HoldServerRemoved
@@ -41,6 +50,11 @@ func (d destinations) describe(e *entry) resend.Entry {
 	case hash != e.To.Hash:
 		described.Hold = resend.HoldURLChanged
 		described.Cause = e.Cause.After(backlog.CauseURLChanged)
+	case e.IsLeftOut():
+		described.Hold = resend.HoldLeftOut
+	case e.Hold == "" && e.Images.Len() == 0 && e.Confirmed.Len() > 0:
+		described.State = resend.StateUnchecked
+		described.Cause = causeSeenArrived
 	case e.Hold == "":
 		described.State = resend.StateWaiting
 	}
@@ -94,8 +108,11 @@ func (l *List) Summary() resend.Summary {
 		return summary
 	}
 	summary.JobsBeingRead = 0
-	for name := range configured {
+	for name, hash := range configured {
 		server := summary.Servers[name]
+		if outage, isRestored := l.restoredOutages[hash]; isRestored {
+			server.Outage = &outage
+		}
 		server.IsAutomatic = false
 		summary.Servers[name] = server
 	}
@@ -105,21 +122,20 @@ func (l *List) Summary() resend.Summary {
 	return summary
 }
 
-// UnsentStudies returns Orthanc's ids of the listed studies, by server.
+// UnsentStudies returns the studies of the engine. The failures of this list have an upload.Listing instead.
 func (l *List) UnsentStudies() map[string]map[string]bool {
-	if !l.isInUse() {
-		return l.cfg.Engine.UnsentStudies()
+	if l.cfg.Engine == nil {
+		return nil
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	studies := map[string]map[string]bool{}
-	for _, e := range l.entries {
-		if studies[e.To.Server] == nil {
-			studies[e.To.Server] = map[string]bool{}
-		}
-		studies[e.To.Server][e.Study] = true
+	return l.cfg.Engine.UnsentStudies()
+}
+
+// ServersQueuing returns the servers to which Forward will send images of a study that are not in the list.
+func (l *List) ServersQueuing(study string) []string {
+	if l.cfg.Engine == nil {
+		return nil
 	}
-	return studies
+	return l.cfg.Engine.ServersQueuing(study)
 }
 
 // Progress returns the state of the engine's resends. The command shows that of its own.

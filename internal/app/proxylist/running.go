@@ -2,7 +2,6 @@ package proxylist
 
 import (
 	"crypto/rand"
-	"strings"
 	"time"
 
 	"orthanc-oauth/internal/app/resend/archives"
@@ -37,6 +36,3 @@ func (l *List) storeWhileRunning(to archives.Destination, beganAt time.Time) (en
 		l.journal.Remove(id)
 	}
 }
-
-// isOfRunningUpload reports whether storeWhileRunning has made a key of the journal.
-func isOfRunningUpload(id string) bool { return strings.HasPrefix(id, runningPrefix) }

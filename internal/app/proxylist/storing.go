@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/app/resend/archives"
 	"orthanc-oauth/internal/app/resend/journal"
 	"orthanc-oauth/internal/app/resend/runloop"
 	"orthanc-oauth/internal/util/taskgroup"
@@ -32,6 +33,9 @@ func (l *List) Close(ctx context.Context) error {
 	uploadErr := l.uploads.Close(ctx)
 	err := l.await(ctx, func() error {
 		if caps := l.Capabilities(); caps.Known && !caps.ReadOnly {
+			if !l.isEmpty() { // The outages may have changed since the last round. The next call meets any error again.
+				_ = l.keepOpen()
+			}
 			return l.journal.Close(caps.SharedDatabase)
 		}
 		return nil
@@ -129,7 +133,18 @@ func (l *List) storeOnce(ctx context.Context, mustAdopt bool) (err error) {
 			return err
 		}
 	}
-	return l.flush()
+	if err := l.flush(); err != nil {
+		return err
+	}
+	// An open journal tells the next process of a crash. Opening it also shows at once whether a folder is usable.
+	return l.keepOpen()
+}
+
+func (l *List) keepOpen() error {
+	if caps := l.Capabilities(); l.isInUse() && !caps.ReadOnly {
+		return runloop.IgnoreClosedJournal(l.journal.KeepOpen(caps.SharedDatabase, l.encodeOutages()))
+	}
+	return nil
 }
 
 // adoptJournals reads the journals of the processes that have ended, and erases them once their entries are in this one.
@@ -162,9 +177,6 @@ func (l *List) adoptJournals() error {
 		}
 	}
 	clear(l.adopted)
-	if caps.IsSidecar { // This write shows at once whether the folder is usable.
-		return runloop.IgnoreClosedJournal(l.journal.Open())
-	}
 	return nil
 }
 
@@ -178,6 +190,7 @@ func (l *List) readSlot(slot *journal.Slot) error {
 		return err
 	}
 	l.adopted[slot.Header.Process] = true
+	servers := l.cfg.Servers()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for id, text := range records {
@@ -186,21 +199,28 @@ func (l *List) readSlot(slot *journal.Slot) error {
 			damaged++
 			continue
 		}
-		if isOfRunningUpload(id) {
-			l.addGapLocked(r, causeKilled)
+		if r.Study == "" { // This includes the record of a running upload.
+			l.addLocked(r, "")
 			continue
 		}
 		e := l.entries[id]
 		if e == nil {
 			e = l.createLocked(id, r)
 		}
-		l.images -= len(e.Images)
+		l.images -= e.size()
 		e.merge(r)
-		l.images += len(e.Images)
+		l.images += e.size()
 		l.journal.Put(id, e.Record)
 	}
+	l.restoreOutagesLocked(slot.Header)
+	if slot.Header.IsKeptOpen && !slot.Header.Closed {
+		for _, server := range servers {
+			to := archives.NewDestination(server.Name, server.URL)
+			l.addDoubtLocked(Record{To: to, Since: slot.Header.WrittenAt, FailedAt: time.Now(), PartialUploads: untraceable()}, causeNotClosed, nil)
+		}
+	}
 	if damaged > 0 || slot.IsDamaged {
-		l.addGapLocked(Record{Since: time.Now(), FailedAt: time.Now()}, causeDamaged)
+		l.addLossLocked(Record{Since: time.Now(), FailedAt: time.Now()}, causeDamaged)
 		l.cfg.Log.Warn("the stored list of unsent studies is damaged", "hint", "follow the advice of orthanc-oauth unsent")
 	}
 	return nil

@@ -27,7 +27,7 @@ func TestStoring_SurvivesKillsAndStopsWithoutKeepingIdentifiers(t *testing.T) {
 		s.upload(attempt{}, "c.1")
 		s.Close(s.Context())
 		s.start()
-		s.want("pacs a 1+", "pacs b 1 headers", "pacs c 1", "pacs unknown")
+		s.want("pacs a 1+", "pacs b 1 headers", "pacs c 1", "pacs unchecked", "other unchecked")
 		for _, file := range s.files() {
 			text, _ := os.ReadFile(file)
 			info, _ := os.Stat(file)
@@ -56,7 +56,7 @@ func TestStoring_WaitsAtAStopForTheRunningUploads(t *testing.T) {
 func TestStoring_ReadsTheFirstFormat(t *testing.T) {
 	withSite(t, func(s *site) {
 		hash := s.servers[0].Hash()
-		s.kill(func() {
+		s.killAndCheck(func() {
 			os.WriteFile(s.folder+"/unsent-0.json", []byte(`{"version":1,"process":"P","host":"","pages":1,"written_at":"2027-01-05T08:00:00Z"}`), 0o600)
 			os.WriteFile(s.folder+"/unsent-1.json", []byte(`{"`+hash+`/a":{"to":{"hash":"`+hash+`","server":"pacs","url":"https://pacs"},"study":"a","hold":"refused",
 				"cause":"x","since":"2027-01-05T08:00:00Z","images":[1,3920101827436114],"incomplete":true,"uploads":1,"failed_at":"2027-01-05T08:00:00Z"}}`), 0o600)
@@ -71,10 +71,10 @@ func TestStoring_ReportsEveryDamageUntilItIsAcknowledged(t *testing.T) {
 		for _, text := range []string{"", "null", `{"a":`, "\x00\x00", `{"a":{}}`, `{"a":7}`} {
 			withSite(t, func(s *site) {
 				s.upload(attempt{}, "a.1")
-				s.kill(func() { os.WriteFile(filepath.Join(s.folder, file), []byte(text), 0o600) })
+				s.killAndCheck(func() { os.WriteFile(filepath.Join(s.folder, file), []byte(text), 0o600) })
 				s.want("unknown")
 				s.upload(attempt{}, "b.1")
-				s.kill()
+				s.killAndCheck()
 				s.want("unknown", "pacs b 1")
 			})
 		}
@@ -85,7 +85,7 @@ func TestStoring_ReportsAMissingFileButNoEmptiedPage(t *testing.T) {
 	for _, file := range []string{"unsent-0.json", "unsent-1.json"} {
 		withSite(t, func(s *site) {
 			s.upload(attempt{}, "a.1")
-			s.kill(func() { os.Remove(filepath.Join(s.folder, file)) })
+			s.killAndCheck(func() { os.Remove(filepath.Join(s.folder, file)) })
 			s.want("unknown")
 		})
 	}
@@ -93,7 +93,7 @@ func TestStoring_ReportsAMissingFileButNoEmptiedPage(t *testing.T) {
 		s.upload(attempt{}, "a.1")
 		time.Sleep(2 * writePause)
 		s.upload(stored, "a.1")
-		s.kill()
+		s.killAndCheck()
 		s.Close(s.Context())
 		s.start()
 		s.want()
@@ -102,7 +102,7 @@ func TestStoring_ReportsAMissingFileButNoEmptiedPage(t *testing.T) {
 
 func TestStoring_ReportsAnUnusableFolderAndCatchesUp(t *testing.T) {
 	withSite(t, func(s *site) {
-		s.kill(func() {
+		s.killAndCheck(func() {
 			os.RemoveAll(s.folder)
 			os.WriteFile(s.folder, nil, 0o600)
 		})
@@ -116,7 +116,7 @@ func TestStoring_ReportsAnUnusableFolderAndCatchesUp(t *testing.T) {
 		if fault := s.Summary().Fault; fault != nil {
 			s.Errorf("the fault is still %+v", fault)
 		}
-		s.kill()
+		s.killAndCheck()
 		s.want("pacs a 1")
 	})
 }
@@ -126,9 +126,9 @@ func TestStoring_ReportsAKillDuringASlowUpload(t *testing.T) {
 		s.BeginUpload(upload.Request{Server: s.servers[0].Name, URL: s.servers[0].URL})
 		time.Sleep(2 * slowUpload)
 		s.want() // The upload may still succeed.
-		s.kill()
+		s.killAndCheck()
 		s.want("pacs unknown")
-		s.kill()
+		s.killAndCheck()
 		s.want("pacs unknown")
 	})
 }
@@ -139,7 +139,7 @@ func TestStoring_ReportsNoKillAfterASlowUploadHasEnded(t *testing.T) {
 			wait := func() { time.Sleep(duration) }
 			s.upload(attempt{outcome: upload.OutcomeStored, meanwhile: wait}, "a.1")
 			s.upload(attempt{meanwhile: wait}, "b.1")
-			s.kill()
+			s.killAndCheck()
 			s.want("pacs b 1")
 		})
 	}

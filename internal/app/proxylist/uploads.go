@@ -3,30 +3,28 @@ package proxylist
 import (
 	"cmp"
 	"context"
-	"slices"
 	"time"
 
+	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/archives"
 	"orthanc-oauth/internal/app/resend/upload"
-	"orthanc-oauth/internal/app/why"
 )
 
-// These are the causes of the entry for unknown studies.
+// These are the causes of a lost entry.
 var (
-	causeIncomplete  = why.Cause{Kind: why.PartlyRead, Text: "failed uploads were too large to be read to their end, so their jobs may have had further studies; verify checks only recent studies, so also ask whether anybody has sent older ones"}
-	causeInterrupted = why.Cause{Kind: why.BrokenOff, Text: "an upload was broken off, as by a stop of Orthanc or of the sidecar, so the studies of other jobs may be missing too"}
-	causeKilled      = why.Cause{Kind: why.BrokenOff, Text: "Orthanc or the sidecar crashed or was killed during an upload, so the studies of the running and queued jobs may be missing"}
-	causeRejected    = why.Cause{Kind: why.WrongLogin, Text: "uploads were rejected before they were read, because Orthanc's entry for the server has a wrong user or password, or its job had its own Authorization header"}
-	causeFull        = why.Cause{Kind: why.ListFull, Text: "the list of unsent studies was full, so it lacks some of the images that have failed"}
-	causeDamaged     = why.Cause{Kind: why.ListDamaged, Text: "the stored list of unsent studies was damaged, so earlier failures may be missing from it; give verify a --since that covers them"}
+	causeInterrupted = cause.Cause{Kind: cause.BrokenOff, Text: "an upload was broken off, as by a stop of Orthanc or of the sidecar, so the studies of other jobs may be missing too"}
+	causeKilled      = cause.Cause{Kind: cause.BrokenOff, Text: "Orthanc or the sidecar crashed or was killed during an upload, so the studies of the running and queued jobs may be missing"}
+	causeRejected    = cause.Cause{Kind: cause.WrongLogin, Text: "uploads were rejected before they were read, because Orthanc's entry for the server has a wrong user or password, or its job had its own Authorization header"}
+	causeFull        = cause.Cause{Kind: cause.ListFull, Text: "the list of unsent studies was full, so it lacks some of the images that have failed"}
+	causeDamaged     = cause.Cause{Kind: cause.ListDamaged, Text: "the stored list of unsent studies was damaged, so earlier failures may be missing from it; give verify a --since that covers them"}
 )
 
 // These are added to the cause of a study that is held.
 var (
-	causeOwnHeaders = why.Text("the job may have had its own HttpHeaders, which a resend would omit")
-	causeCancelled  = why.Text("a job was cancelled or paused during the upload")
+	causeOwnHeaders = cause.Text("the job may have had its own HttpHeaders, which a resend would omit")
+	causeCancelled  = cause.Text("a job was cancelled or paused during the upload")
 )
 
 // slowUpload is the time after which a user may have cancelled the job of an upload.
@@ -58,7 +56,9 @@ func (l *List) BeginUpload(request upload.Request) (policy upload.Policy, finish
 		// This runs before done, so that Close stores the removal.
 		defer forgetRunning()
 		if !l.Capabilities().TracksFailedJobs { // An upload can begin before Orthanc's version is known.
-			l.record(request, result, beganAt)
+			if s := l.record(request, result, beganAt); len(s.fates) > 0 && request.OnListed != nil {
+				request.OnListed(s)
+			}
 		}
 		finishInEngine(result)
 	}
@@ -81,7 +81,7 @@ func (l *List) NoteOwnHeaders(server, url string) {
 	if l.isInUse() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.addGapLocked(Record{To: archives.NewDestination(server, url), Since: time.Now(), FailedAt: time.Now()}, causeRejected)
+		l.addLossLocked(Record{To: archives.NewDestination(server, url), Since: time.Now(), FailedAt: time.Now()}, causeRejected)
 	}
 }
 
@@ -93,57 +93,84 @@ func (l *List) NoteCancel() {
 	l.cancelAt = time.Now()
 }
 
-// record applies the result of an upload.
-func (l *List) record(request upload.Request, result upload.Result, beganAt time.Time) {
-	to := archives.NewDestination(request.Server, request.URL)
-	failure := Record{To: to, Cause: cmp.Or(result.Cause, upload.CauseUnconfirmed), Since: time.Now(), Uploads: 1, IsIncomplete: !result.IsComplete}
-	failure.FailedAt = failure.Since
-	if l.cfg.Engine == nil {
-		failure.Host = request.Host
-		if result.IsInterrupted || time.Since(beganAt) > slowUpload {
-			failure.SlowAt = failure.FailedAt
-		}
-	}
+// record applies the result of an upload, and returns the entries that have taken its images.
+func (l *List) record(request upload.Request, result upload.Result, beganAt time.Time) *listing {
+	failure := l.describeFailure(request, result, beganAt)
 	l.awaitLoading(l.tasks.Context()) // A confirmation would otherwise miss the stored entries.
-	doubtful := l.findDoubtfulDuplicates(to.Hash, result)
+	doubtful := l.findDoubtfulDuplicates(failure.To.Hash, result)
+	otherIDs := l.findOtherIDs(result)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	failed, confirmed := l.sortImagesLocked(result, failure, doubtful)
-	for study, hashes := range confirmed {
-		l.confirmLocked(studyKey{to.Hash, study}, request.Headers, hashes)
+	var addedCause cause.Cause
+	if request.Headers != "" {
+		failure.Hold = resend.HoldOwnHeaders
+		addedCause = causeOwnHeaders
+	} else if l.cancelAt.After(beganAt) {
+		failure.Hold = resend.HoldCancelled
+		addedCause = causeCancelled
 	}
-	for _, r := range failed {
-		if request.Headers != "" {
-			r.Hold = resend.HoldOwnHeaders
-			r.Cause = r.Cause.And(causeOwnHeaders)
-		} else if l.cancelAt.After(beganAt) {
-			r.Hold = resend.HoldCancelled
-			r.Cause = r.Cause.And(causeCancelled)
+	if !result.IsComplete {
+		failure.PartialUploads = untraceable()
+		if failure.Hold == "" && !result.IsInterrupted && request.First.UID != "" { // Nothing else may be resent from its job.
+			failure.PartialUploads = []PartialUpload{{failure.FailedAt, HashOf(request.First.UID)}}
 		}
-		l.addLocked(*r, request.Headers)
 	}
+	failed, confirmed := l.sortImagesLocked(result, failure, doubtful)
+	l.confirmLocked(failure.To, request.Headers, confirmed, result)
+	var seen []SeenStudy
+	var entries []*entry
+	for _, r := range failed {
+		if !addedCause.IsZero() {
+			r.Cause = r.Cause.And(addedCause)
+		}
+		r.OrthancID = otherIDs[r.Study]
+		entries = append(entries, l.addLocked(*r, request.Headers))
+		seen = append(seen, r.seen())
+	}
+	var unknown *entry
 	if result.IsInterrupted {
-		l.addGapLocked(failure, causeInterrupted)
+		unknown = l.addLossLocked(failure, causeInterrupted)
 	} else if !result.IsComplete {
-		l.addGapLocked(failure, causeIncomplete)
+		unknown = l.addDoubtLocked(failure, causePartlyRead, seen)
 	}
+	// Later failures share the entry for unknown studies, so it stands only for an upload that has no entry of its own.
+	if len(entries) == 0 && unknown != nil {
+		entries = append(entries, unknown)
+	}
+	return l.newListingLocked(entries)
+}
+
+// describeFailure returns what the records of all studies of a failed upload have in common.
+func (l *List) describeFailure(request upload.Request, result upload.Result, beganAt time.Time) Record {
+	now := time.Now()
+	failure := Record{
+		To: archives.NewDestination(request.Server, request.URL), Cause: cmp.Or(result.Cause, upload.CauseUnconfirmed),
+		Since: now, FailedAt: now, Uploads: 1, IsIncomplete: !result.IsComplete,
+	}
+	if l.cfg.Engine == nil {
+		failure.Host = request.Host
+		if result.IsInterrupted || now.Sub(beganAt) > slowUpload {
+			failure.SlowAt = now
+		}
+	}
+	return failure
 }
 
 // sortImagesLocked returns a copy of failure for each study with unsent images, and the confirmed images of each listed
 // study. A successful upload of a study that is not listed thus costs no hashing.
-func (l *List) sortImagesLocked(result upload.Result, failure Record, doubtful map[dicomweb.Image]bool) (failed map[string]*Record, confirmed map[string]map[Hash]bool) {
+func (l *List) sortImagesLocked(result upload.Result, failure Record, doubtful map[dicomweb.Image]bool) (failed map[string]*Record, confirmed map[string][]ImageKey) {
 	failed = map[string]*Record{}
-	confirmed = map[string]map[Hash]bool{}
+	confirmed = map[string][]ImageKey{}
+	unsent := map[string][]ImageKey{}
 	for image, outcome := range result.Images {
+		if image.Study == "" { // It would change the entry for unknown studies. Result.IsComplete covers its failure.
+			continue
+		}
 		// The archive cannot be trusted with an image of an upload that was cut off.
 		if outcome.IsConfirmed() && result.IsComplete && !doubtful[image] {
-			if len(l.byStudy[studyKey{failure.To.Hash, image.Study}]) == 0 {
-				continue
+			if len(l.byStudy[studyKey{failure.To.Hash, image.Study}]) > 0 {
+				confirmed[image.Study] = append(confirmed[image.Study], KeyOf(image.SeriesUID, image.UID))
 			}
-			if confirmed[image.Study] == nil {
-				confirmed[image.Study] = map[Hash]bool{}
-			}
-			confirmed[image.Study][HashOf(image.UID)] = true
 			continue
 		}
 		r := failed[image.Study]
@@ -152,34 +179,57 @@ func (l *List) sortImagesLocked(result upload.Result, failure Record, doubtful m
 			r.Study = image.Study
 			failed[image.Study] = r
 		}
-		r.Images = append(r.Images, HashOf(image.UID))
-		if image.Uncertain {
-			r.StudyUID = HashOf(image.StudyUID)
-		}
+		unsent[image.Study] = append(unsent[image.Study], KeyOf(image.SeriesUID, image.UID))
+		r.StudyUID = max(r.StudyUID, uncertainStudyUID(image))
 		if doubtful[image] {
 			r.SharesUID = true
 			r.Cause = resend.CauseSharedUID
 		}
 		if outcome == upload.OutcomeRefused || doubtful[image] {
-			r.Hold = resend.HoldRefused
+			r.Hold = cmp.Or(failure.Hold, resend.HoldRefused)
 		}
+	}
+	for study, r := range failed {
+		r.Images = NewImageSet(unsent[study]...)
 	}
 	return failed, confirmed
 }
 
-// confirmLocked removes images that the archive has confirmed. An incomplete entry stays even without images.
-func (l *List) confirmLocked(key studyKey, headers string, confirmed map[Hash]bool) {
-	i := slices.IndexFunc(l.byStudy[key], func(e *entry) bool { return e.isFor(headers) })
-	if i < 0 {
-		return
+// uncertainStudyUID returns the value of Record.StudyUID for an image.
+func uncertainStudyUID(image dicomweb.Image) Hash {
+	if !image.Uncertain {
+		return 0
 	}
-	e := l.byStudy[key][i]
-	left := slices.DeleteFunc(slices.Clone(e.Images), func(image Hash) bool { return confirmed[image] })
-	l.images -= len(e.Images) - len(left)
-	e.Images = left
-	if len(left) == 0 && !e.IsIncomplete {
-		l.removeLocked(e)
-	} else {
-		l.journal.Put(e.id, e.Record)
+	return HashOf(image.StudyUID)
+}
+
+// confirmLocked removes the images that the archive has confirmed. An incomplete entry leaves only with a successful
+// upload that has all images which were ever seen of it, because only that is likely to be a repetition of the job.
+func (l *List) confirmLocked(to archives.Destination, headers string, confirmed map[string][]ImageKey, result upload.Result) {
+	hasRepeatedJob := false
+	for study, images := range confirmed {
+		e := l.findLocked(Record{To: to, Study: study}, headers)
+		if e == nil {
+			continue
+		}
+		left := e.Images.Without(images)
+		isRepetition := e.IsIncomplete && !result.Failed && e.size() > 0 && left.Len()+e.Confirmed.Without(images).Len() == 0
+		hasRepeatedJob = hasRepeatedJob || isRepetition
+		if isRepetition || !e.IsIncomplete && left.Len() == 0 {
+			l.removeLocked(e, upload.FateArrived)
+			continue
+		}
+		l.updateLocked(e, func() {
+			e.Images = left
+			if e.IsIncomplete {
+				e.Confirmed = e.Confirmed.with(images)
+			}
+			if e.Hold == resend.HoldRefused && left.Len() == 0 {
+				e.Hold = ""
+			}
+		})
+	}
+	if hasRepeatedJob && headers == "" {
+		l.noteInDoubtLocked(to.Hash, deliveredStudies(result)...)
 	}
 }

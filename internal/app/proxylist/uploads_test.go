@@ -1,7 +1,9 @@
 package proxylist
 
 import (
+	"encoding/json"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -29,23 +31,59 @@ func TestUploads_OnlyTheSameServersConfirmationOfEachImageClearsAnEntry(t *testi
 	})
 }
 
-func TestUploads_AnIncompleteEntryNeedsAComparison(t *testing.T) {
+func TestUploads_OfAnotherSeriesClearOnlyTheirOwnImages(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.upload(attempt{series: "1.1"}, "a.1", "a.2")
+		s.upload(attempt{series: "1.2"}, "a.1")
+		s.restart()
+		s.upload(attempt{series: "1.3", outcome: upload.OutcomeStored}, "a.1", "a.2")
+		s.want("pacs a 3")
+		s.upload(attempt{series: "1.1", outcome: upload.OutcomeStored}, "a.1", "a.2")
+		s.want("pacs a 1")
+		// Version 1.10.0 needs this field to resend after a rollback.
+		_, record := s.recordOf("a")
+		if text, _ := json.Marshal(record); !strings.Contains(string(text), fmt.Sprintf(`"images":[%d]`, HashOf("uid-a.1"))) {
+			s.Errorf("the stored record is %s", text)
+		}
+	})
+}
+
+func TestUploads_AnIncompleteEntryLeavesOnlyWithOneUploadOfAllThatWasSeen(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.upload(attempt{isIncomplete: true}, "a.1", "a.2", "b.1", "b.2")
+		s.upload(attempt{isIncomplete: true, outcome: upload.OutcomeStored}, "a.1", "a.2")
+		s.want("pacs a 2+", "pacs b 2+", "pacs unchecked")
+		s.upload(stored, "a.1", "a.2", "a.3", "b.1")
+		s.want("pacs b 1+", "pacs unchecked")
+		s.restart()
+		s.upload(stored, "b.2")
+		s.upload(stored, "b.2", "b.3")
+		s.want("pacs b unchecked", "pacs unchecked")
+		s.upload(attempt{}, "b.2")
+		s.want("pacs b 1+", "pacs unchecked")
+		s.upload(stored, "b.1", "b.2", "b.3")
+		s.want("pacs unchecked")
+	})
+}
+
+func TestConfirm_EndsOnlyWhatWasComparedAndNoLoss(t *testing.T) {
 	withSite(t, func(s *site) {
 		s.upload(attempt{isIncomplete: true}, "a.1", "b.1")
-		s.upload(attempt{isIncomplete: true}, "c.1")
-		s.upload(stored, "a.1", "a.2")
-		s.want("pacs a 0+", "pacs b 1+", "pacs c 1+", "pacs unknown")
-
-		id, compared := s.recordOf("b")
+		s.upload(attempt{isBrokenOff: true})
+		study, comparedStudy := s.recordOf("b")
+		doubt, comparedDoubt := s.recordOf("")
 		time.Sleep(time.Second)
-		s.upload(attempt{}, "b.2")
-		if err := s.Confirm(id, compared.FailedAt); !errors.Is(err, resend.ErrNoMatch) {
-			s.Errorf("a comparison from before the last failure: %v", err)
+		s.upload(attempt{isIncomplete: true}, "b.2")
+		for _, err := range []error{s.Confirm(study, comparedStudy.FailedAt), s.Confirm(doubt, comparedDoubt.FailedAt), s.Confirm(comparedDoubt.To.Hash+"/", comparedDoubt.FailedAt)} {
+			if !errors.Is(err, resend.ErrNoMatch) {
+				s.Errorf("a loss, or a comparison from before the last failure: %v", err)
+			}
 		}
-		id, compared = s.recordOf("a")
-		s.Confirm(id, compared.FailedAt)
-		s.Confirm(compared.To.Hash+"/", compared.FailedAt)
-		s.want("pacs b 2+", "pacs c 1+", "pacs unknown")
+		for _, name := range []string{"a", ""} {
+			id, record := s.recordOf(name)
+			s.Confirm(id, record.FailedAt)
+		}
+		s.want("pacs b 2+", "pacs unknown")
 	})
 }
 
@@ -105,13 +143,13 @@ func TestUploads_BeyondTheLimitsAreReported(t *testing.T) {
 		s.upload(attempt{}, "b.1", "b.2")
 		s.upload(attempt{}, "c.1")
 		s.upload(attempt{isIncomplete: true}, "d.1")
-		s.want("pacs a 3+", "pacs b 1+", "pacs c 0+", "pacs unknown")
+		s.want("pacs a 3+", "pacs b 1+", "pacs c 0+", "pacs unknown", "pacs unchecked")
 		if cause := s.Summary().Servers["pacs"].GapCause; cause != causeFull || strings.Count(s.log.String(), "is full") != 1 {
 			s.Errorf("the cause is %q, and the log:\n%s", cause, s.log.String())
 		}
 		s.Drop(s.Context(), resend.Selection{})
 		s.upload(attempt{}, "e.1", "e.2", "e.3")
-		s.want("pacs e 3", "pacs unknown")
+		s.want("pacs e 3", "pacs unknown", "pacs unchecked")
 	})
 }
 
@@ -136,7 +174,7 @@ func TestActions_ApplyOnlyToTheirSelectionAndState(t *testing.T) {
 		s.Acknowledge(s.Context(), resend.Selection{Server: "pacs", Study: resend.Unknown})
 		s.Abort(s.Context()) // The actions must already be stored.
 		s.start()
-		s.want()
+		s.want("pacs unchecked", "other unchecked")
 	})
 }
 
@@ -159,7 +197,7 @@ func TestDrop_SaysThatARunningUploadMayStillArrive(t *testing.T) {
 		s.upload(attempt{}, "a.1", "b.1")
 		_, finish := s.BeginUpload(upload.Request{Server: s.servers[0].Name, URL: s.servers[0].URL, First: dicomweb.Image{Study: "a"}})
 		defer finish(upload.Result{IsComplete: true})
-		if selected, err := s.Drop(s.Context(), resend.Selection{}); err != nil || selected.Studies != 2 || selected.Uploading != 1 {
+		if selected, err := s.Drop(s.Context(), resend.Selection{}); err != nil || selected.Studies != 2 || fmt.Sprint(selected.Uploading) != "[{pacs a}]" {
 			s.Errorf("the drop has returned %+v, %v", selected, err)
 		}
 	})

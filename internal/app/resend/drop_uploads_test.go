@@ -31,7 +31,7 @@ func TestDrop_CountsAStudyThatIsBeingUploaded(t *testing.T) {
 					s.hang("")
 					c.send(sender)
 					selected := decider.drop("a", c.images)
-					got := map[bool]int{true: selected.Uploading, false: selected.SentElsewhere}
+					got := map[bool]int{true: len(selected.Uploading), false: len(selected.SentElsewhere)}
 					if got[isOnSender] != c.uploading || got[!isOnSender] != 0 || selected.StillQueuedFor != nil {
 						s.Errorf("on the sender: %v; the drop returns %+v", isOnSender, selected)
 					}
@@ -47,7 +47,7 @@ func TestDrop_CountsTheRunningJobOfAUserButNoQueuedJob(t *testing.T) {
 		m.hang("")
 		m.send("a")
 		m.resend(Selection{Study: "b"}, 1)
-		if a, b := m.drop("a", 1), m.drop("b", 1); a.Uploading != 1 || b.Uploading != 0 {
+		if a, b := m.drop("a", 1), m.drop("b", 1); !slices.Equal(a.Uploading, a.Names) || b.Uploading != nil {
 			m.Errorf("the drops return %+v and %+v", a, b)
 		}
 	})

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 // queueExport adds a job for a ZIP file, which stays queued. Orthanc throws an exception when it describes such

@@ -7,7 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/app/rules"
 )
 
 // This file adds what package forward needs to the fake Orthanc, so that tests can run it with the engine.
@@ -26,7 +27,7 @@ type Forwarder interface {
 }
 
 // NewForwarder is set by the external test package, which can import package forward without a cycle.
-var NewForwarder func(api orthanc.API, engine *Engine, log *slog.Logger, stableAge time.Duration) Forwarder
+var NewForwarder func(api orthanc.API, engine *Engine, log *slog.Logger, registry *rules.Registry, stableAge time.Duration) Forwarder
 
 const stableAge = 10 * time.Second
 

@@ -6,8 +6,9 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/forward"
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/rules"
 )
 
 type forwarder struct{ *forward.Forwarder }
@@ -17,7 +18,7 @@ func (f forwarder) Kill() { _ = f.Close(context.Background()) }
 func (f forwarder) QueuedImages(server string) int { return f.Status()[server].Images }
 
 func init() {
-	resend.NewForwarder = func(api orthanc.API, engine *resend.Engine, log *slog.Logger, stableAge time.Duration) resend.Forwarder {
-		return forwarder{forward.New(forward.Config{Orthanc: api, Engine: engine, Log: log, StableAge: stableAge})}
+	resend.NewForwarder = func(api orthanc.API, engine *resend.Engine, log *slog.Logger, registry *rules.Registry, stableAge time.Duration) resend.Forwarder {
+		return forwarder{forward.New(forward.Config{Orthanc: api, Engine: engine, Log: log, Rules: registry, StableAge: stableAge})}
 	}
 }

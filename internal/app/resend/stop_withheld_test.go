@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/resend/upload"
 	"orthanc-oauth/internal/testkit/testenv"
 )

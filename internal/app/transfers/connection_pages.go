@@ -3,22 +3,22 @@ package transfers
 import (
 	"regexp"
 
+	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/problem"
-	"orthanc-oauth/internal/app/why"
 )
 
 // Web servers report these faults of the connection with status 400, which otherwise blames the images.
 var (
-	certificateRejected = ofKind(why.WrongTLS, archiveProblem(
+	certificateRejected = ofKind(cause.WrongTLS, archiveProblem(
 		"the archive, or a proxy in front of it, rejects the client certificate",
 		"check that the certificate in CertificateFile has not expired, allows client authentication, and comes with its intermediate certificates; "+
 			"then ask the archive's operator whether its CA is trusted",
 	))
-	certificateRequired = ofKind(why.WrongTLS, archiveProblem(
+	certificateRequired = ofKind(cause.WrongTLS, archiveProblem(
 		"the archive, or a proxy in front of it, requires a client certificate",
 		"set CertificateFile and CertificateKeyFile; if they are set, ask the archive's operator whether a proxy on the way ends TLS",
 	))
-	httpsRequired = ofKind(why.WrongTLS, archiveProblem(
+	httpsRequired = ofKind(cause.WrongTLS, archiveProblem(
 		"the archive, or a proxy in front of it, expects https but has received plain http",
 		"use https in Url, and then resend any waiting studies, because a new Url holds them; "+
 			"if Url already has https, ask the archive's operator to check its load balancer",

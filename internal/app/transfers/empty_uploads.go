@@ -3,7 +3,7 @@ package transfers
 import (
 	"time"
 
-	"orthanc-oauth/internal/app/why"
+	"orthanc-oauth/internal/app/cause"
 )
 
 // A person may resubmit a few jobs, but this many empty uploads in this period suggest a script.
@@ -16,7 +16,7 @@ const (
 func (r *failureRing) hasRepeatedEmptyUploads() bool {
 	count := 0
 	for _, failure := range r.entries {
-		if failure.kind == why.EmptyUpload && time.Since(failure.Time) < emptyUploadPeriod {
+		if failure.kind == cause.EmptyUpload && time.Since(failure.Time) < emptyUploadPeriod {
 			count++
 		}
 	}

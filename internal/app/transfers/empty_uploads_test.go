@@ -5,15 +5,15 @@ import (
 	"testing/synctest"
 	"time"
 
+	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
-	"orthanc-oauth/internal/app/why"
 )
 
 func TestTracker_TellsWhetherEmptyUploadsRepeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tracker := NewTracker()
-		fail := func(times int, kind why.Kind) {
+		fail := func(times int, kind cause.Kind) {
 			for range times {
 				tracker.RecordFailure(Failure{Operation: dicomweb.OpStore}, &problem.Problem{Side: problem.SideCaller, CauseKind: kind})
 			}
@@ -24,10 +24,10 @@ func TestTracker_TellsWhetherEmptyUploadsRepeat(t *testing.T) {
 				t.Errorf("%s: want %t", situation, repeats)
 			}
 		}
-		fail(MaxFailures, why.TimeLimit)
-		fail(minEmptyUploads-1, why.EmptyUpload)
+		fail(MaxFailures, cause.TimeLimit)
+		fail(minEmptyUploads-1, cause.EmptyUpload)
 		want(false, "a few resubmitted jobs")
-		fail(1, why.EmptyUpload)
+		fail(1, cause.EmptyUpload)
 		tracker.RecordSuccess(true)
 		want(true, "a script, although other uploads succeed")
 		time.Sleep(emptyUploadPeriod)

@@ -3,9 +3,9 @@ package transfers
 import (
 	"net/http"
 
+	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
-	"orthanc-oauth/internal/app/why"
 )
 
 // archiveProblem returns a problem that is attributed to the archive.
@@ -21,7 +21,7 @@ func studyProblem(cause, advice string) *problem.Problem {
 }
 
 // ofKind gives a new problem the kind of its cause.
-func ofKind(kind why.Kind, p *problem.Problem) *problem.Problem {
+func ofKind(kind cause.Kind, p *problem.Problem) *problem.Problem {
 	p.CauseKind = kind
 	return p
 }
@@ -78,7 +78,7 @@ var problemsByStatus = map[int]*problem.Problem{
 		"a service that the archive depends on has failed",
 		"ask the archive's operator; for Azure, check that the DICOM service can access its encryption key",
 	),
-	http.StatusRequestHeaderFieldsTooLarge: ofKind(why.HeaderTooLarge, archiveProblem(
+	http.StatusRequestHeaderFieldsTooLarge: ofKind(cause.HeaderTooLarge, archiveProblem(
 		"the archive, or a proxy in front of it, rejects the request header as too large, usually because of a long token",
 		"raise the header size limit of the archive or its proxy, or configure the identity provider to put fewer groups and roles into the token",
 	)),

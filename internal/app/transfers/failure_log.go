@@ -1,15 +1,16 @@
 package transfers
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/resend/upload"
-	"orthanc-oauth/internal/app/why"
 )
 
 // MaxFailures is how many failed uploads are kept for each server, which covers the last burst of a
@@ -24,17 +25,19 @@ const maxTextBytes = 600
 // Failure describes a failed transfer for operators. It identifies no patient: the path, the query
 // and UIDs are not stored. The only exception is ArchiveText.
 type Failure struct {
-	Time      time.Time `json:"time"` // when the transfer ended
-	Server    string    `json:"server"`
-	Operation string    `json:"operation"`           // "STOW", "QIDO", "WADO", "DELETE", "UPS" or "other"
-	RequestID string    `json:"request_id"`          // the same ID as in the log
-	Job       string    `json:"job_id,omitempty"`    // Orthanc's job, if known; set shortly after the failure
-	Unsent    bool      `json:"unsent,omitempty"`    // the job's studies have not been delivered since
-	Study     string    `json:"study_id,omitempty"`  // Orthanc's id, if the job has sent only one study
-	Resolved  bool      `json:"resolved,omitempty"`  // the server has worked since, and the study is not listed as unsent
-	Discarded string    `json:"discarded,omitempty"` // "dropped" or "acknowledged" if an operator removed the study from that list
+	Time      time.Time   `json:"time"` // when the transfer ended
+	Server    string      `json:"server"`
+	Operation string      `json:"operation"`           // "STOW", "QIDO", "WADO", "DELETE", "UPS" or "other"
+	RequestID string      `json:"request_id"`          // the same ID as in the log
+	Job       string      `json:"job_id,omitempty"`    // Orthanc's job, if known; set shortly after the failure
+	Unsent    bool        `json:"unsent,omitempty"`    // its studies have not been delivered since
+	Study     string      `json:"study_id,omitempty"`  // Orthanc's id, if the job has sent only one study
+	Resolved  bool        `json:"resolved,omitempty"`  // the server has worked since, and the study is not listed as unsent
+	Discarded upload.Fate `json:"discarded,omitempty"` // "dropped" or "acknowledged" if an operator removed the study from that list
 
 	MayHaveArrived bool `json:"may_have_arrived,omitempty"` // an upload was under way during the drop that took the study
+
+	Listing upload.Listing `json:"-"` // nil unless the proxy's list has entered the failure
 
 	CauseKind upload.CauseKind `json:"cause_kind,omitempty"` // set for a job that failed although none of its uploads did
 
@@ -53,7 +56,8 @@ type Failure struct {
 	Received int64 `json:"received_bytes"`       // bytes of the response
 	Millis   int64 `json:"duration_ms"`
 
-	kind why.Kind
+	kind            cause.Kind
+	isStudySpecific bool
 }
 
 // failureLog holds the most recent failures and the upload statistics of one server. It survives a
@@ -118,7 +122,19 @@ func (f *failureLog) setJob(requests []string, job, study string) {
 	for i := range f.failedUploads.entries {
 		if failure := &f.failedUploads.entries[i]; failure.Job == "" && slices.Contains(requests, failure.RequestID) {
 			failure.Job = job
-			failure.Study = study
+			failure.Study = cmp.Or(study, failure.Study) // An old DICOMweb plugin does not say what a job sends.
+		}
+	}
+}
+
+// setListing links a failed request that is still in the log to the proxy's list.
+func (f *failureLog) setListing(request string, listing upload.Listing) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for i := range f.failedUploads.entries {
+		if failure := &f.failedUploads.entries[i]; failure.RequestID == request && failure.Listing == nil {
+			failure.Listing = listing
+			failure.Study = listing.Study()
 		}
 	}
 }

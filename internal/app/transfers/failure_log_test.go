@@ -38,3 +38,12 @@ func TestFailures_UseBoundedMemory(t *testing.T) {
 		t.Errorf("%d kept of %d", len(last), total)
 	}
 }
+
+func TestSetJob_KeepsAStudyThatOnlyTheProxyKnows(t *testing.T) {
+	tracker := NewTracker()
+	tracker.RecordFailure(Failure{Operation: dicomweb.OpStore, RequestID: "1", Study: "a"}, &problem.Problem{})
+	tracker.SetJob([]string{"1"}, "7f2d", "")
+	if last, _ := tracker.Failures(); last[0].Job != "7f2d" || last[0].Study != "a" {
+		t.Errorf("the failure is %+v", last[0])
+	}
+}

@@ -68,6 +68,10 @@ type archiveHealth struct {
 	refusedStudy  string           // the last study that was refused in those uploads; see Tracker.RecordRefusal
 	noToken       *problem.Problem // set if the last request failed for lack of a usable token
 
+	// hasForgivenUpload says that a response has ended the streak of a failed upload, and that no upload has succeeded
+	// since. A further failure shows that queries prove nothing here, as behind a firewall that blocks only uploads.
+	hasForgivenUpload bool
+
 	hasResponded  bool      // the archive has responded normally at least once
 	lastSuccessAt time.Time // zero if no transfer has succeeded
 	lastUploadAt  time.Time // zero if no upload has succeeded
@@ -105,6 +109,7 @@ func (s *failureStreak) affectsUploads() bool {
 func (h *archiveHealth) recordResponse() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.hasForgivenUpload = h.hasForgivenUpload || h.requestStreak.hasUpload
 	h.requestStreak, h.noToken, h.hasResponded = failureStreak{}, nil, true
 }
 
@@ -115,6 +120,7 @@ func (h *archiveHealth) recordSuccess(upload bool) {
 	if h.lastSuccessAt = time.Now(); upload {
 		h.uploadStreak, h.failedUploads, h.lastUploadAt = failureStreak{}, 0, h.lastSuccessAt
 		h.refusedStudy = ""
+		h.hasForgivenUpload = false
 	}
 }
 
@@ -135,6 +141,7 @@ func (h *archiveHealth) recordFailure(f *problem.Problem, upload bool) {
 	}
 	if h.noToken = nil; f.AlreadyPresent { // The archive works, and has everything.
 		h.uploadStreak, h.failedUploads = failureStreak{}, 0
+		h.hasForgivenUpload = false
 		return
 	}
 	if upload {
@@ -143,7 +150,7 @@ func (h *archiveHealth) recordFailure(f *problem.Problem, upload bool) {
 	transient := f.Transient && f.RemoteStatus >= http.StatusBadRequest // A login page is not transient: the next token gets it too.
 	switch {
 	case (f.StudySpecific || transient) && (!upload || h.failedUploads < FailedUploadsThreshold):
-	case upload && AffectsOnlyUploads(f):
+	case upload && (AffectsOnlyUploads(f) || h.hasForgivenUpload):
 		h.requestStreak = failureStreak{}
 		h.uploadStreak.add(f, upload)
 	default:

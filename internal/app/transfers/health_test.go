@@ -3,6 +3,7 @@ package transfers
 import (
 	"testing"
 
+	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
 )
 
@@ -49,5 +50,27 @@ func TestHealth_UploadFailureNeedsAnUpload(t *testing.T) {
 	h.recordFailure(archiveProblem("full", advice), true)
 	if s := h.statusLocked(); !s.NeedsUpload || s.Hint != advice || s.Advice != advice || s.Reason != "" {
 		t.Errorf("%+v", s)
+	}
+}
+
+func TestHealth_AQueryClearsFailedUploadsOnlyOnce(t *testing.T) {
+	tracker := NewTracker()
+	failsAfterQuery := func() bool {
+		tracker.RecordFailure(Failure{Operation: dicomweb.OpStore}, &problem.Problem{Code: problem.CodeConnection, Side: problem.SideArchive})
+		tracker.RecordResponse()
+		tracker.RecordSuccess(false)
+		return tracker.Record().Archive.Fails()
+	}
+	for range 2 {
+		if failsAfterQuery() {
+			t.Error("a query has not ended an ordinary outage")
+		}
+		for range 2 {
+			if !failsAfterQuery() {
+				t.Error("queries hide that every upload fails")
+			}
+		}
+		tracker.RecordResponse()
+		tracker.RecordSuccess(true)
 	}
 }

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
-	"orthanc-oauth/internal/app/why"
 )
 
 // Response describes an archive's response that needs an explanation.
@@ -53,9 +53,9 @@ func (r Response) ExplainProbe(hasStored bool) (note string, f *problem.Problem)
 		return note, nil
 	case status >= http.StatusInternalServerError, f.Transient, status == http.StatusMisdirectedRequest, status == http.StatusFailedDependency:
 		f.Message = "the archive " + responded + "; this is not a problem with the token"
-	case f.CauseKind == why.HeaderTooLarge:
+	case f.CauseKind == cause.HeaderTooLarge:
 		f.Message = "the archive " + responded + ": the request header is too large"
-	case f.CauseKind == why.WrongTLS:
+	case f.CauseKind == cause.WrongTLS:
 		f.Message = "the archive " + responded
 	case !hasStored && r.SuggestsWrongURL():
 		f = archiveProblem("", "check Url for a wrong or missing name, such as an AE title, a partition or a store; it must be the whole address before /studies")

@@ -5,6 +5,7 @@ import (
 
 	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/app/resend/upload"
 )
 
 // Tracker records the outcomes of the transfers to one server. It is safe for concurrent use.
@@ -74,6 +75,7 @@ func (t *Tracker) addFailure(failure Failure, p *problem.Problem) Failure {
 	failure.Time = time.Now().UTC()
 	failure.Cause, failure.Advice = truncateText(p.Reason()), truncateText(p.AdviceLine())
 	failure.kind = p.CauseKind
+	failure.isStudySpecific = p.StudySpecific
 	failure.ErrorCode, failure.Side = p.Code, p.Side
 	failure.Detail = truncateText(p.Detail())
 	t.failures.add(failure)
@@ -91,6 +93,11 @@ func (t *Tracker) SetJob(requests []string, job, study string) {
 	t.failures.setJob(requests, truncateText(job), study)
 }
 
+// SetListing links the failed upload with this request ID to the proxy's list.
+func (t *Tracker) SetListing(request string, listing upload.Listing) {
+	t.failures.setListing(request, listing)
+}
+
 // RecordJobFailure records a job that Orthanc has failed although none of its uploads did. It
 // affects neither the health nor the statistics of the uploads.
 func (t *Tracker) RecordJobFailure(failure Failure) {
@@ -103,6 +110,12 @@ func (t *Tracker) HasStored() bool { return t.health.hasStored() }
 
 // Failures returns the stored failures, in no particular order, and the number of all failures.
 func (t *Tracker) Failures() (recent []Failure, total int64) { return t.failures.list() }
+
+// IsLastFailedUploadStudySpecific reports whether the last failed upload had a cause that the next study may not have.
+func (t *Tracker) IsLastFailedUploadStudySpecific() bool {
+	last := t.Record().LastFailedUpload
+	return last != nil && last.isStudySpecific
+}
 
 // Record returns a snapshot of the server's history.
 func (t *Tracker) Record() Record {

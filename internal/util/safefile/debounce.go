@@ -24,11 +24,13 @@ type DebouncedReader struct {
 	mu        sync.Mutex
 	known     map[string]*fileState
 	concealed map[string]bool // see Conceal
+	guarded   []string        // see Guard
 }
 
 // fileState is the accepted content of a file, and a change that is not confirmed yet.
 type fileState struct {
 	current      fileSnapshot
+	withheld     *fileSnapshot // a confirmed change that waits for Release; nil if there is none
 	pending      fileSnapshot
 	pendingSince time.Time // when pending was first read; zero if there is no change
 	timeoutErr   error     // wraps ErrTimeout if the last read timed out
@@ -129,6 +131,49 @@ func (r *DebouncedReader) WaitUntilStable(ctx context.Context) {
 	r.Poll(ctx)
 }
 
+// Guard sets the files whose confirmed changes are accepted only by Release. Until then, every read
+// returns the previous content.
+func (r *DebouncedReader) Guard(paths []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.guarded = paths
+}
+
+// Withheld returns the sorted paths of the files that have a change which waits for Release.
+func (r *DebouncedReader) Withheld() (paths []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for path, f := range r.known {
+		if f.withheld != nil {
+			paths = append(paths, path)
+		}
+	}
+	slices.Sort(paths)
+	return paths
+}
+
+// Release accepts the withheld changes of the given files. The returned function withholds them again.
+func (r *DebouncedReader) Release(paths ...string) (undo func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	previous := map[*fileState]fileSnapshot{}
+	for _, path := range paths {
+		if f := r.known[path]; f != nil && f.withheld != nil {
+			previous[f] = f.current
+			f.current = *f.withheld
+			f.withheld = nil
+		}
+	}
+	return func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		for f, snapshot := range previous {
+			f.withheld = new(f.current)
+			f.current = snapshot
+		}
+	}
+}
+
 // readDebounced reads a file and returns its accepted content.
 func (r *DebouncedReader) readDebounced(timeout time.Duration, path string, limit int64) (fileSnapshot, error) {
 	content, err := r.files.readWithTimeout(timeout, path, max(limit, maxTrackedBytes))
@@ -156,18 +201,27 @@ func (r *DebouncedReader) readDebounced(timeout time.Duration, path string, limi
 		return found, nil
 	}
 	f.timeoutErr = nil
-	return f.update(found), nil
+	return f.update(found, slices.Contains(r.guarded, path)), nil
 }
 
 // update records the result of another read and returns the accepted content.
-func (f *fileState) update(found fileSnapshot) fileSnapshot {
+func (f *fileState) update(found fileSnapshot, isGuarded bool) fileSnapshot {
 	switch {
 	case found.equal(f.current):
+		f.withheld = nil
+		f.pending, f.pendingSince = fileSnapshot{}, time.Time{}
+	case f.withheld != nil && found.equal(*f.withheld):
 		f.pending, f.pendingSince = fileSnapshot{}, time.Time{}
 	case f.pendingSince.IsZero() || !found.equal(f.pending):
 		f.pending, f.pendingSince = found, time.Now()
 	case time.Since(f.pendingSince) >= debounceInterval:
-		f.current, f.pending, f.pendingSince = found, fileSnapshot{}, time.Time{}
+		f.pending, f.pendingSince = fileSnapshot{}, time.Time{}
+		if isGuarded {
+			f.withheld = &found
+		} else {
+			f.withheld = nil
+			f.current = found
+		}
 	}
 	return f.current
 }

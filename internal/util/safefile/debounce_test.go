@@ -100,3 +100,36 @@ func TestDebouncedReader_AppliesTheLimitPerCall(t *testing.T) {
 		t.Errorf("%d bytes, %v", len(content), err)
 	}
 }
+
+func TestDebouncedReader_WithholdsAGuardedChangeUntilItIsReleased(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "secret")
+	synctest.Test(t, func(t *testing.T) {
+		var s DebouncedReader
+		write := func(text string) {
+			must(t, os.WriteFile(path, []byte(text), 0o600))
+			s.WaitUntilStable(t.Context())
+		}
+		expect := func(want string, withheld int) {
+			t.Helper()
+			got, err := s.Read(path, 100)
+			if err != nil || string(got) != want || len(s.Withheld()) != withheld || s.IsChanging(path) {
+				t.Errorf("got %q, %v, with %v withheld; want %q and %d", got, err, s.Withheld(), want, withheld)
+			}
+		}
+		s.Guard([]string{path})
+		write("old")
+		expect("old", 0)
+		write("mistake")
+		expect("old", 1)
+		write("old")
+		expect("old", 0)
+		write("first")
+		write("second")
+		undo := s.Release(path)
+		expect("second", 0)
+		undo()
+		expect("old", 1)
+		s.Release(path)
+		expect("second", 0)
+	})
+}

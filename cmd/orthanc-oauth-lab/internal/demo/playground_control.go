@@ -71,5 +71,9 @@ func (p *playground) restart(ctx context.Context, i int, backend string) (string
 	if err := p.startInstance(ctx, i, backend); err != nil {
 		return "", err
 	}
+	// After a kill, an instance may doubt that it knows all failed uploads. The playground has no study to lose.
+	if err := p.members[i].admin().Post(ctx, "/dicomweb-oauth/unsent/acknowledge", map[string]string{"state": "unchecked"}, nil); err != nil {
+		return "", fmt.Errorf("%s: %w", instanceName(i), err)
+	}
 	return instanceName(i) + " is running with CacheBackend " + backend, nil
 }

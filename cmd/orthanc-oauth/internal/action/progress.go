@@ -7,7 +7,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
-	"orthanc-oauth/cmd/orthanc-oauth/internal/report"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/util/taskgroup"
@@ -23,13 +22,11 @@ func FollowResend(cmd *cobra.Command, client *apiclient.Client, started Result, 
 	if isOnlyInstance && terminal.Width(cmd.ErrOrStderr()) > 0 {
 		prefix = ""
 	}
-	printLine := func(text string) { terminal.PrintWrapped(cmd.ErrOrStderr(), "", prefix+text) }
+	printLine := func(text string) {
+		terminal.PrintWrapped(cmd.ErrOrStderr(), "", prefix+terminal.CompleteCommands(cmd.ErrOrStderr(), text, started.URL))
+	}
 	progress, lastLine := started.Progress, ""
-	switch {
-	case progress == nil && started.Studies > 0:
-		printLine("this instance is too old to report progress; check on the Jobs page of Orthanc Explorer whether the uploads succeed")
-		return false
-	case progress == nil, !progress.IsRunning() && !started.hasSelected(): // Any progress belongs to an earlier resend.
+	if progress == nil || !progress.IsRunning() && !started.hasSelected() { // Any progress belongs to an earlier resend.
 		return true
 	}
 	for {
@@ -58,7 +55,7 @@ func awaitProgress(ctx context.Context, c *apiclient.Client, instance string) (_
 	taskgroup.Sleep(ctx, progressInterval)
 	var status diagnosis.Status
 	header := c.Get(ctx, instance, "status", &status)
-	listCommand := report.JoinNonEmpty(" ", "orthanc-oauth unsent", addressArgument(instance))
+	const listCommand = "orthanc-oauth unsent"
 	switch {
 	case header.IsRefused():
 		return nil, header.Error

@@ -36,7 +36,6 @@ func TestClient_NeverBlamesTheAddressForALongOrIncompleteResponse(t *testing.T) 
 			client := &Client{HTTP: server.Client(), Authorize: func(*http.Request) {}}
 			for _, err := range []error{
 				client.RequestJSON(t.Context(), http.MethodGet, server.URL, new(string)),
-				client.CallOrthanc(t.Context(), http.MethodGet, server.URL, nil, new(any)),
 			} {
 				text := fmt.Sprint(err)
 				if (err == nil) != (c.want == "") || !strings.Contains(text, c.want) || strings.Contains(text, "address") {

@@ -28,17 +28,6 @@ func (o *Options) AddSidecarFlag(cmd *cobra.Command) {
 	terminal.MarkFlagsExcludeEachOther(cmd, "sidecar", "user")
 }
 
-// sidecarFlag returns --sidecar as a command line needs it, or "" if o names no sidecar.
-func (o Options) sidecarFlag() string {
-	switch o.sidecarConfig {
-	case "":
-		return ""
-	case machine.DefaultSidecarConfig():
-		return "--sidecar"
-	}
-	return "--sidecar=" + terminal.ShellArg(o.sidecarConfig, "file")
-}
-
 // ResolveInstances returns the instances that a command calls, and the options to call them with.
 // Without urls, that is the local sidecar on Windows, which has no plugin, and the local Orthanc
 // elsewhere.
@@ -54,7 +43,7 @@ func (o Options) ResolveInstances(urls []string) (_ Options, instances []string,
 
 // impliesSidecar reports whether a command without an address means the sidecar on this machine.
 func (o Options) impliesSidecar() bool {
-	return o.orthanc != "" || machine.IsWindows && (o.user == "" || o.isUserForOrthanc)
+	return o.hasFlagForSidecarsOrthanc() || machine.IsWindows && (o.user == "" || o.isUserForOrthanc)
 }
 
 // resolveAddresses is like ResolveInstances, except that it never looks for a sidecar.

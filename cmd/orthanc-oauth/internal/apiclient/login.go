@@ -2,7 +2,6 @@ package apiclient
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -41,7 +40,7 @@ func (o Options) setLogin(c *Client) error {
 	if file == "" {
 		return nil
 	}
-	if err := checkTokenHeader(o.tokenHeader); err != nil {
+	if err := o.checkTokenHeader(); err != nil {
 		return err
 	}
 	secret, err := configfile.ReadOneLineSecret(file)
@@ -72,10 +71,13 @@ func (o Options) secretFileLabel() string {
 	case o.sidecarConfig != "":
 		return "cannot read the sidecar's admin token"
 	case o.TokenFile != "":
-		return "--token-file"
+		return o.tokenFlag("file")
 	}
 	return o.loginSource("--password-file", passwordFileVariable)
 }
+
+// tokenFlag returns the flag that has given the token's file or header.
+func (o Options) tokenFlag(part string) string { return "--" + o.tokenFlagPrefix + "token-" + part }
 
 // loginSource returns the flag or the variable, whichever has given the login.
 func (o Options) loginSource(flag, variable string) string {
@@ -95,12 +97,12 @@ var transportHeaders = []string{"Host", "Connection", "Content-Length", "Content
 
 // checkTokenHeader validates the value of --token-header. The error omits an invalid value, which may
 // be a whole header with its key.
-func checkTokenHeader(name string) error {
-	switch {
+func (o Options) checkTokenHeader() error {
+	switch name := o.tokenHeader; {
 	case name != "" && !httpguts.ValidHeaderFieldName(name):
-		return errors.New("--token-header needs only the name of a header, such as api-key; save its value in the file that --token-file names")
+		return fmt.Errorf("%s needs only the name of a header, such as api-key; save its value in the file that %s names", o.tokenFlag("header"), o.tokenFlag("file"))
 	case slices.Contains(transportHeaders, http.CanonicalHeaderKey(name)):
-		return fmt.Errorf("--token-header: the header %s cannot carry a token; name the header that Orthanc expects, such as api-key", name)
+		return fmt.Errorf("%s: the header %s cannot carry a token; name the header that Orthanc expects, such as api-key", o.tokenFlag("header"), name)
 	}
 	return nil
 }

@@ -37,8 +37,11 @@ type Options struct {
 	sidecarConfig string      // configuration file of the local sidecar to call
 	sidecarTLS    *tls.Config // trusts that sidecar's certificate; nil without TLS
 
-	orthanc          string // address of a sidecar's Orthanc
-	isUserForOrthanc bool   // the command has --orthanc, so a user does not mean that the instance is an Orthanc
+	orthanc            string // address of a sidecar's Orthanc
+	orthancTokenFile   string // token or API key for that Orthanc
+	orthancTokenHeader string
+	tokenFlagPrefix    string // precedes token-file and token-header in the flags that have given the token
+	isUserForOrthanc   bool   // the command has --orthanc, so a user does not mean that the instance is an Orthanc
 }
 
 // URLHelp explains the URL argument of commands.

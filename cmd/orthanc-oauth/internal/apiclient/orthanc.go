@@ -1,10 +1,6 @@
 package apiclient
 
 import (
-	"context"
-	"encoding/json"
-	"errors"
-	"fmt"
 	"net/http"
 	"time"
 
@@ -50,30 +46,4 @@ func (o Options) NewOrthancClient() (*Client, error) {
 func reuseConnections(transport *http.Transport) {
 	transport.DisableKeepAlives = false
 	transport.IdleConnTimeout = maxOrthancIdleTime
-}
-
-// ErrNotInOrthanc means that Orthanc does not have the resource or the route.
-var ErrNotInOrthanc = errors.New("the response is 404 Not Found; check that this is the address of an Orthanc, not of a sidecar")
-
-// CallOrthanc calls a route of Orthanc's own API and decodes its response.
-func (c *Client) CallOrthanc(ctx context.Context, method, url string, body, into any) error {
-	res, err := c.Do(ctx, method, url, body)
-	if err != nil {
-		return WithAddressHints(url, err)
-	}
-	defer res.Body.Close()
-	switch {
-	case res.StatusCode == http.StatusNotFound:
-		return ErrNotInOrthanc
-	case res.StatusCode != http.StatusOK:
-		return fmt.Errorf("the response is %s; see Orthanc's log", res.Status)
-	}
-	content, err := ReadBody(res)
-	if err != nil {
-		return err
-	}
-	if err := json.Unmarshal(content, into); err != nil {
-		return fmt.Errorf("the response is not from Orthanc; check the address: %w", err)
-	}
-	return nil
 }

@@ -58,18 +58,11 @@ type ResultHeader struct {
 	URL   string `json:"url"`
 	Error string `json:"error,omitempty"`
 
-	// SidecarFlag is set if the instance was found through its configuration. A printed command then needs this flag
-	// instead of URL, because it also provides the token.
-	SidecarFlag string `json:"-"`
-
 	// IsWrongProgram says that another program has responded.
 	IsWrongProgram bool `json:"-"`
 
 	label string // summarizes Error if the instance did respond
 }
-
-// Address returns the URL or the flag with which another command reaches the instance.
-func (h ResultHeader) Address() string { return cmp.Or(h.SidecarFlag, h.URL) }
 
 // FailureLabel summarizes Error for a cell of a table.
 func (h ResultHeader) FailureLabel() string { return cmp.Or(h.label, "no answer") }
@@ -109,6 +102,9 @@ func PrintResults[T Result](cmd *cobra.Command, o Options, results []T, print fu
 	if o.JSON {
 		err = terminal.WriteJSON(cmd.OutOrStdout(), results)
 	} else {
+		if slices.ContainsFunc(results, isFromSidecar) {
+			terminal.NoteSidecar(cmd.OutOrStdout())
+		}
 		err = print(o.Output(cmd), results)
 	}
 	if err == nil && slices.ContainsFunc(results, func(a T) bool { return !a.Succeeded() }) {
@@ -117,9 +113,15 @@ func PrintResults[T Result](cmd *cobra.Command, o Options, results []T, print fu
 	return err
 }
 
-// CheckResponded reports whether the instance responded. If it did not, CheckResponded adds a row
+func isFromSidecar[T Result](result T) bool {
+	r, knows := any(result).(interface{ IsSidecar() bool })
+	return knows && r.IsSidecar()
+}
+
+// CheckResponded begins the rows of an instance, and reports whether it responded. If it did not, CheckResponded adds a row
 // and a note with the error.
 func CheckResponded(t *terminal.Table, header ResultHeader) bool {
+	t.SetInstance(header.URL)
 	if header.Error != "" {
 		t.AddRow(header.URL, header.FailureLabel())
 		t.AddNote(header.URL + ": " + header.Error)

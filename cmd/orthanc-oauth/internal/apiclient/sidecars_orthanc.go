@@ -1,31 +1,28 @@
 package apiclient
 
 import (
-	"context"
-	"encoding/json"
 	"fmt"
-	"io"
-	"net/http"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
-	"orthanc-oauth/internal/app/resend/orthanc"
 )
 
 // This file reaches the Orthanc that belongs to an instance. For a sidecar, that is another address with another login.
 
 // OrthancHelp explains --orthanc in the help of a command.
 const OrthancHelp = `With a sidecar, --orthanc gives Orthanc's address, and --user and --password-file are for Orthanc.
-The sidecar's token is never sent there.`
+If Orthanc expects a token or an API key, use --orthanc-token-file instead. The sidecar's token is
+never sent there.`
 
-// maxStudyResponse is enough for Orthanc's description of 100,000 images.
-const maxStudyResponse = 128 << 20
-
-// AddOrthancAddressFlag adds --orthanc to a command that ConfigureCommand has completed.
+// AddOrthancAddressFlag adds --orthanc and its login to a command that ConfigureCommand has completed.
 func (o *Options) AddOrthancAddressFlag(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&o.orthanc, "orthanc", "", "with a sidecar, the `URL` of Orthanc (default "+DefaultInstance+")")
+	cmd.Flags().StringVar(&o.orthancTokenFile, "orthanc-token-file", "", "with a sidecar, the `FILE` that contains a token or API key for Orthanc")
+	cmd.Flags().StringVar(&o.orthancTokenHeader, "orthanc-token-header", "", "send that token in the header `NAME`, such as api-key, instead of as a bearer token")
+	terminal.MarkFlagRequires(cmd, "orthanc-token-header", "orthanc-token-file")
+	terminal.MarkFlagsExcludeEachOther(cmd, "user", "orthanc-token-file")
 	o.isUserForOrthanc = true
 	terminal.AllowFlagsTogether(cmd, "sidecar", "user")
 	terminal.AllowFlagsTogether(cmd, "user", "token-file")
@@ -35,7 +32,9 @@ func (o *Options) AddOrthancAddressFlag(cmd *cobra.Command) {
 func (c *Client) MayBeForSidecar() bool { return c.options.TokenFile != "" }
 
 // IsForSidecar reports whether the command line says that the instance is a sidecar.
-func (c *Client) IsForSidecar() bool { return c.isForSidecar || c.options.orthanc != "" }
+func (c *Client) IsForSidecar() bool { return c.isForSidecar || c.options.hasFlagForSidecarsOrthanc() }
+
+func (o Options) hasFlagForSidecarsOrthanc() bool { return o.orthanc != "" || o.orthancTokenFile != "" }
 
 // OrthancOf returns a client for the Orthanc of an instance, and that Orthanc's address.
 func (c *Client) OrthancOf(instance string, isSidecar bool) (*Client, string, error) {
@@ -61,48 +60,21 @@ type connection struct {
 
 // connectToSidecarsOrthanc starts from empty options, so that nothing of the sidecar's login can reach Orthanc.
 func (o Options) connectToSidecarsOrthanc() (found connection, err error) {
-	own := Options{user: o.user, passwordFile: o.passwordFile, CAFile: o.CAFile, Timeout: o.Timeout}
+	own := Options{
+		user: o.user, passwordFile: o.passwordFile, CAFile: o.CAFile, Timeout: o.Timeout,
+		TokenFile: o.orthancTokenFile, tokenHeader: o.orthancTokenHeader, tokenFlagPrefix: "orthanc-",
+	}
 	if own, found.address, err = own.ResolveOrthanc(strings.Fields(o.orthanc)); err != nil {
 		return found, fmt.Errorf("--orthanc: %w", err)
 	}
 	if found.client, err = own.NewOrthancClient(); err == nil {
 		found.client.notRunningHint = "give the address of the sidecar's Orthanc with --orthanc"
-		if own.user == "" {
-			found.client.authFailureText = "Orthanc requires a login; add --user and --password-file"
+		switch {
+		case own.TokenFile != "":
+			found.client.authFailureText = "Orthanc rejected the token in " + own.TokenFile + "; check the token, and for an API key, that --orthanc-token-header names the header that Orthanc expects"
+		case own.user == "":
+			found.client.authFailureText = "Orthanc requires a login; add --user and --password-file, or --orthanc-token-file if it expects a token or an API key"
 		}
 	}
 	return found, err
-}
-
-// PluginAPI calls Orthanc in the way that the plugin does, for the code that both share. Its errors
-// wrap orthanc.ErrNotFound and orthanc.ErrConflict.
-func (c *Client) PluginAPI(ctx context.Context, address string) orthanc.Caller {
-	return func(request orthanc.Request) (orthanc.Response, error) {
-		var body any
-		if request.Body != nil {
-			body = json.RawMessage(request.Body)
-		}
-		req, err := newJSONRequest(ctx, request.Method, address+request.URI, body)
-		if err != nil {
-			return orthanc.Response{}, err
-		}
-		if request.IfMatch != "" {
-			req.Header.Set("If-Match", request.IfMatch)
-		}
-		res, err := c.do(req)
-		if err != nil {
-			return orthanc.Response{}, err
-		}
-		defer res.Body.Close()
-		switch res.StatusCode {
-		case http.StatusOK:
-			content, err := io.ReadAll(io.LimitReader(res.Body, maxStudyResponse))
-			return orthanc.Response{ETag: res.Header.Get("ETag"), Body: content}, err
-		case http.StatusNotFound:
-			return orthanc.Response{}, orthanc.ErrNotFound
-		case http.StatusConflict:
-			return orthanc.Response{}, orthanc.ErrConflict
-		}
-		return orthanc.Response{}, fmt.Errorf("the response is %s; see Orthanc's log", res.Status)
-	}
 }

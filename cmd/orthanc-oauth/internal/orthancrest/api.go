@@ -1,4 +1,4 @@
-// Package orthancrest calls Orthanc's REST API for the commands that make many requests. Each request
+// Package orthancrest is the command's client for Orthanc's REST API. Each request
 // has a time limit, and no error quotes a response, because that can contain patient data.
 package orthancrest
 
@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 // Client sends requests to Orthanc with the operator's credentials.
@@ -28,10 +29,10 @@ var (
 	ErrMalformed      = errors.New("the response is incomplete or not in the expected format")
 	errConnectionLost = errors.New("the connection to Orthanc was lost; if Orthanc is restarting, wait until it is running")
 	// ErrDenied means that Orthanc accepts the login, but not for this route.
-	ErrDenied = errors.New("verify needs GET on /system, /tools/now, /plugins/dicom-web, /studies and the routes below it, and /dicom-web/servers, and POST on /dicom-web/servers/NAME/get, " +
-		"which only queries; send also needs GET on /jobs/ID and below /dicomweb-oauth, and POST on /dicom-web/servers/NAME/stow and /jobs/ID/cancel; resend may also need GET on /jobs, and POST on /tools/find; " +
+	ErrDenied = errors.New("verify needs GET on /system, /tools/now, /plugins/dicom-web, /studies and the routes below it, /dicom-web/servers and /dicomweb-oauth/servers, below /instances for patterns, and POST on /dicom-web/servers/NAME/get, " +
+		"which only queries; send also needs GET on /jobs, /jobs/ID and below /dicomweb-oauth, and POST on /dicom-web/servers/NAME/stow and /jobs/ID/cancel; resend may also need GET below /patients and /instances, POST on /tools/find, and PUT on a study's metadata; " +
 		"allow these for the user in Orthanc's Lua filter, or in ExtraPermissions of its authorization plugin; " +
-		"that plugin may also need a token or an API key, so check --token-file and --token-header (see " + apiclient.LoginPage + ")")
+		"that plugin may also need a token or an API key, so check --token-file and --token-header, or --orthanc-token-file for a sidecar's resend (see " + apiclient.LoginPage + ")")
 )
 
 // StatusError is a response with a status other than 200.
@@ -39,8 +40,13 @@ type StatusError int
 
 func (e StatusError) Error() string { return fmt.Sprintf("Orthanc responded with HTTP %d", int(e)) }
 
+// Is gives the code that is shared with the plugin the errors that it expects.
+func (e StatusError) Is(target error) bool {
+	return e == http.StatusNotFound && target == orthanc.ErrNotFound || e == http.StatusConflict && target == orthanc.ErrConflict
+}
+
 // IsNotFound reports whether Orthanc has responded with 404.
-func IsNotFound(err error) bool { return errors.Is(err, StatusError(http.StatusNotFound)) }
+func IsNotFound(err error) bool { return errors.Is(err, orthanc.ErrNotFound) }
 
 // API is the REST API of one Orthanc.
 type API struct {
@@ -51,8 +57,37 @@ type API struct {
 	HasAccess bool
 }
 
+// Of returns the API of an instance's Orthanc.
+func Of(c *apiclient.Client, instance string, isSidecar bool) (API, error) {
+	c, address, err := c.OrthancOf(instance, isSidecar)
+	if err != nil {
+		return API{BaseURL: address}, err
+	}
+	return API{Client: c.WithoutTimeout(), BaseURL: address, Timeout: apiclient.OrthancTimeout}, nil
+}
+
+// Caller adapts the API to the code that is shared with the plugin.
+func (a API) Caller(ctx context.Context) orthanc.Caller {
+	return func(request orthanc.Request) (response orthanc.Response, err error) {
+		var body any
+		if request.Body != nil {
+			body = apiclient.ConditionalBody{RawMessage: request.Body, IfMatch: request.IfMatch}
+		}
+		err = a.exchange(ctx, request.Method, request.URI, body, func(r *http.Response) (err error) {
+			response.ETag = r.Header.Get("ETag")
+			response.Body, err = apiclient.ReadBody(r)
+			return err
+		})
+		return response, err
+	}
+}
+
 // Call sends a request and passes the body of a successful response to read.
 func (a API) Call(ctx context.Context, method, path string, body any, read func(io.Reader) error) error {
+	return a.exchange(ctx, method, path, body, func(r *http.Response) error { return read(r.Body) })
+}
+
+func (a API) exchange(ctx context.Context, method, path string, body any, read func(*http.Response) error) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, a.Timeout, ErrTimeout)
 	defer cancel()
 	response, err := a.Client.Do(ctx, method, a.BaseURL+path, body)
@@ -68,7 +103,7 @@ func (a API) Call(ctx context.Context, method, path string, body any, read func(
 		if response.StatusCode != http.StatusOK {
 			return StatusError(response.StatusCode)
 		}
-		err = read(response.Body)
+		err = read(response)
 	}
 	if err != nil && errors.Is(context.Cause(ctx), ErrTimeout) {
 		return fmt.Errorf("%w after %v", ErrTimeout, a.Timeout)

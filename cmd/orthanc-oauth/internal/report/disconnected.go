@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"slices"
 
 	"orthanc-oauth/internal/app/config"
@@ -16,7 +17,6 @@ func rewordOfflineFindings(results []DoctorResult) {
 	instances := instancesOf(results)
 	for _, result := range results {
 		for _, f := range result.findings() {
-			completeFinding(f)
 			if mayBeRunning(f.Peers, instances) {
 				f.MarkRunning()
 			}
@@ -32,8 +32,7 @@ func rewordOfflineNotices(instances []StatusResult) {
 		}
 		for i := range instance.Status.Situation {
 			if n := &instance.Status.Situation[i]; mayBeRunning(n.Peers, instances) {
-				completeOffline(n.Text, &n.IfRunning, n.Peers)
-				n.Text = n.IfRunning
+				n.Text = cmp.Or(n.IfRunning, n.Text)
 				n.Peers = doctor.MarkRunning(n.Peers)
 			}
 		}

@@ -22,8 +22,8 @@ type DoctorResult struct {
 
 	Instance StatusResult `json:"-"` // It is set only if several instances are asked.
 
-	// IsAddressGiven says that the user has typed the address, and so needs it in other commands too.
-	IsAddressGiven bool `json:"-"`
+	// IsOfSidecar says that the instance is a sidecar.
+	IsOfSidecar bool `json:"-"`
 
 	Files map[string][]byte `json:"-"` // contents of the support bundle, by file name
 
@@ -34,6 +34,9 @@ type DoctorResult struct {
 
 // Succeeded implements apiclient.Result.
 func (r DoctorResult) Succeeded() bool { return r.Error == "" && r.OK }
+
+// IsSidecar tells apiclient.PrintResults how to complete commands.
+func (r DoctorResult) IsSidecar() bool { return r.IsOfSidecar }
 
 // findings returns the findings of all groups, so that the caller can change them.
 func (r DoctorResult) findings() (all []*doctor.Finding) {
@@ -107,8 +110,8 @@ func PrintDoctor(w io.Writer, results []DoctorResult, marks map[doctor.State]str
 		for _, g := range result.Groups {
 			fmt.Fprintf(t, "\n%s\n", sanitize.Line(g.Name))
 			for _, f := range g.Findings {
-				fmt.Fprintf(t, "  %s\t%s\t%s\n", marks[f.State], sanitize.Line(f.Name), sanitize.Line(f.Observed))
-				if fix := summary.fixOf(sharedFinding{Finding: f, urls: []string{result.URL}}); fix != "" {
+				fmt.Fprintf(t, "  %s\t%s\t%s\n", marks[f.State], sanitize.Line(f.Name), sanitize.Line(terminal.CompleteCommands(w, f.Observed, result.URL)))
+				if fix := terminal.CompleteCommands(w, f.Fix, result.URL); fix != "" {
 					fmt.Fprintf(t, "  \t\tfix: %s\n", sanitize.Line(fix))
 				}
 			}

@@ -34,7 +34,7 @@ func AcceptExtraServers(results []DoctorResult) {
 // serverThatDiffers returns the server for which a finding reports members with different settings.
 func (r StatusResult) serverThatDiffers(f doctor.Finding) (_ diagnosis.ServerStatus, found bool) {
 	for _, server := range r.Servers {
-		if f.State == doctor.StateFailed && len(f.Peers) > 0 && serverOfFinding(f) == server.Name {
+		if f.State == doctor.StateFailed && len(f.Peers) > 0 && f.Server == server.Name {
 			return server, true
 		}
 	}
@@ -44,19 +44,23 @@ func (r StatusResult) serverThatDiffers(f doctor.Finding) (_ diagnosis.ServerSta
 // isExtraServer reports whether each of the peers is among the instances, has nothing that resembles the server,
 // and shares the token of another server with r.
 func (r StatusResult) isExtraServer(server diagnosis.ServerStatus, peers []doctor.Peer, instances []StatusResult) bool {
-	resembles := func(other diagnosis.ServerStatus) bool {
-		return strings.EqualFold(other.Name, server.Name) || comparableURL(other.URL) == comparableURL(server.URL)
-	}
 	sharesToken := func(own, theirs diagnosis.ServerStatus) bool {
 		return own.Shared && theirs.Shared && own.KeyPrefix != "" && own.KeyPrefix == theirs.KeyPrefix
 	}
 	for _, peer := range peers {
 		i := slices.IndexFunc(instances, func(other StatusResult) bool { return other.Self.ID == peer.ID })
-		if i < 0 || slices.ContainsFunc(instances[i].Servers, resembles) || !r.hasCommonServer(instances[i], sharesToken) {
+		if i < 0 || instances[i].hasServerLike(server) || !r.hasCommonServer(instances[i], sharesToken) {
 			return false
 		}
 	}
 	return true
+}
+
+// hasServerLike reports whether an instance has a server with the name or the archive of the given one.
+func (r StatusResult) hasServerLike(server diagnosis.ServerStatus) bool {
+	return slices.ContainsFunc(r.Servers, func(own diagnosis.ServerStatus) bool {
+		return strings.EqualFold(own.Name, server.Name) || comparableURL(own.URL) == comparableURL(server.URL)
+	})
 }
 
 // comparableURL removes the differences between two spellings of one archive's address. Unlike canonicalURL,

@@ -47,7 +47,7 @@ func TestAcceptExtraServers_AcceptsOnlyAServerThatTheOthersLack(t *testing.T) {
 		// The advice is spelled out, because released instances send these words.
 		differs := groupOf(doctor.GroupSharing, doctor.Finding{
 			Name: "configuration", State: doctor.StateFailed, Peers: []doctor.Peer{peerNamed("south"), peerNamed("east")},
-			Fix: "configure server research on all instances with the same TokenEndpoint, ClientId, client secret, Scope and Audience",
+			Server: "research", Fix: "configure server research on all instances with the same TokenEndpoint, ClientId, client secret, Scope and Audience",
 		})
 		results := withStatus("gossip gossip gossip", reportOf("north", differs), reportOf("south"), reportOf("east"))
 		results[0].Instance.Servers = append(results[0].Instance.Servers, research)

@@ -7,11 +7,14 @@ import (
 	"orthanc-oauth/internal/app/doctor"
 )
 
-const unlessSeparateSites = "; if the instances belong to separate sites, no action is needed"
+const (
+	unlessSeparateSites  = "; if the instances belong to separate sites, no action is needed"
+	checkSitesSeparately = "; if the instances belong to separate sites, check each site separately"
+)
 
 // WarnAboutSeparateTokens adds a note to the reports of instances that cannot share tokens with the others, or
-// that have the same credentials but keep different tokens in Redis. No check fails, because they may belong
-// to separate sites.
+// that have the same credentials but keep different tokens in Redis. They may belong to separate sites, so a check
+// fails only for different credentials, which stop working when the operator deletes the old secret.
 //
 // Instances that use different Redis servers, databases or prefixes cannot see each other, so the
 // function compares the keyed hashes of their tokens. Comparing the settings would miss one address
@@ -50,6 +53,10 @@ func noteSharingObstacles(results []DoctorResult) {
 		note := doctor.Finding{
 			Name: doctor.FindingNotShared, State: doctor.StateNote,
 			Observed: "not shared with the other instances, because " + obstacle.cause, Fix: obstacle.fix + unlessSeparateSites,
+		}
+		if obstacle.isFault {
+			note.State = doctor.StateFailed
+			note.Fix = obstacle.fix + checkSitesSeparately
 		}
 		for _, result := range results {
 			if slices.Contains(obstacle.urls, result.URL) {

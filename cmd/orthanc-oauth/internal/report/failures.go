@@ -60,7 +60,7 @@ func showFailureGroup(screen *reportScreen, group []failureRow) {
 	if hasOneText && group[0].ArchiveText != "" {
 		screen.AddDetail("", "The archive said: "+group[0].ArchiveText)
 	}
-	screen.addFix(AddOrthancAddress(group[0].Advice, distinct(group, func(r failureRow) string { return r.instance })...))
+	screen.addFix(screen.Complete(group[0].Advice, distinct(group, func(r failureRow) string { return r.instance })...))
 	grid := &terminal.Grid{
 		Headings: []string{"TIME", "SERVER", "WHAT", "INSTANCE", "REQUEST", "SENT", "JOB", "THE ARCHIVE SAID"},
 		Optional: []string{"JOB", "SENT", "REQUEST"},
@@ -91,7 +91,7 @@ func PrintFailures(w io.Writer, instances []FailuresResult) error {
 		for _, f := range i.Failures.Failures {
 			t.AddRow(i.URL, f.Time.Local().Format(time.DateTime), f.Server, f.Operation, f.Side, uploadProgress(f), f.RequestID, f.Job,
 				JoinNonEmpty(". The archive said: ", f.Cause, f.ArchiveText))
-			todo.Add(f.Cause, AddOrthancAddress(f.Advice, i.URL))
+			todo.Add(f.Cause, t.Complete(f.Advice))
 		}
 	}
 	return t.Print(todo)

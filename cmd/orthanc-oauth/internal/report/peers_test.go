@@ -30,7 +30,7 @@ func TestPrintStatus_ShowsEachProblemOnceAtTheInstanceThatHasIt(t *testing.T) {
 	for _, width := range []int{0, 80} {
 		var text strings.Builder
 		instances := []StatusResult{statusOf("south", trouble, missing), statusOf("north", outage, offline("1:01")), statusOf("centre", trouble, offline("1:02"))}
-		if err := PrintStatus(terminal.Screen{Writer: &text, Width: width}, instances); err != nil {
+		if err := PrintStatus(connected(&text, width, "south", "north", "centre"), instances); err != nil {
 			t.Fatal(err)
 		}
 		out := unwrapped(text.String())
@@ -58,18 +58,6 @@ func TestPrintStatus_DoesNotCallAnInstanceOfflineThatExplainsItsIsolation(t *tes
 	}
 }
 
-func TestWithAddresses_GivesVerifyOneAddressAtATime(t *testing.T) {
-	urls := []string{"http://a:1", "http://b:1"}
-	for command, want := range map[string]string{
-		"orthanc-oauth test pacs":   "orthanc-oauth test pacs http://a:1 http://b:1",
-		"orthanc-oauth verify pacs": "orthanc-oauth verify pacs http://a:1|orthanc-oauth verify pacs http://b:1",
-	} {
-		if got := strings.Join(withAddresses(command, urls), "|"); got != want {
-			t.Errorf("got %q, want %q", got, want)
-		}
-	}
-}
-
 // Instances describe their lost entries in the same words, but the older entry needs a longer period.
 func TestVerifyCommand_OfEachInstanceKeepsItsPeriod(t *testing.T) {
 	var statuses []StatusResult
@@ -83,7 +71,7 @@ func TestVerifyCommand_OfEachInstanceKeepsItsPeriod(t *testing.T) {
 		lists = append(lists, UnsentResult{ResultHeader: status.ResultHeader, Studies: []unsentStudy{{UnsentStudy: entry}}})
 	}
 	var status, list strings.Builder
-	if err := errors.Join(PrintStatus(terminal.Screen{Writer: &status, Width: 200}, statuses), PrintUnsent(terminal.Screen{Writer: &list, Width: 200}, lists, false)); err != nil {
+	if err := errors.Join(PrintStatus(connected(&status, 200, "east", "north", "west"), statuses), PrintUnsent(connected(&list, 200, "east", "north", "west"), lists, false)); err != nil {
 		t.Fatal(err)
 	}
 	acknowledgesNorth := regexp.MustCompile(`acknowledge.*http://north`)
@@ -105,7 +93,7 @@ func TestPrintUnsent_SaysOnceThatTheListIsEmptyAndNamesTheOnlyServer(t *testing.
 			if err := PrintUnsent(terminal.Screen{Writer: &text, Width: width}, []UnsentResult{result}, false); err != nil {
 				t.Fatal(err)
 			}
-			if out := unwrapped(text.String()); !strings.Contains(out, want) || !strings.Contains(out, "unsent studies are listed") || strings.Contains(out, "is waiting") {
+			if out := unwrapped(text.String()); !strings.Contains(out, want) || !strings.Contains(out, "unsent studies are known") || strings.Contains(out, "is waiting") {
 				t.Errorf("at %d columns, want %q in\n%s", width, want, &text)
 			}
 		}

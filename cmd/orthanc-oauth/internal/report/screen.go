@@ -15,7 +15,6 @@ import (
 type reportScreen struct {
 	*terminal.Page
 	hasSeveralInstances bool
-	sidecarFlag         string // See apiclient.ResultHeader.
 	pending             []notice
 	shownFixes          []string
 }
@@ -47,7 +46,6 @@ func (s *reportScreen) instanceCell(url string) string {
 
 // checkResponded reports whether the instance responded, and adds a notice if it did not.
 func (s *reportScreen) checkResponded(header apiclient.ResultHeader) bool {
-	s.sidecarFlag = header.SidecarFlag
 	if header.Error != "" {
 		text := diagnosis.Capitalize(header.FailureLabel())
 		if !s.hasSeveralInstances { // The address may be a default that the user has not seen.
@@ -77,15 +75,15 @@ func (s *reportScreen) flushNotices() {
 		slices.Reverse(groups)
 	}
 	for _, n := range slices.Concat(groups...) {
-		s.AddParagraph(AddOrthancAddress(n.text, n.instances...))
+		s.AddParagraph(s.Complete(n.text, n.instances...))
 		s.AddDetail(n.instancesLabel(), s.instanceCell(strings.Join(n.instances, ", ")))
-		s.addAdvice(AddOrthancAddress(n.fix, n.instances...), n.needsNoAction)
+		s.addAdvice(s.Complete(n.fix, n.instances...), n.needsNoAction)
 		for _, command := range n.commands {
-			s.addCommandFor(command, n.instances)
+			s.AddCommand(command, n.instances...)
 		}
 		if n.listCommand != "" {
 			s.AddDetail("", "To list the studies:")
-			s.addCommandFor(n.listCommand, n.instances)
+			s.AddCommand(n.listCommand, n.instances...)
 		}
 	}
 	s.pending = nil
@@ -118,20 +116,6 @@ func (n notice) instancesLabel() string {
 		return "Reported by: "
 	}
 	return "On:  "
-}
-
-// addCommandFor adds a command that reaches the instances at urls.
-func (s *reportScreen) addCommandFor(command string, urls []string) {
-	if !s.hasSeveralInstances && apiclient.IsDefaultInstance(urls[0]) {
-		s.AddCommand(command)
-		return
-	}
-	if s.sidecarFlag != "" {
-		urls = []string{s.sidecarFlag}
-	}
-	for _, line := range withAddresses(command, urls) {
-		s.AddCommand(line)
-	}
 }
 
 // addAdvice is like addFix, but does not call it a fix that nothing has to be done.

@@ -26,11 +26,6 @@ func (s ServersResult) Succeeded() bool { return s.ResultHeader.Succeeded() && !
 func FetchServers(ctx context.Context, c *apiclient.Client, url string) ServersResult {
 	var data struct{ Servers []diagnosis.ServerStatus }
 	header := c.Get(ctx, url, "servers", &data)
-	for i, s := range data.Servers {
-		if s.State == "" { // 1.9.4 reports only the facts.
-			data.Servers[i].State = diagnosis.StateOf(&s, nil)
-		}
-	}
 	return ServersResult{ResultHeader: header, Servers: data.Servers}
 }
 
@@ -44,8 +39,8 @@ func showServers(w io.Writer, instances []ServersResult) error {
 		}
 		screen.addServerProblems(i.URL, i.Servers)
 		for _, s := range i.Servers {
-			if s.Problem == nil && s.LastUploadFailure() != nil {
-				screen.addSituation(i.URL, []diagnosis.Notice{diagnosis.DescribeLastFailure(&s)})
+			if n := explainState(s); n != nil {
+				screen.addSituation(i.URL, []diagnosis.Notice{*n})
 			}
 			grid.AddRow(stateLabel(s.State), s.Name, screen.instanceCell(i.URL), formatLocalTime(s.LastSuccess), s.URL)
 		}
@@ -68,20 +63,31 @@ func PrintServers(w io.Writer, instances []ServersResult) error {
 		}
 		for _, s := range i.Servers {
 			var cause, advice string
-			if p := s.Problem; p != nil {
+			if n := explainState(s); n != nil {
+				cause, advice = cmp.Or(n.Cause, n.Text), n.Advice
+			} else if p := s.Problem; p != nil {
 				cause, advice = p.Cause, p.Advice
-			} else if f := s.LastUploadFailure(); f != nil {
-				cause, advice = f.Cause, f.Advice
 			}
 			label := stateLabel(s.State)
 			if s.State == diagnosis.StateStopped {
 				label = "not sending" // Scripts rely on this term.
 			}
 			t.AddRow(i.URL, s.Name, s.URL, label, formatLocalTime(s.LastSuccess), cause)
-			todo.Add(cause, AddOrthancAddress(advice, i.URL))
+			todo.Add(cause, t.Complete(advice))
 		}
 	}
 	return t.Print(todo)
+}
+
+// explainState returns why a server is in its state, unless that is good news or its Problem says so.
+func explainState(s diagnosis.ServerStatus) *diagnosis.Notice {
+	switch {
+	case s.State == diagnosis.StateLastFailed && s.LastFailedUpload != nil: // Its notice may leave the cause to another one.
+		return new(diagnosis.DescribeLastFailure(&s))
+	case s.Notice != nil && s.Notice.Level != diagnosis.LevelInfo:
+		return s.Notice
+	}
+	return nil
 }
 
 const cannotSend = "cannot send"

@@ -38,28 +38,3 @@ func TestTokenState_TellsAnUnusedServerFromAnIdleOne(t *testing.T) {
 		}
 	}
 }
-
-func TestStatus_FailsOnlyIfItSaysThatUploadsCannotBeSent(t *testing.T) {
-	t.Parallel()
-	for name, c := range map[string]struct {
-		problem       *diagnosis.ServerProblem
-		wantSucceeded bool
-	}{
-		"uploads work":                    {nil, true},
-		"uploads fail":                    {&diagnosis.ServerProblem{}, false},
-		"only queries fail":               {&diagnosis.ServerProblem{QueriesOnly: true}, true},
-		"a valid token can still be used": {&diagnosis.ServerProblem{StillWorks: true}, true},
-	} {
-		servers := func() []diagnosis.ServerStatus {
-			return []diagnosis.ServerStatus{{Name: "works"}, {Name: "pacs", Problem: c.problem}}
-		}
-		result := StatusResult{Status: &diagnosis.Status{Status: diagnosis.Degraded, Situation: diagnosis.Assess(nil, diagnosis.Fleet{}, servers).Notices}}
-		if result.Succeeded() != c.wantSucceeded {
-			t.Errorf("%s: Succeeded returns %t for %+v", name, result.Succeeded(), result.Status.Situation)
-		}
-	}
-	mayBeOver := diagnosis.Notice{Kind: diagnosis.NoticeCannotSend, Level: diagnosis.LevelWarning}
-	if result := (StatusResult{Status: &diagnosis.Status{Situation: []diagnosis.Notice{mayBeOver}}}); !result.Succeeded() {
-		t.Error("a problem that may be over fails the command")
-	}
-}

@@ -3,13 +3,14 @@ package report
 import (
 	"context"
 	"errors"
-	"net/http"
 	"net/url"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
+	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+	"orthanc-oauth/internal/app/proxylist"
 )
 
 // studyDetails identifies an examination to the staff of a hospital.
@@ -25,16 +26,21 @@ const maxConcurrentLookups = 4
 // addStudyDetails reads the details of the studies from Orthanc, and stops at the first error. The
 // admin routes do not offer them, so that those hold no patient data.
 func addStudyDetails(ctx context.Context, c *apiclient.Client, instance string, isSidecar bool, studies []unsentStudy) error {
-	c, instance, err := c.OrthancOf(instance, isSidecar)
+	api, err := orthancrest.Of(c, instance, isSidecar)
 	if err != nil {
 		return err
 	}
+	locator := proxylist.Locator{API: api.Caller(ctx)}
 	lookups, ctx := errgroup.WithContext(ctx)
 	lookups.SetLimit(maxConcurrentLookups)
 	for i := range studies {
 		if s := &studies[i]; s.Study != "" && ctx.Err() == nil {
+			id, err := locator.FindStudy(proxylist.Record{Study: s.Study, StudyUID: proxylist.Hash(s.StudyUID)})
+			if err != nil {
+				return errors.Join(err, lookups.Wait())
+			}
 			lookups.Go(func() (err error) {
-				s.studyDetails, err = fetchStudyDetails(ctx, c, instance, s.Study)
+				s.studyDetails, err = fetchStudyDetails(ctx, api, id)
 				return err
 			})
 		}
@@ -42,12 +48,12 @@ func addStudyDetails(ctx context.Context, c *apiclient.Client, instance string, 
 	return lookups.Wait()
 }
 
-func fetchStudyDetails(ctx context.Context, c *apiclient.Client, instance, id string) (studyDetails, error) {
+func fetchStudyDetails(ctx context.Context, api orthancrest.API, id string) (studyDetails, error) {
 	var study struct {
 		MainDicomTags struct{ AccessionNumber, StudyDate string }
 	}
-	err := c.CallOrthanc(ctx, http.MethodGet, instance+"/studies/"+url.PathEscape(id), nil, &study)
-	if errors.Is(err, apiclient.ErrNotInOrthanc) {
+	err := api.Get(ctx, "/studies/"+url.PathEscape(id), &study)
+	if orthancrest.IsNotFound(err) {
 		return studyDetails{IsNotInOrthanc: true}, nil
 	}
 	details := studyDetails{AccessionNumber: study.MainDicomTags.AccessionNumber, StudyDate: study.MainDicomTags.StudyDate}

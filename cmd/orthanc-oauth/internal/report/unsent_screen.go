@@ -37,7 +37,7 @@ func showUnsent(w io.Writer, instances []UnsentResult, withDetails bool) error {
 		}
 	}
 	screen.flushNotices()
-	urgency := []resend.State{resend.StateLost, resend.StateHeld, resend.StateWaiting}
+	urgency := []resend.State{resend.StateLost, resend.StateHeld, resend.StateWaiting, resend.StateUnchecked}
 	slices.SortStableFunc(rows, func(a, b unsentRow) int { return slices.Index(urgency, a.State) - slices.Index(urgency, b.State) })
 	for _, group := range groupBy(rows, func(r unsentRow) [2]string { return [2]string{stateWithHold(r.UnsentStudy), r.shownCause()} }) {
 		showUnsentGroup(screen, group, withDetails)
@@ -88,9 +88,10 @@ func showUnsentGroup(screen *reportScreen, group []unsentRow, withDetails bool) 
 	oldestFirst := slices.SortedStableFunc(slices.Values(group), func(a, b unsentRow) int { return cmp.Compare(b.AgeSeconds, a.AgeSeconds) })
 	advice := cmp.Or(distinct(oldestFirst, func(r unsentRow) string { return r.Advice })...)
 	if !first.isExplained && advice != "" {
-		screen.addFix(advice)
+		instances := distinct(group, func(r unsentRow) string { return r.instance })
+		screen.addFix(screen.Complete(advice, instances...))
 		for _, command := range distinctCommands(oldestFirst) {
-			screen.addCommandFor(command, distinct(group, func(r unsentRow) string { return r.instance }))
+			screen.AddCommand(command, instances...)
 		}
 	}
 	grid := &terminal.Grid{
@@ -126,19 +127,11 @@ func showUnsentGroup(screen *reportScreen, group []unsentRow, withDetails bool) 
 // distinctCommands returns the commands that carry out the advice for a group, each once.
 func distinctCommands(group []unsentRow) (commands []string) {
 	for _, r := range group {
-		for _, command := range commandsFor(r.UnsentStudy) {
+		for _, command := range actionsOn(r.UnsentStudy) {
 			if !slices.Contains(commands, command) {
 				commands = append(commands, command)
 			}
 		}
 	}
 	return commands
-}
-
-// commandsFor returns the commands that carry out the advice for a study.
-func commandsFor(s diagnosis.UnsentStudy) []string {
-	if len(s.Commands) > 0 {
-		return s.Commands
-	}
-	return actionsOn(s)
 }

@@ -18,7 +18,7 @@ func TestUnsent_NamesACommandThatSelectsALostEntry(t *testing.T) {
 		entry.State = resend.StateLost
 		entry.Advice = "check the archive"
 		want := "orthanc-oauth unsent acknowledge " + selection
-		if onScreen, piped := commandsFor(entry), adviceWithCommand(entry, "http://pacs-2:8042", 1); !slices.Equal(onScreen, []string{want}) || !strings.HasSuffix(piped, want+" http://pacs-2:8042") {
+		if onScreen, piped := actionsOn(entry), adviceWithCommand(entry); !slices.Equal(onScreen, []string{want}) || !strings.HasSuffix(piped, want) {
 			t.Errorf("want %q, got %q and %q", want, onScreen, piped)
 		}
 	}
@@ -31,7 +31,7 @@ func TestUnsent_EachPipedCommandReachesItsInstance(t *testing.T) {
 		result.URL = "http://pacs-2:8042"
 		result.Studies = []unsentStudy{{UnsentStudy: diagnosis.UnsentStudy{Server: "pacs", Study: "s", State: state, Advice: "decide"}}}
 		var out strings.Builder
-		if err := PrintUnsent(&out, []UnsentResult{result}, false); err != nil {
+		if err := PrintUnsent(connected(&out, 0, result.URL, "http://other"), []UnsentResult{result}, false); err != nil {
 			t.Fatal(err)
 		}
 		_, advice, _ := strings.Cut(out.String(), "decide")
@@ -50,5 +50,12 @@ func TestUnsent_DoesNotCallAnIncompleteListEmpty(t *testing.T) {
 	}
 	if text := out.String(); !strings.Contains(text, "unknown") || !strings.Contains(text, "incomplete") || strings.Contains(text, "no failed job") {
 		t.Errorf("the output is\n%s", text)
+	}
+}
+
+func TestUnsent_OffersNoResendForARemovedServer(t *testing.T) {
+	commands := actionsOn(diagnosis.UnsentStudy{Server: "old", Study: "s", State: resend.StateHeld, Hold: resend.HoldServerRemoved})
+	if len(commands) != 1 || !strings.Contains(commands[0], "unsent drop") {
+		t.Errorf("the commands are %q", commands)
 	}
 }

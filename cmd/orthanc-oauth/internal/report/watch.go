@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -25,7 +24,7 @@ func WatchInstances(ctx context.Context, o apiclient.Options, out io.Writer, int
 		defer closeDisplay()
 		lastResponseAt := map[string]time.Time{}
 		show = func(instances []StatusResult) error {
-			view := watchView{now: time.Now(), interval: interval, lastResponseAt: lastResponseAt}
+			view := watchView{out: out, now: time.Now(), interval: interval, lastResponseAt: lastResponseAt}
 			if !o.Wide {
 				view.width = max(terminal.Width(out)-1, 0) // The live display leaves the last column free.
 			}
@@ -45,6 +44,7 @@ func WatchInstances(ctx context.Context, o apiclient.Options, out io.Writer, int
 
 // watchView renders the result of one poll of the fleet.
 type watchView struct {
+	out            io.Writer // It completes the commands.
 	now            time.Time
 	interval       time.Duration
 	width          int                  // 0 selects the table for a pipe
@@ -78,7 +78,7 @@ func (v watchView) render(instances []StatusResult) string {
 	}
 	_ = t.Print(nil) // writing to a buffer cannot fail
 	for _, problem := range groupProblems(instances) {
-		fmt.Fprintf(&b, "\n%s:\n  %s\n", diagnosis.AbbreviateNames(problem.Names), sanitize.Line(problem.Text))
+		fmt.Fprintf(&b, "\n%s:\n  %s\n", diagnosis.AbbreviateNames(problem.Names), sanitize.Line(terminal.CompleteCommands(v.out, problem.Text, problem.Names...)))
 	}
 	return b.String()
 }
@@ -124,19 +124,14 @@ func (v watchView) formatAge(at time.Time) string {
 // groupProblems returns each distinct problem or notice with the instances that have it.
 func groupProblems(instances []StatusResult) (all []diagnosis.NameGroup) {
 	for _, i := range instances {
-		text := i.Error
-		switch {
-		case text != "":
-		case i.Status.Status == diagnosis.Idle:
-			text = strings.Join(i.Status.Reasons, "; ")
-		case len(i.Status.Situation) > 0:
+		texts := []string{i.Error}
+		if i.Error == "" {
+			texts = unexplainedReasons(i.Status.Reasons, i.Status.Situation)
 			for _, n := range i.Status.Situation {
-				all = diagnosis.AddToGroup(all, i.URL, AddOrthancAddress(n.String(), i.URL))
+				texts = append(texts, n.String())
 			}
-		case i.Status.Sending != nil && !slices.Contains([]diagnosis.SendingState{diagnosis.SendingOK, diagnosis.SendingUnknown}, i.Status.Sending.State):
-			text = JoinNonEmpty(" Fix: ", i.Status.Sending.Text, i.Status.Sending.Advice)
 		}
-		if text != "" {
+		for _, text := range texts {
 			all = diagnosis.AddToGroup(all, i.URL, text)
 		}
 	}

@@ -26,33 +26,55 @@ type fakeSite struct {
 	isStrict       bool // An invalid image makes the archive reject its whole upload.
 	forgets        bool // Uploads are confirmed, but not stored.
 	hasNoHistory   bool
+	// isUnattended gives the transfer a Site, and the fields below it take effect.
+	isUnattended   bool
+	workers        int
+	imageTime      time.Duration // The archive needs this for each image of an upload, however many uploads it has.
+	isDown         func() bool   // Every upload fails.
+	retryAt        time.Time
+	isCauseUnclear bool          // The rejection of an upload looks like an outage.
+	resendsAfter   time.Duration // The plugin resends the images of a failed job after this time.
+	otherRun       func() bool
 	// afterJob is called with the number of jobs so far. It can replace the job's result by an error.
 	afterJob func(jobs int) error
 
-	mu            sync.Mutex
-	listedAt      map[string]time.Time
-	stored, tried map[string]int
-	held, dropped map[string]bool
-	serverErr     error
-	jobTimes      []time.Duration
-	largestJob    int
-	failures      []string
+	mu                   sync.Mutex
+	listedAt             map[string]time.Time
+	stored, tried        map[string]int
+	held, dropped        map[string]bool
+	serverErr            error
+	jobTimes             []time.Duration
+	largestJob           int
+	failures             []string
+	running, mostRunning int
+	parallelJobs         int
+	wasRejected          bool
+	resendAt             map[string]time.Time
 }
 
 func (s *fakeSite) RunJob(_ context.Context, images []string) (JobResult, error) {
-	took := jobGrid + s.latency
-	if s.bytesPerSecond > 0 {
-		took += time.Duration(float64(int64(len(images))*s.imageSize) / s.bytesPerSecond * float64(time.Second))
-	}
-	time.Sleep(took)
+	took := s.upload(len(images))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.jobTimes = append(s.jobTimes, took)
+	if s.isDown != nil && s.isDown() {
+		s.wasRejected = false
+		for _, image := range images {
+			if s.resendsAfter > 0 {
+				s.resendAt[image] = time.Now().Add(s.resendsAfter)
+			}
+		}
+		return JobResult{Took: took, Cause: "down"}, nil
+	}
+	s.wasRejected = !s.isCauseUnclear
 	s.largestJob = max(s.largestJob, len(images))
 	hasInvalid := s.isInvalid != nil && slices.ContainsFunc(images, s.isInvalid)
 	isRejected := hasInvalid && s.isStrict || s.maxImages > 0 && len(images) > s.maxImages
 	for _, image := range images {
 		s.tried[image]++
+		if time.Now().Before(s.resendAt[image]) { // The plugin cannot take back a resend that has begun.
+			delete(s.resendAt, image)
+		}
 		if !isRejected && !s.forgets && (!hasInvalid || !s.isInvalid(image)) {
 			s.stored[image]++
 			s.listedAt[image] = time.Now().Add(s.lag)
@@ -63,6 +85,63 @@ func (s *fakeSite) RunJob(_ context.Context, images []string) (JobResult, error)
 		return result, s.afterJob(len(s.jobTimes))
 	}
 	return result, nil
+}
+
+// upload takes the time of one upload. Those that run side by side share the line.
+func (s *fakeSite) upload(images int) time.Duration {
+	count := func(change int) int {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.running += change
+		s.mostRunning = max(s.mostRunning, s.running)
+		if change == 0 && s.running > 1 {
+			s.parallelJobs++
+		}
+		return s.running
+	}
+	began := time.Now()
+	count(1)
+	defer count(-1)
+	time.Sleep(jobGrid / 2)
+	took := jobGrid/2 + s.latency + time.Duration(images)*s.imageTime
+	if sharers := count(0); s.bytesPerSecond > 0 {
+		took += time.Duration(float64(int64(images*sharers)*s.imageSize) / s.bytesPerSecond * float64(time.Second))
+	}
+	time.Sleep(took)
+	return time.Since(began)
+}
+
+func (s *fakeSite) AwaitOtherRuns(context.Context) (bool, error) {
+	return s.otherRun != nil && s.otherRun(), nil
+}
+
+func (s *fakeSite) LastRefusal(context.Context) (time.Duration, bool) {
+	return max(0, time.Until(s.retryAt)), s.wasRejected
+}
+
+func (s *fakeSite) DueStudies(context.Context) (map[string]bool, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.finishResends()
+	due := map[string]bool{}
+	for image, at := range s.resendAt {
+		if time.Until(at) < dueWithin {
+			due[studyOf(image)] = true
+		}
+	}
+	return due, nil
+}
+
+// finishResends stores the images whose resend by the plugin has ended.
+func (s *fakeSite) finishResends() {
+	const resendTime = 10 * time.Second
+	for image, at := range s.resendAt {
+		if time.Since(at) > resendTime {
+			s.stored[image]++
+			s.listedAt[image] = time.Now()
+			delete(s.resendAt, image)
+		}
+	}
 }
 
 func (s *fakeSite) HeldStudies(context.Context) (map[string]bool, error) { return s.held, nil }
@@ -103,6 +182,7 @@ func (s *fakeSite) RecheckDrops(ctx context.Context, findings []*verify.Finding)
 func (s *fakeSite) removeListed(f *verify.Finding, isAsked func(verify.Image) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.finishResends()
 	f.Missing = slices.DeleteFunc(f.Missing, func(i verify.Image) bool {
 		listedAt, isStored := s.listedAt[i.ID]
 		return isAsked(i) && isStored && !time.Now().Before(listedAt)
@@ -121,6 +201,7 @@ func (s *fakeSite) plan(t *testing.T) *Transfer {
 	s.listedAt = map[string]time.Time{}
 	s.stored = map[string]int{}
 	s.tried = map[string]int{}
+	s.resendAt = map[string]time.Time{}
 	s.held = map[string]bool{}
 	s.dropped = map[string]bool{}
 	var findings []*verify.Finding
@@ -128,7 +209,12 @@ func (s *fakeSite) plan(t *testing.T) *Transfer {
 		findings = append(findings, &verify.Finding{ID: fmt.Sprint(i)})
 	}
 	s.Recheck(t.Context(), findings)
+	var site Site
+	if s.isUnattended {
+		site = s
+	}
 	transfer, err := New(t.Context(), Config{
+		Site: site, Workers: s.workers, OnWait: func(string) {},
 		Archive: s, Sender: s, Wait: 30 * time.Second, OnProgress: func(Progress) {},
 		OnFailure: func(study, cause string) { s.failures = append(s.failures, study+": "+cause) },
 	}, findings)
@@ -143,6 +229,8 @@ func (s *fakeSite) plan(t *testing.T) *Transfer {
 func (s *fakeSite) finish(ctx context.Context, t *testing.T, transfer *Transfer) (map[State]int, error) {
 	t.Helper()
 	err := transfer.Run(ctx)
+	time.Sleep(s.resendsAfter * 20)
+	s.finishResends()
 	listedImages := map[string]int{}
 	for image, listedAt := range s.listedAt {
 		if s.stored[image] > 1 {

@@ -10,10 +10,14 @@ import (
 	"time"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+	"orthanc-oauth/cmd/orthanc-oauth/internal/outage"
+	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/app/resend"
 )
 
 const (
-	// jobPriority is below that of users' jobs, of Forward and of the plugin's resends.
+	// jobPriority is below that of users' jobs, of Forward and of the plugin's resends. See also OtherRuns.
 	jobPriority  = -2
 	pollInterval = 50 * time.Millisecond
 	// After an interruption, a running job gets finishTime, because a cancelled upload leaves in doubt
@@ -37,6 +41,8 @@ type JobResult struct {
 	IsUnknown bool
 	// MayBeCancelled says that such a job was never seen to run.
 	MayBeCancelled bool
+	// IsOutdated says that no job was submitted, because Orthanc no longer has one of the images.
+	IsOutdated bool
 	// Took leaves out the time in Orthanc's queue.
 	Took time.Duration
 	// Cause says why the job has failed, as far as that is known.
@@ -45,6 +51,8 @@ type JobResult struct {
 
 // jobStatus is Orthanc's description of a job.
 type jobStatus struct {
+	ID           string
+	Priority     int
 	State        string
 	ErrorCode    int
 	CreationTime string
@@ -55,6 +63,8 @@ type Orthanc struct {
 	API         orthancrest.API
 	Server      string // This is the archive's name in the plugin.
 	ServerRoute string // Orthanc's DICOMweb plugin calls the archive below this route.
+	// OtherRuns, if it is set, marks the jobs as those of a run of send.
+	OtherRuns *OtherRuns
 }
 
 // RunJob sends images in a new job, and returns when that job has ended. It never resumes or resubmits a
@@ -63,19 +73,48 @@ func (o Orthanc) RunJob(ctx context.Context, imageIDs []string) (JobResult, erro
 	submittedAt := time.Now()
 	var job struct{ ID string }
 	request := map[string]any{"Resources": imageIDs, "Synchronous": false, "Priority": jobPriority}
+	if o.OtherRuns != nil {
+		request["Priority"] = o.OtherRuns.priority
+	}
 	// An abandoned request would leave a job whose ID is unknown.
 	switch err := o.API.Post(context.WithoutCancel(ctx), o.ServerRoute+"/stow", request, &job); {
 	case orthancrest.IsNotFound(err):
-		return JobResult{Cause: "an image was deleted from Orthanc before it was sent"}, nil
+		return JobResult{IsOutdated: true, Cause: "an image was deleted from Orthanc before it was sent"}, nil
 	case errors.Is(err, orthancrest.ErrTimeout):
 		return JobResult{}, fmt.Errorf("cannot submit a job: %w; Orthanc may still run it, so wait until its jobs have ended, and use a longer --timeout", err)
 	case err != nil:
 		return JobResult{}, fmt.Errorf("cannot submit a job: %w", err)
 	}
+	if o.OtherRuns != nil {
+		o.OtherRuns.noteOwn(job.ID)
+	}
 	submitTime := time.Since(submittedAt)
 	result, err := o.awaitJob(ctx, job.ID)
 	result.Took += submitTime
 	return result, err
+}
+
+// AwaitOtherRuns is OtherRuns.Await.
+func (o Orthanc) AwaitOtherRuns(ctx context.Context) (hasWaited bool, err error) {
+	return o.OtherRuns.Await(ctx)
+}
+
+// LastRefusal is outage.AskProxy.
+func (o Orthanc) LastRefusal(ctx context.Context) (retryAfter time.Duration, isAboutImages bool) {
+	return outage.AskProxy(ctx, o.API, o.ServerRoute)
+}
+
+// CountWorkers returns how many jobs Orthanc runs at a time, or 0 if neither Orthanc nor the plugin says so.
+func (o Orthanc) CountWorkers(ctx context.Context) int {
+	var system struct{ Performance struct{ ConcurrentJobs int } }
+	if o.API.Get(ctx, "/system", &system) == nil && system.Performance.ConcurrentJobs > 0 {
+		return system.Performance.ConcurrentJobs
+	}
+	var plugin struct {
+		Data struct{ Backlog diagnosis.BacklogStatus }
+	}
+	_ = o.API.Get(ctx, "/dicomweb-oauth/unsent?state="+string(resend.StateLost), &plugin) // The route is missing with a sidecar.
+	return plugin.Data.Backlog.JobWorkers
 }
 
 func (o Orthanc) awaitJob(ctx context.Context, id string) (JobResult, error) {
@@ -103,12 +142,22 @@ func (o Orthanc) awaitJob(ctx context.Context, id string) (JobResult, error) {
 			o.cancelJob(uninterrupted, id)
 			return JobResult{}, errPaused
 		case ctx.Err() != nil && (job.State == "Pending" || time.Since(interruptedAt) > finishTime):
-			o.cancelJob(uninterrupted, id)
+			// If nothing says which upload belongs to the job, a cancel would make the plugin hold the studies of
+			// all running uploads. Such a job ends by itself, and the next run waits for it.
+			if job.State == "Pending" || o.namesItsImages(uninterrupted, id) {
+				o.cancelJob(uninterrupted, id)
+			}
 			return JobResult{}, ctx.Err()
 		case job.State == "Pending":
 			startedAt = time.Now()
 		}
 	}
+}
+
+// namesItsImages reports whether Orthanc says what a job sends, which needs DICOMweb plugin 1.18.
+func (o Orthanc) namesItsImages(ctx context.Context, id string) bool {
+	var job orthanc.Job
+	return o.API.Get(ctx, jobPath(id), &job) != nil || len(job.Content.Resources.Instances) > 0
 }
 
 // cancelJob cancels a job, and waits for its end if it is running. A failure changes nothing for the

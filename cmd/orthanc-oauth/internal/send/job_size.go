@@ -26,7 +26,10 @@ const (
 // weight estimates the work for a number of images with a total size, in bytes.
 func weight(images int, size int64) int64 { return int64(images)*imageWeight + size }
 
-// jobSize decides how much the next job gets. The zero value starts with a single image.
+// uploadTime estimates how much of a job's time its upload has taken.
+func uploadTime(took time.Duration) time.Duration { return max(took, jobGrid) - jobGrid/2 }
+
+// jobSize decides how much the next round gets. The zero value starts with a single image.
 type jobSize struct {
 	// limit is the weight that a job may exceed only with its first image.
 	limit int64
@@ -40,7 +43,7 @@ type jobSize struct {
 }
 
 func (s *jobSize) recordSuccess(jobWeight int64, took time.Duration) {
-	took = max(took, jobGrid) - jobGrid/2
+	took = uploadTime(took)
 	if jobWeight <= smallJobWeight {
 		s.latency = min(took, cmp.Or(s.latency, took))
 	}
@@ -53,7 +56,7 @@ func (s *jobSize) recordSuccess(jobWeight int64, took time.Duration) {
 	case s.mayHaveLimit:
 		largest = 2 * jobWeight
 	}
-	s.limit = min(inTime, max(s.limit, largest), maxJobWeight)
+	s.limit = min(inTime, max(s.limit, largest))
 }
 
 // recordFailure is for a job with several images, of which the archive still lacks unlistedWeight. The

@@ -19,6 +19,7 @@ type scriptedJob struct {
 	state, finalState string // An empty final state stands for a job that has left the history.
 	endsAfter         time.Duration
 	submitTime        time.Duration
+	hidesImages       bool // DICOMweb plugins before 1.18 do that.
 
 	submissions int
 	submittedAt time.Time
@@ -45,8 +46,10 @@ func (j *scriptedJob) Do(ctx context.Context, _, url string, _ any) (*http.Respo
 		fmt.Fprint(w, `{"State": "Failure", "ErrorCode": 37}`)
 	case hasEnded:
 		fmt.Fprintf(w, `{"State": %q}`, j.finalState)
-	default:
+	case j.hidesImages:
 		fmt.Fprintf(w, `{"State": %q}`, j.state)
+	default:
+		fmt.Fprintf(w, `{"State": %q, "Content": {"Resources": {"Instances": ["image"]}}}`, j.state)
 	}
 	return w.Result(), ctx.Err()
 }
@@ -69,6 +72,7 @@ func TestRunJob_LeavesNoJobBehindAndSubmitsOnce(t *testing.T) {
 		"Ctrl-C while it is pending": {job: scriptedJob{state: "Pending"}, interruptAfter: time.Second, wantErr: context.Canceled, wantCancel: true},
 		"Ctrl-C during the submit":   {job: scriptedJob{state: "Pending", submitTime: 2 * time.Second}, interruptAfter: time.Second, wantErr: context.Canceled, wantCancel: true},
 		"Ctrl-C while it hangs":      {job: scriptedJob{state: "Running"}, interruptAfter: time.Minute, wantErr: context.Canceled, wantCancel: true},
+		"the same on Debian 12":      {job: scriptedJob{state: "Running", hidesImages: true}, interruptAfter: time.Minute, wantErr: context.Canceled},
 		"Ctrl-C while it works": {
 			job: scriptedJob{state: "Running", finalState: "Success", endsAfter: jobTime}, interruptAfter: time.Second, want: JobResult{IsSuccess: true, Took: jobTime},
 		},

@@ -63,7 +63,9 @@ func (w *listingWait) checkProgress(wait time.Duration) error {
 }
 
 func describeUnlisted(wait time.Duration) string {
-	return fmt.Sprintf("the archive has confirmed images that it does not list after %v; if it needs longer, wait for it, and use a longer --wait", wait)
+	return fmt.Sprintf("the archive has confirmed images that it does not list after %v; either it needs a longer --wait, or it never lists them, "+
+		"as AWS HealthImaging does with an image whose patient or study data conflict with those of its primary image set; "+
+		"look at the study in the archive first, because each repeat can add a copy", wait)
 }
 
 // askForSent asks the archive for some of the waiting studies.

@@ -35,8 +35,11 @@ func (o Orthanc) HeldStudies(ctx context.Context) (map[string]bool, error) {
 	for began := time.Now(); ; {
 		held := map[string]bool{}
 		backlog, err := o.eachUnsent(ctx, resend.StateHeld, func(s diagnosis.UnsentStudy) {
-			if s.Hold != resend.HoldRefused {
+			if s.Hold.NeedsDecision() {
 				held[s.Study] = true
+			}
+			if s.Hold.NeedsDecision() && s.StudyUID != 0 {
+				held[keyOfUID(s.StudyUID)] = true
 			}
 		})
 		switch {
@@ -56,21 +59,20 @@ func (o Orthanc) HeldStudies(ctx context.Context) (map[string]bool, error) {
 // the command's own upload removes the study from the list.
 const dueWithin = time.Minute
 
-// DueStudies returns the studies that the plugin is sending or about to send, by server. The command would deliver
-// their images a second time. The result is empty if the plugin cannot be asked, which HeldStudies then reports.
-func DueStudies(ctx context.Context, api orthancrest.API) map[string]map[string]bool {
-	due := map[string]map[string]bool{}
-	_, _ = Orthanc{API: api}.eachUnsent(ctx, resend.StateWaiting, func(s diagnosis.UnsentStudy) {
+// DueStudies returns the studies that the plugin is sending or about to send. The command would deliver their
+// images a second time.
+func (o Orthanc) DueStudies(ctx context.Context) (map[string]bool, error) {
+	due := map[string]bool{}
+	_, err := o.eachUnsent(ctx, resend.StateWaiting, func(s diagnosis.UnsentStudy) {
 		isRetrySoon := !s.NextAttempt.IsZero() && time.Until(s.NextAttempt) < dueWithin
-		if !s.Sending && !s.Queued && !isRetrySoon {
-			return
+		if s.Sending || s.Queued || isRetrySoon {
+			due[s.Study] = true
 		}
-		if due[s.Server] == nil {
-			due[s.Server] = map[string]bool{}
-		}
-		due[s.Server][s.Study] = true
 	})
-	return due
+	if err != nil {
+		return nil, fmt.Errorf("cannot ask the plugin which studies it is about to send, so they could arrive twice: %w", err)
+	}
+	return due, nil
 }
 
 // RetriedStudies counts the failed studies that the plugin is going to resend by itself. It waits until

@@ -61,10 +61,16 @@ func TestDueStudies_AreOnlyThoseThatThePluginSendsSoon(t *testing.T) {
 			{"server": "pacs", "study": "soon", "next_attempt": "2000-01-01T00:00:15Z"},
 			{"server": "pacs", "study": "later", "next_attempt": "2000-01-01T00:05:00Z"},
 			{"server": "pacs", "study": "on request"},
-			{"server": "other", "study": "queued", "queued": true}]`)
-		got := fmt.Sprint(DueStudies(t.Context(), orthancrest.API{Client: plugin, Timeout: time.Minute}))
-		if want := "map[other:map[queued:true] pacs:map[sending:true soon:true]]"; got != want {
-			t.Errorf("got %s, want %s", got, want)
+			{"server": "pacs", "study": "queued", "queued": true}]`)
+		due, err := Orthanc{API: orthancrest.API{Client: plugin, Timeout: time.Minute}}.DueStudies(t.Context())
+		if want := "map[queued:true sending:true soon:true]"; fmt.Sprint(due) != want || err != nil {
+			t.Errorf("got %v and %v, want %s", due, err, want)
 		}
 	})
+}
+
+func TestDueStudies_FailsWithoutAnAnswer(t *testing.T) {
+	if _, err := (Orthanc{API: orthancrest.API{Client: listingPlugin("cut off"), Timeout: time.Minute}}).DueStudies(t.Context()); err == nil {
+		t.Error("a broken response counts as an empty list")
+	}
 }

@@ -1,70 +1,114 @@
 package send
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
 	"slices"
 	"time"
 
+	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// This file takes one job after the other from the queue, and acts on its result.
+// This file takes one round after the other from the queue. A round is one job, or several that run side by side.
 
-const (
-	// maxFailuresInARow is how many images may fail alone, with no success between them.
-	maxFailuresInARow = 10
-	// maxComparisonAge is how long a comparison counts as current. An older one is repeated before the
-	// study's first job, because somebody else may have sent the study in the meantime.
-	maxComparisonAge = 15 * time.Second
-)
+// maxComparisonAge is how long a comparison counts as current. An older one is repeated before the
+// study's first job, because somebody else may have sent the study in the meantime.
+const maxComparisonAge = 15 * time.Second
 
-var errNothingAccepted = stopError("stopped, because ten images in a row have failed")
+var errJobPanicked = errors.New("the job has ended unexpectedly")
 
-// job is the content of one job.
+// job is the content of one job, or of a whole round.
 type job struct {
-	studies []*study          // They are the first studies of the queue.
+	studies []*study          // They are among the first studies of the queue.
 	images  []string          // These are Orthanc's IDs, in the order of their studies.
+	weights []int64           // It has the weight of each image.
 	studyOf map[string]*study // It has the study of each image.
 	weight  int64
 }
 
-func (t *Transfer) sendNextJob(ctx context.Context) error {
-	candidates := t.peek(0)
-	if err := t.checkBeforeJob(ctx, candidates); err != nil {
-		return err
-	}
-	j := t.fillJob(t.pruneQueue(len(candidates)))
-	if len(j.images) == 0 || ctx.Err() != nil {
-		return ctx.Err()
-	}
-	var result JobResult
-	jobErr := errors.New("the job has ended unexpectedly") // This stays only after a panic.
-	checkErr := jobErr
-	taskgroup.ForEach(nil, "send images", 0, []func(){
-		func() { result, jobErr = t.cfg.Sender.RunJob(ctx, j.images) },
-		func() { checkErr = t.checkDuringJob(ctx, t.peek(len(j.studies))) },
-	}, func(task func()) { task() })
-	if jobErr != nil {
-		return jobErr
-	}
-	if result.IsSuccess {
-		t.recordSuccess(j, result)
-	}
-	if checkErr != nil {
-		return checkErr
-	}
-	if !result.IsSuccess {
-		return t.recordFailure(ctx, j, result)
-	}
-	return t.probeListing(ctx, j)
+// roundSize has the limits of one round.
+type roundSize struct {
+	jobs, images int
+	weight       int64
 }
 
-// peek returns the studies of the queue, from an index on, that would fill a job.
-func (t *Transfer) peek(from int) []*study {
+func (j *job) add(s *study, imageID string, imageWeight int64) {
+	if j.studyOf == nil {
+		j.studyOf = map[string]*study{}
+	}
+	if len(j.studies) == 0 || j.studies[len(j.studies)-1] != s {
+		j.studies = append(j.studies, s)
+	}
+	j.images = append(j.images, imageID)
+	j.weights = append(j.weights, imageWeight)
+	j.studyOf[imageID] = s
+	j.weight += imageWeight
+}
+
+// split divides a round into at most count jobs with the same number of images.
+func (j *job) split(count int) []*job {
+	count = min(count, len(j.images))
+	parts := make([]*job, count)
+	for i, id := range j.images {
+		part := i * count / len(j.images)
+		parts[part] = cmp.Or(parts[part], &job{})
+		parts[part].add(j.studyOf[id], id, j.weights[i])
+	}
+	return parts
+}
+
+func (t *Transfer) sendNextRound(ctx context.Context) error {
+	retestID := t.prepareRetest()
+	size := t.nextRoundSize()
+	studies, err := t.checkBeforeJob(ctx, len(t.peek(0, size)))
+	if err != nil {
+		return err
+	}
+	round := fillRound(studies, size)
+	if len(round.images) == 0 || ctx.Err() != nil {
+		return ctx.Err()
+	}
+	jobs := round.split(size.jobs)
+	results := make([]JobResult, len(jobs))
+	errs := slices.Repeat([]error{errJobPanicked}, len(jobs))
+	checkErr := errJobPanicked
+	tasks := []func(){func() { checkErr = t.checkDuringJob(ctx, t.peek(len(round.studies), size)) }}
+	for i, j := range jobs {
+		tasks = append(tasks, func() { results[i], errs[i] = t.cfg.Sender.RunJob(ctx, j.images) })
+	}
+	taskgroup.ForEach(nil, "send images", 0, tasks, func(task func()) { task() })
+	failed, result := t.recordResults(jobs, results)
+	if len(failed.images) == 0 {
+		t.size.recordSuccess(round.weight, result.Took)
+		t.parallelism.recordSuccess(len(jobs), round.weight, result.Took)
+	}
+	count := len(round.studies)
+	if err = cmp.Or(cmp.Or(errs...), checkErr); err == nil && len(failed.images) > 0 {
+		err = t.recordFailure(ctx, failed, result, slices.Equal(failed.images, []string{retestID}))
+	}
+	t.pruneQueue(count)
+	if err != nil || len(failed.images) > 0 {
+		return err
+	}
+	return t.probeListing(ctx, round)
+}
+
+// nextRoundSize allows only one job after a failure, so that the next failure is closer to its cause.
+func (t *Transfer) nextRoundSize() roundSize {
+	jobs := t.parallelism.jobs()
+	if t.size.steadyLeft > 0 {
+		jobs = 1
+	}
+	return roundSize{jobs: jobs, images: jobs * maxJobImages, weight: min(t.size.limit, t.parallelism.limit(jobs))}
+}
+
+// peek returns the studies of the queue, from an index on, that would fill a round.
+func (t *Transfer) peek(from int, size roundSize) []*study {
 	end := from
-	for images, total := 0, int64(0); end < len(t.queue) && images < maxJobImages && total <= t.size.limit; end++ {
+	for images, total := 0, int64(0); end < len(t.queue) && images < size.images && total <= size.weight; end++ {
 		moreImages, moreWeight := t.queue[end].remaining()
 		images += moreImages
 		total += moreWeight
@@ -72,26 +116,48 @@ func (t *Transfer) peek(from int) []*study {
 	return t.queue[from:end]
 }
 
-// checkBeforeJob takes out the studies that must no longer be sent. The check for drops comes last, because
-// a drop ends a hold, and a study could otherwise pass between the two checks.
-func (t *Transfer) checkBeforeJob(ctx context.Context, candidates []*study) error {
-	if err := t.recheckOutdated(ctx, candidates); err != nil {
-		return err
+// checkBeforeJob returns those of the first count studies that may be sent now. The check for drops follows that for
+// holds, because a drop ends a hold, and a study could otherwise pass between the two checks.
+func (t *Transfer) checkBeforeJob(ctx context.Context, count int) ([]*study, error) {
+	count, err := t.recheckBesidePlugin(ctx, count)
+	if err != nil {
+		return nil, err
 	}
+	candidates := t.queue[:count]
 	if err := t.cfg.Archive.RecheckServer(ctx); err != nil {
-		return err
+		return nil, err
 	}
 	held, err := t.cfg.Sender.HeldStudies(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, s := range candidates {
-		if s.isOpen() && held[s.ID] {
+		if s.isOpen() && s.isIn(held) {
 			t.setState(s, Held)
 		}
 	}
-	defer t.applyFindings(candidates)
-	return t.cfg.Archive.RecheckDrops(ctx, findingsOf(candidates, (*study).isOpen))
+	err = t.cfg.Archive.RecheckDrops(ctx, findingsOf(candidates, (*study).isOpen))
+	t.applyFindings(candidates)
+	if err != nil {
+		return nil, err
+	}
+	if hasWaited, err := t.awaitOtherRuns(ctx); hasWaited || err != nil {
+		return nil, err
+	}
+	return t.pruneQueue(count), nil
+}
+
+// awaitOtherRuns reports whether another run has been sending, which makes all comparisons outdated.
+func (t *Transfer) awaitOtherRuns(ctx context.Context) (hasWaited bool, err error) {
+	if t.cfg.Site == nil {
+		return false, nil
+	}
+	if hasWaited, err = t.cfg.Site.AwaitOtherRuns(ctx); hasWaited {
+		for _, s := range t.queue {
+			s.isOutdated = true
+		}
+	}
+	return hasWaited, err
 }
 
 // checkDuringJob uses the time of an upload for the queries of the earlier jobs and of the next one.
@@ -108,90 +174,71 @@ func (t *Transfer) checkDuringJob(ctx context.Context, next []*study) error {
 
 func (t *Transfer) recheckOutdated(ctx context.Context, studies []*study) error {
 	defer t.applyFindings(studies)
-	return t.cfg.Archive.Recheck(ctx, findingsOf(studies, func(s *study) bool {
-		return s.isOpen() && !s.isStarted() && time.Since(s.ComparedAt) > maxComparisonAge
-	}))
+	var unstarted, started []*verify.Finding
+	for _, s := range studies {
+		switch {
+		case !s.isOpen():
+		case !s.isStarted() && (s.isOutdated || time.Since(s.ComparedAt) > maxComparisonAge):
+			unstarted = append(unstarted, s.Finding)
+		case s.isOutdated:
+			for i := range s.Missing { // Somebody else may have sent any of them.
+				s.Missing[i].IsSent = true
+			}
+			started = append(started, s.Finding)
+		}
+		s.isOutdated = false
+	}
+	if err := t.cfg.Archive.Recheck(ctx, unstarted); err != nil || len(started) == 0 {
+		return err
+	}
+	return t.cfg.Archive.RecheckSent(ctx, started)
 }
 
-// fillJob takes the first images of the studies, up to the size of a job.
-func (t *Transfer) fillJob(studies []*study) job {
-	j := job{studyOf: map[string]*study{}}
+// fillRound takes the first images of the studies, up to the size of a round.
+func fillRound(studies []*study, size roundSize) (round job) {
 	for _, s := range studies {
 		for i, image := range s.Missing {
 			if !s.needsSending(image) {
 				continue
 			}
-			isFull := len(j.images) == maxJobImages || j.weight+weight(1, image.Size) > t.size.limit
-			if isFull && len(j.images) > 0 {
-				return j
+			isFull := len(round.images) == size.images || round.weight+weight(1, image.Size) > size.weight
+			if isFull && len(round.images) > 0 {
+				return round
 			}
 			if !s.isStarted() {
 				s.isConfirmed = map[string]bool{}
 				s.hadJob = true
 			}
 			s.Missing[i].IsSent = true
-			if len(j.studies) == 0 || j.studies[len(j.studies)-1] != s {
-				j.studies = append(j.studies, s)
-			}
-			j.images = append(j.images, image.ID)
-			j.studyOf[image.ID] = s
-			j.weight += weight(1, image.Size)
+			round.add(s, image.ID, weight(1, image.Size))
 		}
 	}
-	return j
+	return round
 }
 
-// recordSuccess notes that the archive has confirmed the images of a job.
-func (t *Transfer) recordSuccess(j job, result JobResult) {
-	for id, s := range j.studyOf {
-		s.isConfirmed[id] = true
+// recordResults notes which images the archive has confirmed. It returns the other jobs as one, with a common result.
+func (t *Transfer) recordResults(jobs []*job, results []JobResult) (failed job, result JobResult) {
+	var took time.Duration
+	for i, j := range jobs {
+		took = max(took, results[i].Took)
+		if results[i].IsSuccess {
+			for id, s := range j.studyOf {
+				s.isConfirmed[id] = true
+			}
+			t.progress.sentWeight += j.weight
+			t.noteArchiveWorks()
+			continue
+		}
+		if len(failed.images) == 0 || result.IsUnknown && !result.MayBeCancelled { // A known failure says more.
+			result = results[i]
+		}
+		for n, id := range j.images {
+			failed.add(j.studyOf[id], id, j.weights[n])
+			j.studyOf[id].hadFailedJob = true
+		}
 	}
-	t.failuresInARow = 0
-	t.size.recordSuccess(j.weight, result.Took)
-	t.progress.sentWeight += j.weight
-	t.pruneQueue(len(j.studies))
-}
-
-// recordFailure asks the archive what has arrived of a job that Orthanc does not call a success. The
-// archive may have stored a part of it, or had it all before.
-func (t *Transfer) recordFailure(ctx context.Context, j job, result JobResult) error {
-	unlisted, err := t.findUnlisted(ctx, j, result)
-	if err != nil {
-		return err
-	}
-	isAnyListed := unlisted < j.weight
-	if isAnyListed {
-		t.failuresInARow = 0
-		t.progress.sentWeight += j.weight - unlisted
-	}
-	switch {
-	case unlisted == 0:
-		t.size.recordSuccess(j.weight, result.Took)
-	case result.MayBeCancelled && !isAnyListed:
-		return errCancelled
-	case len(j.images) > 1:
-		t.size.recordFailure(j.weight, unlisted)
-	default:
-		t.giveUpImage(j.studies[0], j.images[0], result.Cause)
-	}
-	t.pruneQueue(len(j.studies))
-	if t.failuresInARow == maxFailuresInARow {
-		return errNothingAccepted
-	}
-	return nil
-}
-
-// giveUpImage notes that an image of the first study in the queue has failed alone. The study's other
-// images go last, and in another order, because they are likely to fail too.
-func (t *Transfer) giveUpImage(s *study, imageID, cause string) {
-	s.isConfirmed[imageID] = false
-	t.failuresInARow++
-	t.size.recordFailedImage()
-	t.fail(s, cause)
-	if images, _ := s.remaining(); images > 0 {
-		shuffle(s.Missing)
-		t.queue = append(t.queue[1:], s)
-	}
+	result.Took = took
+	return failed, result
 }
 
 // pruneQueue looks at the first count studies of the queue. It removes those that need no further job,

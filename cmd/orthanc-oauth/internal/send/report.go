@@ -15,12 +15,12 @@ type Report struct {
 	// Total counts all studies in Orthanc.
 	Total int `json:"total"`
 	// Selected leaves out the studies of the other kind, unless a file names them.
-	Selected   int                `json:"selected"`
-	Anonymized bool               `json:"anonymized"`
-	FirstDate  string             `json:"first_date,omitempty"`
-	LastDate   string             `json:"last_date,omitempty"`
-	Exclusions []verify.Exclusion `json:"exclusions,omitempty"`
-	ToSend     Amount             `json:"to_send"`
+	Selected   int    `json:"selected"`
+	Anonymized bool   `json:"anonymized"`
+	FirstDate  string `json:"first_date,omitempty"`
+	LastDate   string `json:"last_date,omitempty"`
+	verify.Effects
+	ToSend Amount `json:"to_send"`
 
 	// Counts has the number of selected studies in each state.
 	Counts map[State]int `json:"counts"`
@@ -31,6 +31,7 @@ type Report struct {
 	// Error says why the transfer did not start or did not finish.
 	Error string `json:"error,omitempty"`
 
+	detail     Detail
 	isFromFile bool
 	otherKind  int
 	begun      int // This many of the studies that are left have had a job.
@@ -55,25 +56,38 @@ type StudyResult struct {
 	Date            string   `json:"date,omitempty"`
 	Modalities      []string `json:"modalities,omitempty"`
 	MissingImages   int      `json:"missing_images,omitempty"`
+	PatientID       string   `json:"patient_id,omitempty"`
+	Description     string   `json:"description,omitempty"`
 }
+
+// Detail says how much patient data a report has.
+type Detail int
+
+// Each of these includes the ones before it.
+const (
+	OnlyIDs Detail = iota
+	WithAccessionNumbers
+	WithPatients
+)
 
 // NewReport returns a report with what a comparison says about the selection.
 func NewReport(compared *verify.Report, isFromFile bool) *Report {
 	return &Report{
 		Server: compared.Server, ArchiveURL: compared.ArchiveURL, Total: compared.Total, Anonymized: compared.OnlyAnonymized,
-		Exclusions: compared.Exclusions, Counts: map[State]int{}, Studies: []StudyResult{}, isFromFile: isFromFile,
+		Effects: compared.Effects, Counts: map[State]int{}, Studies: []StudyResult{}, isFromFile: isFromFile,
 	}
 }
 
 // AddPlan adds what a transfer is going to send. It must be called before the transfer runs.
-func (r *Report) AddPlan(t *Transfer, withDetails bool) {
+func (r *Report) AddPlan(t *Transfer, detail Detail) {
+	r.detail = detail
 	for _, s := range t.studies {
 		if !r.isSelected(s) {
 			r.otherKind++
 			continue
 		}
 		r.Selected++
-		if date := FormatDate(s.Date); date != "" {
+		if date := verify.FormatDate(s.Date); date != "" {
 			r.FirstDate = min(date, cmp.Or(r.FirstDate, date))
 			r.LastDate = max(date, r.LastDate)
 		}
@@ -83,12 +97,12 @@ func (r *Report) AddPlan(t *Transfer, withDetails bool) {
 			r.ToSend.Bytes += s.MissingBytes
 		}
 	}
-	r.setStudies(t, withDetails)
+	r.setStudies(t)
 }
 
 // AddResult replaces the states of the plan by those that the transfer has reached.
 func (r *Report) AddResult(t *Transfer) {
-	r.setStudies(t, false)
+	r.setStudies(t)
 	for _, s := range t.studies {
 		if s.state == Left && s.hadJob {
 			r.begun++
@@ -110,19 +124,25 @@ func (r *Report) IDsIn(state State) map[string]bool {
 	return ids
 }
 
-// HasMissingStudies reports whether a selected study is known not to be in the archive. A period may
+// HasMissingStudies reports whether a selected study is missing in the archive, and not on purpose. A period may
 // skip a study that is still arriving, because a later run selects it again. A file names it only once.
 func (r *Report) HasMissingStudies() bool {
-	excused := r.Counts[Present] + r.Counts[Arrived] + r.Counts[Unchecked]
+	excused := r.Counts[Present] + r.Counts[Arrived] + r.Counts[Unchecked] + r.Counts[Dropped] + r.Counts[Deselected]
 	if !r.isFromFile {
 		excused += r.Counts[Arriving]
 	}
 	return excused < r.Selected
 }
 
+// AdvisesRepeat reports whether the text says to repeat the command.
+func (r *Report) AdvisesRepeat() bool {
+	count := r.Counts[Failed] + r.Counts[Queued] + r.Counts[Arriving] + r.Counts[Unchecked]
+	return count > 0 || r.detail == OnlyIDs && r.Counts[Left] > 0
+}
+
 func (r *Report) isSelected(s *study) bool { return s.state != OtherKind || r.isFromFile }
 
-func (r *Report) setStudies(t *Transfer, withDetails bool) {
+func (r *Report) setStudies(t *Transfer) {
 	r.Counts = map[State]int{Present: 0, Arrived: 0, Failed: 0, Left: 0}
 	r.Studies = r.Studies[:0]
 	for _, s := range t.studies {
@@ -134,11 +154,15 @@ func (r *Report) setStudies(t *Transfer, withDetails bool) {
 			continue
 		}
 		result := StudyResult{ID: s.ID, State: s.state, Cause: s.cause}
-		if withDetails {
+		if r.detail >= WithAccessionNumbers {
 			result.AccessionNumber = s.AccessionNumber
-			result.Date = FormatDate(s.Date)
+			result.Date = verify.FormatDate(s.Date)
 			result.Modalities = s.Modalities
 			result.MissingImages = s.MissingImages
+		}
+		if r.detail >= WithPatients {
+			result.PatientID = s.PatientID
+			result.Description = s.Description
 		}
 		r.Studies = append(r.Studies, result)
 	}

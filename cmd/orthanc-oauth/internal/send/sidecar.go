@@ -35,6 +35,9 @@ func (s *Sidecar) HeldStudies(ctx context.Context) (map[string]bool, error) {
 	for _, study := range holds.Studies {
 		held[study] = true
 	}
+	for _, hash := range holds.StudyUIDs {
+		held[keyOfUID(hash)] = true
+	}
 	return held, nil
 }
 

@@ -2,9 +2,11 @@ package send
 
 import (
 	"slices"
+	"strconv"
 	"time"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
+	"orthanc-oauth/internal/app/proxylist"
 )
 
 // State is what has become of a selected study.
@@ -19,14 +21,15 @@ const (
 
 // A study in one of these states is not sent.
 const (
-	Present   State = "present" // The archive had the study from the start.
-	Held      State = "held"
-	Queued    State = "queued" // See DueStudies.
-	Dropped   State = "dropped"
-	Arriving  State = "arriving"
-	Unchecked State = "unchecked"
-	Deleted   State = "deleted"
-	OtherKind State = "other_kind" // See verify.OtherKind.
+	Present    State = "present" // The archive had the study from the start.
+	Held       State = "held"
+	Queued     State = "queued" // See DueStudies.
+	Dropped    State = "dropped"
+	Arriving   State = "arriving"
+	Unchecked  State = "unchecked"
+	Deleted    State = "deleted"
+	OtherKind  State = "other_kind" // See verify.OtherKind.
+	Deselected State = "deselected" // See verify.Deselected.
 )
 
 // study is one selected study, with its progress.
@@ -35,6 +38,10 @@ type study struct {
 	state  State
 	cause  string // It says why the study has failed or is unchecked.
 	hadJob bool
+	// hadFailedJob says that the plugin may resend images of the study at any time.
+	hadFailedJob bool
+	// isOutdated says that somebody else may have sent images of the study since it was compared.
+	isOutdated bool
 	// isConfirmed has the images that must not be sent again. It is true if the archive has confirmed the
 	// image, and false if the image has failed alone. It is nil until the study's first job.
 	isConfirmed map[string]bool
@@ -56,12 +63,22 @@ func stateOf(f *verify.Finding) State {
 		return Deleted
 	case f.State == verify.OtherKind:
 		return OtherKind
-	case len(f.DroppedImageIDs) > 0: // Its other images may have been meant to be withheld too.
+	case f.State == verify.Deselected:
+		return Deselected
+	case len(f.DroppedImageIDs) > 0:
 		return Dropped
 	case f.State == verify.Listed:
 		return Arrived
 	}
 	return Left
+}
+
+// keyOfUID names a study by the hash of its UID. The proxy's list has that hash if it may have derived another ID than Orthanc.
+func keyOfUID(hash uint64) string { return strconv.FormatUint(hash, 10) }
+
+// isIn reports whether a result of Sender.HeldStudies has the study.
+func (s *study) isIn(held map[string]bool) bool {
+	return held[s.ID] || held[keyOfUID(uint64(proxylist.HashOf(s.StudyUID())))]
 }
 
 func (s *study) isStarted() bool { return s.isConfirmed != nil }

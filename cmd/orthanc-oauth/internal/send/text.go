@@ -5,7 +5,6 @@ import (
 	"io"
 	"strconv"
 	"strings"
-	"time"
 
 	"golang.org/x/text/language"
 	"golang.org/x/text/message"
@@ -18,20 +17,25 @@ import (
 const maxNamedStudies = 5
 
 // leftOutStates are in the order in which they are shown. The list is read-only.
-var leftOutStates = []State{Held, Queued, Dropped, Arriving, OtherKind, Deleted, Unchecked}
+var leftOutStates = []State{Held, Queued, Dropped, Arriving, OtherKind, Deselected, Deleted, Unchecked}
 
 // WriteStudies writes the table of a dry run.
 func (r *Report) WriteStudies(out io.Writer) error {
 	if len(r.Studies) == 0 {
 		return nil
 	}
-	table := terminal.NewTable(out, "STUDY", "ACCESSION", "DATE", "MODALITIES", "MISSING")
+	headings := []string{"STUDY", "ACCESSION", "DATE", "MODALITIES", "MISSING"}
+	if r.detail >= WithPatients {
+		headings = append(headings, "PATIENT ID", "DESCRIPTION")
+	}
+	table := terminal.NewTable(out, headings...)
 	for _, s := range r.Studies {
 		missing := terminal.Pluralize(s.MissingImages, "image")
 		if s.State != Left {
 			missing = "left out: " + strings.ReplaceAll(string(s.State), "_", " ")
 		}
-		table.AddRow(s.ID, s.AccessionNumber, s.Date, strings.Join(s.Modalities, ","), missing)
+		cells := []string{s.ID, s.AccessionNumber, s.Date, strings.Join(s.Modalities, ","), missing, s.PatientID, s.Description}
+		table.AddRow(cells[:len(headings)]...)
 	}
 	defer fmt.Fprintln(out)
 	return table.Print(nil)
@@ -42,7 +46,7 @@ func (r *Report) WriteStudies(out io.Writer) error {
 func (r *Report) WritePlan(out io.Writer, address string) {
 	terminal.PrintWrapped(out, "To:       ", fmt.Sprintf("%s (%s)", r.Server, r.ArchiveURL))
 	terminal.PrintWrapped(out, "Selected: ", r.describeSelection())
-	verify.WriteExclusions(out, r.Exclusions)
+	r.WriteEffects(out)
 	switch {
 	case r.otherKind > 0 && r.Anonymized:
 		terminal.PrintWrapped(out, "Skipped:  ", verify.CountStudies(r.otherKind)+", not anonymized")
@@ -71,7 +75,7 @@ func (r *Report) WriteResult(out io.Writer, address string, planned map[State]in
 	}
 	switch {
 	case r.unlisted > 0:
-		text += ". Repeat this command only when the archive has had time to list its uploads, or it gets them again."
+		text += ". Repeat this command only when the archive lists what it has confirmed, or it gets another copy."
 	case r.Counts[Failed] > 0:
 		text += ". Fix the cause, and repeat this command."
 	case r.Counts[Left] > 0:
@@ -133,6 +137,8 @@ func (r *Report) explain(state State, address string) string {
 		return "with images that were dropped for this archive. " + onPurpose
 	case Arriving:
 		return "still arriving. Repeat this command after Orthanc's StableAge."
+	case Deselected:
+		return "no longer selected, after a change in Orthanc."
 	case Deleted:
 		return "deleted from Orthanc in the meantime."
 	case Unchecked:
@@ -158,15 +164,6 @@ func (r *Report) describeSelection() string {
 		text += ", dated " + r.FirstDate
 	}
 	return text
-}
-
-// FormatDate returns "" for a value that is not a date.
-func FormatDate(dicomDate string) string {
-	date, err := time.Parse("20060102", dicomDate)
-	if err != nil {
-		return ""
-	}
-	return date.Format(time.DateOnly)
 }
 
 func countImages(n int) string {

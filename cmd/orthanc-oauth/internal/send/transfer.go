@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"orthanc-oauth/cmd/orthanc-oauth/internal/outage"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
 )
 
@@ -37,10 +38,22 @@ type Sender interface {
 	HeldStudies(context.Context) (map[string]bool, error)
 }
 
+// Site is what a transfer must know to run unattended. [Orthanc] implements it and documents the methods.
+type Site interface {
+	AwaitOtherRuns(context.Context) (hasWaited bool, err error)
+	DueStudies(context.Context) (map[string]bool, error)
+	LastRefusal(context.Context) (retryAfter time.Duration, isAboutImages bool)
+}
+
 // Config describes a transfer.
 type Config struct {
 	Archive Archive
 	Sender  Sender
+	// Site, if it is set, makes the transfer wait for outages, for the plugin and for other runs. It tells OnWait of that.
+	Site   Site
+	OnWait outage.Notify
+	// Workers is the number of Orthanc's job workers, or 0 if that is unknown. Half of them stay free for new studies.
+	Workers int
 	// Due has the studies that the plugin was about to send when the comparison began.
 	Due map[string]bool
 	// Wait is how long the archive may take to list an upload.
@@ -57,11 +70,20 @@ type Transfer struct {
 	studies []*study
 	// queue has the studies with images that need a job. Its order is random, so that a run of invalid
 	// studies cannot look like an archive that accepts nothing.
-	queue          []*study
-	size           jobSize
+	queue            []*study
+	size             jobSize
+	parallelism      parallelism
+	postponed        []*postponement
+	hasAwaitedPlugin bool
+
+	hasSucceeded   bool
 	failuresInARow int
-	listing        listingWait
-	progress       Progress
+	backoff        outage.Backoff
+	// suspect has failed since the last success, and retest before it.
+	suspect, retest suspect
+
+	listing  listingWait
+	progress Progress
 	// unreported has the studies that have failed since the last job began.
 	unreported []*study
 }
@@ -72,13 +94,13 @@ func New(ctx context.Context, cfg Config, findings []*verify.Finding) (*Transfer
 	if err != nil {
 		return nil, err
 	}
-	t := &Transfer{cfg: cfg}
+	t := &Transfer{cfg: cfg, parallelism: parallelism{most: cfg.Workers / 2}, backoff: outage.Backoff{Notify: cfg.OnWait}}
 	for _, f := range findings {
 		s := &study{Finding: f, state: stateOf(f)}
 		switch {
 		case s.state == Arrived:
 			s.state = Present
-		case s.state == Left && held[s.ID]:
+		case s.state == Left && s.isIn(held):
 			s.state = Held
 		case s.state == Left && cfg.Due[s.ID]:
 			s.state = Queued
@@ -100,9 +122,13 @@ func New(ctx context.Context, cfg Config, findings []*verify.Finding) (*Transfer
 func (t *Transfer) Run(ctx context.Context) error {
 	t.progress.startedAt = time.Now()
 	var err error
-	for len(t.queue) > 0 && err == nil {
+	for len(t.queue)+len(t.postponed) > 0 && err == nil {
 		t.report()
-		err = t.sendNextJob(ctx)
+		if len(t.queue) > 0 {
+			err = t.sendNextRound(ctx)
+		} else {
+			err = t.awaitPostponed(ctx)
+		}
 	}
 	if err == nil {
 		t.report()

@@ -119,7 +119,11 @@ func newSidecar(conf *config.Config, log *slog.Logger, file *ConfigFile) (_ *sid
 		return nil, err
 	}
 	var n *node.Node
-	unsent := proxylist.New(proxylist.Config{Log: log, Folder: file.stateFolder(conf.Sidecar.Listen), Servers: func() []resend.Server { return serversOf(n) }})
+	unsent := proxylist.New(proxylist.Config{
+		Log: log, Folder: file.stateFolder(conf.Sidecar.Listen),
+		Servers: func() []resend.Server { return serversOf(n) },
+		Outages: func() map[string]resend.Outage { return n.Outages() },
+	})
 	n, err = node.New(node.Config{
 		Config: conf, Log: log, Unsent: unsent, Realm: "orthanc-oauth",
 		Authorize: users.Authorize,

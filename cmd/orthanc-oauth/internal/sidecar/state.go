@@ -53,6 +53,6 @@ func (s *sidecar) closeList() {
 	ctx, cancel := context.WithTimeout(context.Background(), closeListTimeout)
 	defer cancel()
 	if err := s.unsent.Close(ctx); err != nil {
-		s.log.Warn("cannot store the list of unsent studies, so a restart would forget it", "error", err, "hint", "after the next start, run orthanc-oauth send SERVER --since 7d")
+		s.log.Warn("cannot store the list of unsent studies, so a restart would forget it", "error", err, "hint", "after the next start, run orthanc-oauth resend")
 	}
 }

@@ -13,9 +13,15 @@ import (
 // Confirm asks a question at the terminal, and reports whether the user has answered with yes. Input
 // from a pipe is no answer, and neither is the end of ctx.
 func Confirm(ctx context.Context, cmd *cobra.Command, question string) bool {
+	isYes, _ := Ask(ctx, cmd, question)
+	return isYes
+}
+
+// Ask is like Confirm, for a question whose answer has an effect even if it is no.
+func Ask(ctx context.Context, cmd *cobra.Command, question string) (isYes, isAnswered bool) {
 	in := InputTerminal(cmd)
 	if in == nil {
-		return false
+		return false, false
 	}
 	cmd.PrintErr(question + " [y/N] ")
 	answers := make(chan string, 1)
@@ -27,9 +33,9 @@ func Confirm(ctx context.Context, cmd *cobra.Command, question string) bool {
 		}
 	})
 	select {
-	case answer := <-answers:
-		return answer == "y" || answer == "yes"
+	case answer, isAnswered := <-answers:
+		return answer == "y" || answer == "yes", isAnswered
 	case <-ctx.Done():
-		return false
+		return false, false
 	}
 }

@@ -33,8 +33,11 @@ func InputTerminal(cmd *cobra.Command) *os.File {
 // UnwrapSanitizer returns the stream behind a sanitize.Writer. Use it only for terminal control
 // sequences and for text that is already escaped.
 func UnwrapSanitizer(out io.Writer) io.Writer {
-	if w, ok := out.(sanitize.Writer); ok {
+	switch w := out.(type) {
+	case sanitize.Writer:
 		return w.To
+	case connectedWriter:
+		return UnwrapSanitizer(w.Writer)
 	}
 	return out
 }
@@ -52,7 +55,6 @@ func ReadFirstLine(in io.Reader) (string, error) {
 // and people need the cause first, within 80 columns. One narrower table for both would break
 // scripts.
 func IsOutputTerminal(cmd *cobra.Command) bool {
-	out, _ := cmd.OutOrStdout().(sanitize.Writer)
-	file, isFile := out.To.(*os.File)
+	file, isFile := UnwrapSanitizer(cmd.OutOrStdout()).(*os.File)
 	return isFile && term.IsTerminal(int(file.Fd())) //nolint:gosec // a file descriptor fits into an int
 }

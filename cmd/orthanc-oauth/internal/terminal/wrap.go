@@ -29,8 +29,8 @@ func textWidth(text string) (columns int) {
 var (
 	// wordPattern matches the text between two possible line breaks. A command counts as one
 	// word, so that it can be copied. The pattern affects only where lines break.
-	wordPattern = regexp.MustCompile(`\S*orthanc-oauth(?: unsent (?:resend|drop|acknowledge)| service [a-z]+| (?:verify|send) \S+ --since \w+| [a-z-]+)\b(?: --[a-z-]+(?: [\w./-]+)?)*` +
-		`(?:(?: [\w.-]+)?(?: https?://\S+)+)?\S*` +
+	wordPattern = regexp.MustCompile(`\S*orthanc-oauth(?: unsent (?:resend|drop|acknowledge)| service [a-z]+| [a-z-]+)\b` +
+		`(?:(?: [\w.-]+)?(?: --[a-z-]+(?:[= ](?:'[^']*'|"[^"]*"|[\w./\\~@][^\s,;)]*))?| '?https?://[^\s,;)]+)+)?\S*` +
 		`|(?:chmod|chown|getent|dig) \S+ \S+|(?:openssl|systemctl|timedatectl|icacls|certutil|w32tm|curl\.exe|(?:ss|netstat) -\w+)\b[^;,"]*[^;," ]\S*|\S+`)
 	// prosePattern matches what never occurs in a command, an ID or a URL. An archive's error can be
 	// JSON, HTML or in a script without spaces.
@@ -105,7 +105,7 @@ func hangText(prefix, text string, screenWidth int) (lines []string) {
 // PrintWrapped prints prefix and text as one line. At a terminal, it wraps the text and aligns it
 // after the prefix.
 func PrintWrapped(out io.Writer, prefix, text string) {
-	fmt.Fprintln(out, strings.Join(hangText(prefix, sanitize.Line(text), Width(out)), "\n"))
+	fmt.Fprintln(out, strings.Join(hangText(prefix, sanitize.Line(CompleteCommands(out, text)), Width(out)), "\n"))
 }
 
 // definitionPattern matches the start of an indented line up to the text that hangs: a term and the

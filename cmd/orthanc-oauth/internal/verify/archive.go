@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
+
+	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 )
 
 const (
@@ -26,7 +28,7 @@ var (
 	errMatchLacksUID = errors.New("a result of the archive has no UID")
 	errUnusableUID   = errors.New("the study has a UID that cannot be used in a query")
 	errNoImageListed = errors.New("the archive has the study, but lists none of its images, neither for the study nor by series; check whether it supports queries for images")
-	errOtherUIDs     = errors.New("the archive has as many images of the study as Orthanc, but with other UIDs: either it assigns new UIDs, as for lossy compression, " +
+	errOtherUIDs     = errors.New("the archive lacks images of the study, but has others in their place, with other UIDs: either it assigns new UIDs, as for lossy compression, " +
 		"or it has an outdated version of the study; look at the study in the archive first, because sending it again can duplicate it")
 )
 
@@ -59,12 +61,21 @@ type archive struct {
 	bySeries      atomic.Bool // The archive does not list the images of a whole study.
 	withoutOffset atomic.Bool // The archive rejects every page but the first.
 	hasAnyStudy   atomic.Bool // The archive has listed one of the studies that findStudy was asked for.
+	hadLastStudy  atomic.Bool // The archive has listed all images of the study before.
 	controlSearch sync.Once
 }
 
-// findMissing returns those images of a study that the archive does not list, and the IDs of the
-// patients under which it lists the study.
-func (a *archive) findMissing(ctx context.Context, studyUID string, images []Image) (missing []Image, patients []string, err error) {
+// findMissing returns those images of a study that the archive does not list, and the IDs of the patients under
+// which it lists the study. These can be missing for a complete study, unless needsPatients is set. With
+// errOtherUIDs, the images are those of the other series.
+func (a *archive) findMissing(ctx context.Context, studyUID string, images []Image, needsPatients bool) (missing []Image, patients []string, err error) {
+	// One query shows that a study is complete, and another one that it is absent. Its neighbour suggests which.
+	if a.hadLastStudy.Load() && !needsPatients {
+		if isComplete, err := a.listsAll(ctx, studyUID, images); isComplete || err != nil {
+			return nil, nil, err
+		}
+	}
+	defer func() { a.hadLastStudy.Store(err == nil && len(missing) == 0) }()
 	patients, count, err := a.findStudy(ctx, studyUID)
 	if err != nil {
 		return nil, nil, err
@@ -76,26 +87,53 @@ func (a *archive) findMissing(ctx context.Context, studyUID string, images []Ima
 	return missing, patients, err
 }
 
-// findUnlisted returns those of the sent images of a study that the archive does not list. They have
-// normally arrived, so it first tries the list of images, which saves the query for the study.
+// listsAll tries to find the images in the archive's list of their study, which saves the query for the study. If it
+// returns false, they may still be there.
+func (a *archive) listsAll(ctx context.Context, studyUID string, images []Image) (bool, error) {
+	if a.bySeries.Load() || !a.queries.hasSucceeded(queryForm{kind: firstPage}) || !queryableUID.MatchString(studyUID) {
+		return false, nil
+	}
+	listed := newListing()
+	err := a.listImages(ctx, scope{studyUID: studyUID}, images, listed)
+	if errors.Is(err, errRateLimit) || errors.Is(err, orthancrest.ErrTimeout) { // Any other failure may mean that the study is absent.
+		return false, err
+	}
+	return err == nil && listed.hasAll(images), nil
+}
+
+// findUnlisted returns those of the sent images of a study that the archive does not list. It fails with
+// errOtherUIDs only once the archive has something for every image, so that a study is not left half sent.
 func (a *archive) findUnlisted(ctx context.Context, studyUID string, images, sent []Image) ([]Image, error) {
-	if !a.bySeries.Load() && a.queries.hasSucceeded(queryForm{kind: firstPage}) {
-		listed := newListing()
-		err := a.listImages(ctx, scope{studyUID: studyUID}, sent, listed)
-		if err != nil && !mayMeanNoMatch(err) || listed.hasAll(sent) {
-			return nil, err
-		}
+	if isComplete, err := a.listsAll(ctx, studyUID, sent); isComplete || err != nil {
+		return nil, err
 	}
 	patients, count, err := a.findStudy(ctx, studyUID)
 	if err != nil || len(patients) == 0 {
 		return sent, err
 	}
-	return a.findMissingImages(ctx, studyUID, images, sent, count)
+	listed, err := a.listWanted(ctx, studyUID, images, sent, count)
+	if err != nil {
+		return nil, err
+	}
+	unlisted := listed.unlisted(sent)
+	if len(unlisted) > 0 && listed.hasReplacementForEach(images) {
+		return nil, errOtherUIDs
+	}
+	return unlisted, nil
 }
 
-// findMissingImages returns those of the wanted images that the archive does not list. The study has
-// the given images in Orthanc, and count images in the archive.
+// findMissingImages returns those of the wanted images that the archive does not list. The study has the given
+// images in Orthanc, and count images in the archive. With errOtherUIDs, the result has those of the other series.
 func (a *archive) findMissingImages(ctx context.Context, studyUID string, images, wanted []Image, count int) ([]Image, error) {
+	listed, err := a.listWanted(ctx, studyUID, images, wanted, count)
+	if err != nil {
+		return nil, err
+	}
+	return listed.findMissing(images, wanted)
+}
+
+// listWanted returns a listing of a study that has each wanted image, unless the archive provably lacks it.
+func (a *archive) listWanted(ctx context.Context, studyUID string, images, wanted []Image, count int) (*listing, error) {
 	listed, bySeries, err := a.listStudy(ctx, studyUID, images, count)
 	if err != nil {
 		return nil, err
@@ -106,21 +144,17 @@ func (a *archive) findMissingImages(ctx context.Context, studyUID string, images
 	if count == unknownCount && !listed.isCut {
 		count = len(listed.images)
 	}
-	if count == len(images) && !slices.ContainsFunc(images, listed.has) {
+	if count == len(images) && !slices.ContainsFunc(images, listed.has) { // The series may have other UIDs too.
 		return nil, errOtherUIDs
 	}
-	var missing []Image
 	for _, i := range wanted {
 		if !listed.has(i) && !isListComplete && !listed.emptySeries[i.seriesUID] {
 			if err := a.findImage(ctx, studyUID, i, bySeries, listed); err != nil {
 				return nil, err
 			}
 		}
-		if !listed.has(i) {
-			missing = append(missing, i)
-		}
 	}
-	return missing, nil
+	return listed, nil
 }
 
 // findStudy returns the patient ID of each entry that the archive has for a study, and its number of

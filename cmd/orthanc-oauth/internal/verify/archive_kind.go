@@ -36,6 +36,11 @@ func (c *Comparison) rejectUnknownKind(ctx context.Context) error {
 	err := c.findIdentifiedStudy(ctx)
 	if err != nil {
 		r.withdrawFindings()
+		for _, f := range c.Findings {
+			if f.LacksImages() {
+				f.State = Unchecked
+			}
+		}
 	}
 	return err
 }

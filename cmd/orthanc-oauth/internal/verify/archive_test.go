@@ -40,6 +40,11 @@ func TestRun_FindsTheWayThatWorks(t *testing.T) {
 	newUIDs := changed(all, func(i *idptest.Instance) { i.SOP += ".9" })
 	otherSeries := changed(all, func(i *idptest.Instance) { i.Series += ".9" })
 	oneMoved := slices.Concat(otherSeries[:1], all[1:])
+	firstSeriesRenamed := changed(all, func(i *idptest.Instance) {
+		if strings.HasSuffix(i.Series, ".1") {
+			i.SOP += ".9"
+		}
+	})
 	notFound := respondWithStatus(http.StatusNotFound)
 	badRequest := respondWithStatus(http.StatusBadRequest) // Orthanc reports a 429 like this.
 	afterQueries := func(allowed int64) func(*http.Request) bool {
@@ -51,17 +56,21 @@ func TestRun_FindsTheWayThatWorks(t *testing.T) {
 		archive *scriptedArchive
 		want    verdict
 	}{
-		"complete":               {&scriptedArchive{images: all}, verdict{"8 0 0 0", "", 2 * studies}},
-		"remembers-series":       {&scriptedArchive{images: all, hidesStudyImages: true}, verdict{"8 0 0 0", "", (1+seriesPerStudy)*studies + concurrentStudies}},
-		"new-uids":               {&scriptedArchive{images: newUIDs}, verdict{"0 0 0 8", "outdated version", 3 * studies}},
-		"new-uids-no-count":      {&scriptedArchive{images: newUIDs, omitsCount: true}, verdict{"0 0 0 8", "new UIDs", 0}},
-		"new-series-by-series":   {&scriptedArchive{images: otherSeries, needsSeries: true}, verdict{"0 0 0 8", "new UIDs", 0}},
-		"only-other-images":      {&scriptedArchive{images: slices.Concat(otherSeries[:1], all[imagesPerStudy:]), hidesStudyImages: true}, verdict{"7 1 0 0", "", 0}},
-		"image-in-other-series":  {&scriptedArchive{images: oneMoved}, verdict{"7 0 1 0", "", 0}},
-		"series-is-not-reported": {&scriptedArchive{images: oneMoved, omitsSeries: true}, verdict{"8 0 0 0", "", 0}},
-		"404-after-an-outage":    {&scriptedArchive{images: foreign, noMatch: notFound}, verdict{"0 8 0 0", "", 0}},
-		"404-from-now-on":        {&scriptedArchive{images: all, fault: notFound, isFaulty: afterQueries(5)}, verdict{"", "cannot be trusted", 0}},
-		"rate-limit":             {&scriptedArchive{images: all, fault: badRequest, isFaulty: afterQueries(1)}, verdict{"0 0 0 8", "rate limit", 7}},
+		"complete":                {&scriptedArchive{images: all}, verdict{"8 0 0 0", "", studies + concurrentStudies}},
+		"remembers-series":        {&scriptedArchive{images: all, hidesStudyImages: true}, verdict{"8 0 0 0", "", (1+seriesPerStudy)*studies + concurrentStudies}},
+		"new-uids":                {&scriptedArchive{images: newUIDs}, verdict{"0 0 0 8", "outdated version", 3 * studies}},
+		"new-uids-no-count":       {&scriptedArchive{images: newUIDs, omitsCount: true}, verdict{"0 0 0 8", "new UIDs", 0}},
+		"new-uids-in-one-series":  {&scriptedArchive{images: firstSeriesRenamed}, verdict{"0 0 0 8", "new UIDs", 0}},
+		"new-uids-unknown-series": {&scriptedArchive{images: firstSeriesRenamed, omitsSeries: true}, verdict{"0 0 0 8", "new UIDs", 0}},
+		"new-uids-then-grown":     {&scriptedArchive{images: firstSeriesRenamed[1:]}, verdict{"0 0 0 8", "new UIDs", 0}},
+		"renamed-and-missing":     {&scriptedArchive{images: slices.Concat(newUIDs[:1], newUIDs[2:3], all[imagesPerStudy:])}, verdict{"7 0 1 0", "", 0}},
+		"new-series-by-series":    {&scriptedArchive{images: otherSeries, needsSeries: true}, verdict{"0 0 0 8", "new UIDs", 0}},
+		"only-other-images":       {&scriptedArchive{images: slices.Concat(otherSeries[:1], all[imagesPerStudy:]), hidesStudyImages: true}, verdict{"7 1 0 0", "", 0}},
+		"image-in-other-series":   {&scriptedArchive{images: oneMoved}, verdict{"7 0 1 0", "", 0}},
+		"series-is-not-reported":  {&scriptedArchive{images: oneMoved, omitsSeries: true}, verdict{"8 0 0 0", "", 0}},
+		"404-after-an-outage":     {&scriptedArchive{images: foreign, noMatch: notFound}, verdict{"0 8 0 0", "", 0}},
+		"404-from-now-on":         {&scriptedArchive{images: all, fault: notFound, isFaulty: afterQueries(5)}, verdict{"", "cannot be trusted", 0}},
+		"rate-limit":              {&scriptedArchive{images: all, fault: badRequest, isFaulty: afterQueries(1)}, verdict{"0 0 0 8", "rate limit", 7}},
 		"one-rejection": {&scriptedArchive{images: all, fault: badRequest, isFaulty: func(r *http.Request) bool {
 			if strings.Contains(r.URL.Path, "/series/") {
 				t.Error("a single rejection has caused queries by series")

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+	"orthanc-oauth/cmd/orthanc-oauth/internal/outage"
 )
 
 // maxFailures is the number of failures that end a comparison.
@@ -23,11 +24,15 @@ type circuitBreaker struct {
 	// A success does not reset timeouts. Orthanc keeps waiting for a query that was abandoned, so
 	// each timeout can occupy one of its HTTP threads for a long time.
 	timeouts int
+	// ignoresTimeouts is set if a retrier paces the queries after a timeout.
+	ignoresTimeouts bool
 }
 
 // record counts the result of one study, and returns an error if the comparison must end.
 func (b *circuitBreaker) record(state State, err error) error {
 	switch {
+	case errors.Is(err, outage.ErrTooLong):
+		return outage.ErrTooLong
 	case errors.Is(err, errRateLimit):
 		return errStoppedByRateLimit
 	case errors.Is(err, orthancrest.ErrDenied):
@@ -37,7 +42,7 @@ func (b *circuitBreaker) record(state State, err error) error {
 	case err != nil && !errors.Is(err, errUnusableUID):
 		b.failuresInARow++
 	}
-	if errors.Is(err, orthancrest.ErrTimeout) {
+	if errors.Is(err, orthancrest.ErrTimeout) && !b.ignoresTimeouts {
 		b.timeouts++
 	}
 	switch {

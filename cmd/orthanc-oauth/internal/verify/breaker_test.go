@@ -7,6 +7,13 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 )
 
+func TestCircuitBreaker_LeavesTimeoutsToARetrier(t *testing.T) {
+	breaker := circuitBreaker{ignoresTimeouts: true}
+	for range 2 * maxFailures {
+		must(t, errors.Join(breaker.record(Unchecked, orthancrest.ErrTimeout), breaker.record(Listed, nil)))
+	}
+}
+
 func TestCircuitBreaker_CountsFailuresAndTimeouts(t *testing.T) {
 	type event struct {
 		state State

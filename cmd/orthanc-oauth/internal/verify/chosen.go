@@ -11,20 +11,24 @@ import (
 // This file makes findings of studies that a job was meant to send. Such a study needs no selection, and it is
 // sent even if it is still arriving, or is of another kind than the others.
 
-// Choice names a study whose upload has failed.
+// Choice names a study that a failed job had, or may have had.
 type Choice struct {
 	Study string // This is Orthanc's ID.
-	// IsUnsent reports whether the archive has not confirmed an image. Such an image is missing even if the
-	// archive lists it, because that may be an earlier version.
-	IsUnsent func(uid string) bool
-	// IsIncomplete says that other images of the study are missing too, unless the archive lists them.
-	IsIncomplete bool
+	// Select takes all images of the study. It returns those that are missing unless the archive lists them, and those
+	// that are missing anyway. Finding.Missing keeps that order.
+	Select func(all []Image) (unlessListed, anyway []Image)
+	// OnCompared, if it is set, gets the missing images, which a finding may soon forget.
+	OnCompared func(missing []Image)
+	// SkipsKind, if it is set, keeps the archive from being asked for an anonymized copy, or for an original.
+	SkipsKind func(isCopy bool) bool
 	// IgnoresDrops says that an operator wants the study sent although it was dropped.
 	IgnoresDrops bool
+	// IgnoresRules says the same of a study that the server's rules leave out. Any other such study is Deselected.
+	IgnoresRules bool
 }
 
-// CompareChosen returns a comparison with one finding for each choice, in their order. It asks the archive only
-// for the incomplete ones. If it returns an error, some findings may still be usable.
+// CompareChosen returns a comparison with one finding for each choice, in their order. If it returns an error,
+// some findings may still be usable.
 func CompareChosen(ctx context.Context, cfg Config, choices []Choice) (*Comparison, error) {
 	c := &Comparison{Report: &Report{Server: cfg.Server}, cfg: cfg, isForSending: true, orthanc: orthanc{cfg.Orthanc}}
 	for i, choice := range choices {
@@ -42,44 +46,84 @@ func (c *Comparison) checkChosenStudy(ctx context.Context, f *Finding) error {
 	if err != nil {
 		return c.explainReadError(ctx, f, err)
 	}
+	if isAllowed, err := c.rulesAllowChoice(ctx, f); !isAllowed {
+		return err
+	}
 	f.uid = s.MainDicomTags.StudyInstanceUID
 	f.AccessionNumber = s.MainDicomTags.AccessionNumber
 	f.Date = s.date()
-	var versions []string
-	query := map[string]any{"Level": "Study", "Query": map[string]string{"StudyInstanceUID": f.uid}, "Limit": 2}
-	if err := c.orthanc.rest.Post(ctx, "/tools/find", query, &versions); err != nil {
-		return c.explainReadError(ctx, f, err)
-	}
-	f.HasOtherPatient = len(versions) > 1
 	meta, err := c.orthanc.metadata(ctx, f.ID)
-	if err == nil {
-		f.images, f.Modalities, err = c.orthanc.images(ctx, f.ID)
-	}
 	if err != nil {
 		return c.explainReadError(ctx, f, err)
 	}
-	var absent, others []Image
-	for _, i := range f.images {
-		if f.choice.IsUnsent(i.uid) {
-			absent = append(absent, i)
-		} else if f.choice.IsIncomplete {
-			others = append(others, i)
-		}
+	if f.choice.SkipsKind != nil && f.choice.SkipsKind(meta.isAnonymizedCopy()) {
+		f.State = OtherKind
+		return nil
 	}
-	if len(others) > 0 {
+	if f.images, f.Modalities, err = c.orthanc.images(ctx, f.ID); err != nil {
+		return c.explainReadError(ctx, f, err)
+	}
+	absent, anyway := f.choice.Select(f.images)
+	if len(absent) > 0 {
 		patients, count, err := c.archive.findStudy(ctx, f.uid)
 		if err == nil && len(patients) > 0 {
-			others, err = c.archive.findMissingImages(ctx, f.uid, f.images, others, count)
+			absent, err = c.archive.findMissingImages(ctx, f.uid, f.images, absent, count)
 		}
 		if err != nil {
 			return err
 		}
 	}
+	absent = slices.Concat(absent, anyway)
+	if f.choice.OnCompared != nil {
+		f.choice.OnCompared(absent)
+	}
 	f.ComparedAt = time.Now()
 	f.DroppedImageIDs = nil
-	f.setAbsent(slices.Concat(absent, others), c.droppedIn(f, meta))
+	f.setAbsent(absent, c.droppedIn(f, meta))
 	return nil
 }
+
+// rulesAllowChoice is stillSelects for a finding that has a choice.
+func (c *Comparison) rulesAllowChoice(ctx context.Context, f *Finding) (bool, error) {
+	if f.choice.IgnoresRules {
+		return true, nil
+	}
+	verdict, err := c.server.rules.JudgeByID(f.ID, c.orthanc.getter(ctx))
+	if err != nil {
+		return false, c.explainReadError(ctx, f, err)
+	}
+	if verdict.IsLeftOut() {
+		f.State = Deselected
+	}
+	return !verdict.IsLeftOut(), nil
+}
+
+// HasOtherPatient reports whether Orthanc has a chosen study under another patient too.
+func (c *Comparison) HasOtherPatient(ctx context.Context, f *Finding) (bool, error) {
+	var versions []string
+	query := map[string]any{"Level": "Study", "Query": map[string]string{"StudyInstanceUID": f.uid}, "Limit": 2}
+	err := c.orthanc.rest.Post(ctx, "/tools/find", query, &versions)
+	return len(versions) > 1, err
+}
+
+// Now returns the time by Orthanc's clock.
+func Now(ctx context.Context, api orthancrest.API) (time.Time, error) { return orthanc{api}.now(ctx) }
+
+// StudiesSince returns the IDs of the studies that have changed since a time on Orthanc's clock.
+func StudiesSince(ctx context.Context, cfg Config, since time.Time) (ids []string, err error) {
+	err = orthanc{cfg.Orthanc}.eachStudy(ctx, func(s study) {
+		if s.LastUpdate >= since.UTC().Format(orthancTimeLayout) || s.LastUpdate == "" {
+			ids = append(ids, s.ID)
+		}
+	}, func(done, total int) { cfg.Progress("Reading studies", done, total) })
+	return ids, err
+}
+
+// StudyUID returns the study's Study Instance UID.
+func (f *Finding) StudyUID() string { return f.uid }
+
+// SeriesUID returns the image's Series Instance UID.
+func (i Image) SeriesUID() string { return i.seriesUID }
 
 // UID returns the image's SOP Instance UID.
 func (i Image) UID() string { return i.uid }

@@ -16,6 +16,8 @@ type Finding struct {
 	AccessionNumber string
 	Date            string // It has the form 20270131, or is empty.
 	Modalities      []string
+	PatientID       string
+	Description     string
 
 	State State
 	Err   error // It says why the study is unchecked.
@@ -26,27 +28,41 @@ type Finding struct {
 	MissingBytes  int64
 	// DroppedImageIDs has the images that the archive lacks, and that were dropped.
 	DroppedImageIDs []string
-	// HasOtherPatient says that Orthanc has the same study under another patient too. Only CompareChosen sets it.
-	HasOtherPatient bool
 	// ComparedAt is the time of the last comparison. It is zero if Missing is not known.
 	ComparedAt time.Time
 
 	uid        string
 	lastUpdate string
-	isStable   bool
-	images     []Image // These are all images of the study.
-	choice     *Choice // It is nil for a selected study.
+	// judgedUpdate is the LastUpdate at which the stable study met the patterns, or "".
+	judgedUpdate string
+	mayBeQueried bool // The patterns selected the study at the start. It never changes, so any check can read it.
+	imageCount   int  // It stays after ForgetImages.
+	checkedAt    time.Time
+	// otherUIDImages counts the images that the archive may have under other UIDs. They are not in Missing.
+	otherUIDImages int
+	images         []Image // These are all images of the study.
+	choice         *Choice // It is nil for a selected study.
 }
 
 func newFinding(s study) *Finding {
 	return &Finding{
 		ID: s.ID, AccessionNumber: s.MainDicomTags.AccessionNumber, Date: s.date(), State: Unchecked,
-		uid: s.MainDicomTags.StudyInstanceUID, lastUpdate: s.LastUpdate, isStable: s.IsStable,
+		uid: s.MainDicomTags.StudyInstanceUID, lastUpdate: s.LastUpdate,
+		PatientID: s.PatientMainDicomTags.PatientID, Description: s.MainDicomTags.StudyDescription,
 	}
 }
 
-// LacksImages reports whether the archive lacks an image of the study that was not dropped.
+// LacksImages reports whether the archive lacks an image of a study that was not dropped.
 func (f *Finding) LacksImages() bool { return f.State == Missing || f.State == Incomplete }
+
+// isCompared reports whether the numbers of the study's images in the archive are known.
+func (f *Finding) isCompared() bool {
+	return f.LacksImages() || f.State == Listed || f.State == Dropped
+}
+
+func (f *Finding) countListed() int {
+	return f.imageCount - f.MissingImages - len(f.DroppedImageIDs) - f.otherUIDImages
+}
 
 // ForgetImages frees the memory for the study's images. Recheck reads them again.
 func (f *Finding) ForgetImages() {
@@ -69,12 +85,15 @@ func (f *Finding) setAbsent(absent []Image, isDropped func(imageID string) bool)
 	}
 	f.MissingImages = len(f.Missing)
 	switch {
+	case len(f.DroppedImageIDs) > 0: // Its other images may have been meant to be withheld too.
+		f.State = Dropped
 	case len(f.Missing) == len(f.images):
 		f.State = Missing
 	case len(f.Missing) > 0:
 		f.State = Incomplete
-	case len(f.DroppedImageIDs) > 0:
-		f.State = Dropped
+	case f.otherUIDImages > 0:
+		f.State = Unchecked
+		f.Err = errOtherUIDs
 	default:
 		f.State = Listed
 		f.ForgetImages()
@@ -104,46 +123,33 @@ func (f *Finding) result(namesDropped bool) StudyResult {
 }
 
 // checkStudy compares one study with the archive, and updates its finding.
-func (c *Comparison) checkStudy(ctx context.Context, f *Finding) error {
-	if f.choice != nil {
-		return c.checkChosenStudy(ctx, f)
-	}
-	if !f.isStable {
+func (c *Comparison) checkStudy(ctx context.Context, f *Finding, s *snapshot) error {
+	f.imageCount = len(s.images)
+	switch {
+	case !s.IsStable, s.LastUpdate != f.lastUpdate: // A new image has had no time to be forwarded.
 		f.State = Unstable
 		return nil
-	}
-	meta, err := c.orthanc.metadata(ctx, f.ID)
-	if err != nil {
-		return c.explainReadError(ctx, f, err)
-	}
-	if meta.isAnonymizedCopy() != c.cfg.Anonymized {
+	case s.meta.isAnonymizedCopy() != c.cfg.Anonymized:
 		f.State = OtherKind
 		return nil
 	}
-	if f.images, f.Modalities, err = c.orthanc.images(ctx, f.ID); err != nil {
-		return c.explainReadError(ctx, f, err)
+	f.images = s.images
+	f.Modalities = s.modalities
+	absent, patients, err := c.archive.findMissing(ctx, f.uid, f.images, s.meta["ModifiedFrom"] != "")
+	f.otherUIDImages = 0
+	if others, isPartial := errors.AsType[otherUIDsError](err); isPartial && len(absent) > 0 {
+		f.otherUIDImages = others.images
+		err = nil
 	}
-	absent, patients, err := c.archive.findMissing(ctx, f.uid, f.images)
 	if err == nil {
-		err = c.rejectFormerPatient(ctx, f, meta, patients)
+		err = c.rejectFormerPatient(ctx, f, s.meta, patients)
 	}
 	if err != nil {
 		return err
 	}
-	if len(absent) > 0 {
-		// An image that has arrived since the study was selected has had no time to be forwarded.
-		current, err := c.orthanc.study(ctx, f.ID)
-		if err != nil {
-			return c.explainReadError(ctx, f, err)
-		}
-		if !current.IsStable || current.LastUpdate != f.lastUpdate {
-			f.State = Unstable
-			return nil
-		}
-	}
 	f.ComparedAt = time.Now()
 	f.DroppedImageIDs = nil
-	f.setAbsent(absent, c.droppedIn(f, meta))
+	f.setAbsent(absent, c.droppedIn(f, s.meta))
 	return nil
 }
 

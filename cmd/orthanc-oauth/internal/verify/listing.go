@@ -39,6 +39,10 @@ func (l *listing) has(i Image) bool {
 	return l.images[imageKey{i.seriesUID, i.uid}] || l.images[imageKey{uid: i.uid}]
 }
 
+func (l *listing) unlisted(images []Image) []Image {
+	return slices.DeleteFunc(slices.Clone(images), l.has)
+}
+
 func (l *listing) hasAll(images []Image) bool {
 	return !slices.ContainsFunc(images, func(i Image) bool { return !l.has(i) })
 }

@@ -1,7 +1,9 @@
 package verify
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -11,12 +13,17 @@ import (
 	"time"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+	"orthanc-oauth/internal/app/droprecord"
+	orthancapi "orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/app/rules"
 )
 
 const (
 	// orthancTimeLayout is the format of LastUpdate and of /tools/now. Both are in UTC.
 	orthancTimeLayout = "20060102T150405"
 	studyPageSize     = 1000
+	// pluginUserPrefix begins the user name of each DICOMweb server that the plugin has registered.
+	pluginUserPrefix = "orthanc-oauth-"
 )
 
 // study is Orthanc's description of a study.
@@ -27,26 +34,26 @@ type study struct {
 	Labels        []string
 	MainDicomTags struct{ StudyInstanceUID, StudyDate, AccessionNumber, StudyDescription string }
 
-	PatientMainDicomTags struct{ PatientID string }
-
-	modalities []string // They are read only if a pattern needs them.
+	PatientMainDicomTags struct{ PatientID, PatientName string }
 }
 
 // date returns StudyDate without the separators that some devices put into it.
-func (s study) date() string {
-	return strings.Map(func(r rune) rune {
-		if strings.ContainsRune(".-/ ", r) {
-			return -1
-		}
-		return r
-	}, s.MainDicomTags.StudyDate)
+func (s study) date() string { return rules.CleanDate(s.MainDicomTags.StudyDate) }
+
+func (s study) index() (index rules.Index) {
+	index.MainDicomTags.StudyDate = s.MainDicomTags.StudyDate
+	index.MainDicomTags.AccessionNumber = s.MainDicomTags.AccessionNumber
+	index.MainDicomTags.StudyDescription = s.MainDicomTags.StudyDescription
+	index.PatientMainDicomTags = s.PatientMainDicomTags
+	return index
 }
 
 // resource is Orthanc's description of a series or an image.
 type resource struct {
-	ID, ParentSeries string
-	FileSize         int64
-	MainDicomTags    struct{ SeriesInstanceUID, SOPInstanceUID, Modality string }
+	ID, ParentSeries, ParentStudy string
+	Instances                     []string
+	FileSize                      int64
+	MainDicomTags                 struct{ SeriesInstanceUID, SOPInstanceUID, Modality string }
 }
 
 // metadata has the metadata of a study, by name or by number.
@@ -64,6 +71,8 @@ type server struct {
 	url        string // It has no credentials.
 	hasForward bool
 	isPlugins  bool
+	rules      rules.Set
+	rulesErr   error // The server is the plugin's, but its rules are not known.
 }
 
 // Image identifies a DICOM instance in Orthanc and in the archive.
@@ -79,6 +88,10 @@ type Image struct {
 
 // orthanc reads what an Orthanc stores.
 type orthanc struct{ rest orthancrest.API }
+
+func (o orthanc) getter(ctx context.Context) rules.Getter {
+	return func(path string, into any) error { return o.rest.Get(ctx, path, into) }
+}
 
 // hasLabels reports whether Orthanc and its database support labels. It fails if the address is
 // not that of an Orthanc.
@@ -121,13 +134,9 @@ func (o orthanc) dicomWebRoot(ctx context.Context) (string, error) {
 
 // servers returns Orthanc's DICOMweb servers by name.
 func (o orthanc) servers(ctx context.Context, dicomWebRoot string) (map[string]server, error) {
-	var registered map[string]struct{ URL string }
+	var registered map[string]struct{ URL, Username string }
 	if err := o.rest.Get(ctx, dicomWebRoot+"servers?expand", &registered); err != nil {
 		return nil, err
-	}
-	servers := map[string]server{}
-	for name, s := range registered {
-		servers[name] = server{name: name, url: withoutCredentials(s.URL)}
 	}
 	// For the plugin's servers, the DICOMweb plugin knows only the address of the plugin's proxy.
 	var plugin struct {
@@ -135,12 +144,26 @@ func (o orthanc) servers(ctx context.Context, dicomWebRoot string) (map[string]s
 			Servers []struct {
 				Name, URL string
 				Forward   any
+				Rules     rules.Texts
 			}
 		}
 	}
-	_ = o.rest.Get(ctx, "/dicomweb-oauth/servers", &plugin) // The route is missing with a sidecar.
+	// With a sidecar, the route is missing, and an authorization plugin may deny it.
+	err := o.rest.Get(ctx, "/dicomweb-oauth/servers", &plugin)
+	if status, _ := errors.AsType[orthancrest.StatusError](err); status >= http.StatusInternalServerError || errors.Is(err, orthancrest.ErrTimeout) {
+		return nil, err
+	}
+	servers := map[string]server{}
+	for name, s := range registered {
+		unknown := server{name: name, url: withoutCredentials(s.URL)}
+		if strings.HasPrefix(s.Username, pluginUserPrefix) {
+			unknown.rulesErr = cmp.Or(err, errors.New("the plugin does not list the server"))
+		}
+		servers[name] = unknown
+	}
 	for _, s := range plugin.Data.Servers {
-		servers[s.Name] = server{name: s.Name, url: withoutCredentials(s.URL), hasForward: s.Forward != nil, isPlugins: true}
+		set, err := s.Rules.Parse()
+		servers[s.Name] = server{name: s.Name, url: withoutCredentials(s.URL), hasForward: s.Forward != nil, isPlugins: true, rules: set, rulesErr: err}
 		// A name that the plugin has taken over from the Python plugin leads to the same address of the proxy.
 		for alias, other := range registered {
 			if other == registered[s.Name] {
@@ -149,6 +172,12 @@ func (o orthanc) servers(ctx context.Context, dicomWebRoot string) (map[string]s
 		}
 	}
 	return servers, nil
+}
+
+// hasPluginWithoutRules reports whether Orthanc says that it has the last plugin that had no rules.
+func (o orthanc) hasPluginWithoutRules(ctx context.Context) bool {
+	var plugin struct{ Version string }
+	return o.rest.Get(ctx, "/plugins/dicomweb-oauth", &plugin) == nil && plugin.Version == "1.10.0"
 }
 
 func withoutCredentials(address string) string {
@@ -205,8 +234,26 @@ func (o orthanc) study(ctx context.Context, id string) (s study, err error) {
 }
 
 func (o orthanc) metadata(ctx context.Context, id string) (m metadata, err error) {
-	err = o.rest.Get(ctx, studyPath(id)+"/metadata?expand", &m)
-	return m, err
+	if err = o.rest.Get(ctx, studyPath(id)+"/metadata?expand", &m); err != nil {
+		return m, err
+	}
+	return m, o.addNamedDropRecord(ctx, id, m)
+}
+
+// addNamedDropRecord reads the record of drops by its number, if m may have it under a name.
+func (o orthanc) addNamedDropRecord(ctx context.Context, id string, m metadata) error {
+	if !orthancapi.MayBeUnderName(m, droprecord.Metadata) {
+		return nil
+	}
+	err := o.rest.Call(ctx, http.MethodGet, studyPath(id)+"/metadata/"+droprecord.Metadata, nil, func(body io.Reader) error {
+		text, err := io.ReadAll(body)
+		m[droprecord.Metadata] = string(text)
+		return err
+	})
+	if orthancrest.IsNotFound(err) {
+		return nil
+	}
+	return err
 }
 
 // series returns the UID of each series of a study by its ID, and their different modalities.

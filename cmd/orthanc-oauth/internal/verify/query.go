@@ -22,11 +22,12 @@ const (
 
 // Orthanc passes on an archive's 400 and 404, reports its 429 as 400, and its other errors as 500.
 var (
-	errNotFound = errors.New("the query failed with HTTP 404, and no similar query succeeded, so this may not mean \"no match\"; check the server's Url")
-	errNull     = errors.New("the archive answered \"null\", and no similar query succeeded, so this may not mean \"no match\"; check the server's Url")
-	errRejected = errors.New("the query failed with HTTP 400: the archive rejects it, or its rate limit is exceeded; " + seeFailures)
-	errXML      = errors.New("the archive answers in XML, although JSON was requested; enable application/dicom+json for queries in the archive or its gateway")
-	errTooLong  = fmt.Errorf("the response to a query exceeds the limit of %d results or %d MiB; check whether the archive ignores the query's filter and limit", maxQueryMatches, maxQueryBytes>>20)
+	errNotFound      = errors.New("the query failed with HTTP 404, and no similar query succeeded, so this may not mean \"no match\"; check the server's Url")
+	errNull          = errors.New("the archive answered \"null\", and no similar query succeeded, so this may not mean \"no match\"; check the server's Url")
+	errRejected      = errors.New("the query failed with HTTP 400: the archive rejects it, or its rate limit is exceeded; " + seeFailures)
+	errArchiveFailed = errors.New(seeFailures)
+	errXML           = errors.New("the archive answers in XML, although JSON was requested; enable application/dicom+json for queries in the archive or its gateway")
+	errTooLong       = fmt.Errorf("the response to a query exceeds the limit of %d results or %d MiB; check whether the archive ignores the query's filter and limit", maxQueryMatches, maxQueryBytes>>20)
 )
 
 const seeFailures = "for the archive's response, run orthanc-oauth failures, with --sidecar if you use one"
@@ -69,6 +70,11 @@ type query struct {
 type queryForm struct {
 	kind     queryKind
 	bySeries bool
+}
+
+// isOptional reports whether a comparison can do without this form.
+func (f queryForm) isOptional() bool {
+	return f.kind == anyStudy || f.kind == anySeries || f.kind == laterPage || f == queryForm{kind: firstPage}
 }
 
 type queryKind int
@@ -150,6 +156,6 @@ func explainQueryError(err error) error {
 	case status == http.StatusBadRequest:
 		return errRejected
 	default:
-		return fmt.Errorf("the query failed with HTTP %d from Orthanc; %s", int(status), seeFailures)
+		return fmt.Errorf("the query failed with HTTP %d from Orthanc; %w", int(status), errArchiveFailed)
 	}
 }

@@ -14,7 +14,7 @@ const (
 	Missing    State = "missing"    // The archive lists none of the study's images.
 	Incomplete State = "incomplete" // The archive lists only some of them.
 	Unchecked  State = "unchecked"  // The responses prove neither that the images are there nor that they are missing.
-	Dropped    State = "dropped"    // The archive lacks only images that an operator has dropped. See Config.NamesDropped.
+	Dropped    State = "dropped"    // The archive lacks an image that an operator has dropped, so the study is not sent. See Config.NamesDropped.
 )
 
 // Studies in these states are only counted.
@@ -23,6 +23,8 @@ const (
 	Unstable  State = "unstable"
 	OtherKind State = "other kind" // The study is an anonymized copy and Selection.Anonymized is off, or the reverse.
 	Deleted   State = "deleted"
+	// Deselected is for a study that has stopped meeting the selection, or for a choice that the rules leave out.
+	Deselected State = "deselected"
 )
 
 // StudyResult describes a study that needs attention. It names resources by Orthanc's IDs only.
@@ -41,22 +43,18 @@ type StudyResult struct {
 	Error           string   `json:"error,omitempty"`
 }
 
-// Exclusion says how many studies a value of --exclude has taken out of the selection.
-type Exclusion struct {
-	Pattern string `json:"pattern"`
-	Studies int    `json:"studies"`
-}
-
 // Report is the result of a comparison. The counts of studies after Selected add up to Selected.
 type Report struct {
 	Server     string    `json:"server"`
 	ArchiveURL string    `json:"archive_url,omitempty"`
 	Since      time.Time `json:"since,omitzero"`
 	Label      string    `json:"label,omitempty"`
+	// File and Match repeat the selection.
+	File  string   `json:"from,omitempty"`
+	Match []string `json:"match,omitempty"`
 	// OnlyAnonymized says that the anonymized copies were checked instead of the other studies.
 	OnlyAnonymized bool `json:"only_anonymized,omitempty"`
-	// Exclusions shows the effect of each pattern, so that a misspelt one does not go unnoticed.
-	Exclusions []Exclusion `json:"exclusions,omitempty"`
+	Effects
 	// Total counts all studies in Orthanc.
 	Total int `json:"-"`
 
@@ -71,6 +69,9 @@ type Report struct {
 	Deleted       int `json:"skipped_deleted"`
 	NotAnonymized int `json:"skipped_not_anonymized,omitempty"`
 	Dropped       int `json:"skipped_dropped,omitempty"`
+	// Images counts the images of the studies that were compared, and ListedImages those that the archive lists.
+	Images       int `json:"images"`
+	ListedImages int `json:"listed_images"`
 	// DroppedImages counts the dropped images that the archive lacks, in all studies.
 	DroppedImages int `json:"dropped_images,omitempty"`
 
@@ -82,6 +83,10 @@ type Report struct {
 	// older counts the studies that were left out only because they last changed before Since. Sending
 	// a study does not change it, so an upload of any of them can have failed during the period.
 	older int
+	// withheldImages counts the other images that the archive lacks of the dropped studies.
+	withheldImages int
+	// err is Error with its parts.
+	err error
 }
 
 // HasFindings reports whether the archive lacks any image.
@@ -90,16 +95,19 @@ func (r *Report) HasFindings() bool { return r.Missing+r.Incomplete > 0 }
 // IsConclusive reports whether everything that was asked for has been checked.
 func (r *Report) IsConclusive() bool { return r.Unchecked == 0 && r.Error == "" }
 
+// Failure returns Error as an error, or nil.
+func (r *Report) Failure() error { return r.err }
+
 // Err returns why the comparison did not start or did not finish, with the causes of the unchecked studies.
 func (r *Report) Err() error {
 	if r.Error == "" {
 		return nil
 	}
 	var errs []error
-	for _, cause := range append(r.distinctErrors(), r.Error) {
+	for _, cause := range r.distinctErrors() {
 		errs = append(errs, errors.New(cause))
 	}
-	return errors.Join(errs...)
+	return errors.Join(append(errs, r.err)...)
 }
 
 // add records the result of a study, which has counted as unchecked until now.
@@ -117,10 +125,13 @@ func (r *Report) add(result StudyResult) {
 		} else {
 			r.Anonymized++
 		}
+	case Deselected:
+		r.Selected--
 	case Deleted:
 		r.Deleted++
 	case Dropped:
 		r.Dropped++
+		r.withheldImages += result.MissingImages
 		if result.DroppedImageIDs != nil {
 			r.Studies = append(r.Studies, result)
 		}
@@ -141,5 +152,5 @@ func (r *Report) withdrawFindings() {
 	r.Unchecked += r.Missing + r.Incomplete
 	r.Missing = 0
 	r.Incomplete = 0
-	r.Studies = slices.DeleteFunc(r.Studies, func(s StudyResult) bool { return s.MissingImages > 0 })
+	r.Studies = slices.DeleteFunc(r.Studies, func(s StudyResult) bool { return s.State == Missing || s.State == Incomplete })
 }

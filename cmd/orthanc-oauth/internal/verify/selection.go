@@ -7,16 +7,17 @@ import (
 	"fmt"
 	"slices"
 
-	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+	"orthanc-oauth/internal/app/rules"
 )
 
-// Selection says which studies are compared. A study must meet all of its conditions.
+// Selection says which studies are compared. A study must meet all of its conditions, and the rules
+// of the server.
 type Selection struct {
 	Since   Since
-	List    *StudyList // If it is set, only its studies are selected.
-	Label   string     // If it is set, only studies with this label are selected.
-	Match   []Pattern  // A study must match one pattern for each tag that has any.
-	Exclude []Pattern  // A study must match none of these.
+	List    *StudyList      // If it is set, only its studies are selected.
+	Label   string          // If it is set, only studies with this label are selected.
+	Match   []rules.Pattern // A study must match one pattern for each tag that has any.
+	Exclude []rules.Pattern // A study must match none of these.
 	// Anonymized selects the anonymized copies instead of the other studies.
 	Anonymized bool
 	// IsKindChosen says that the operator has set Anonymized, to either value.
@@ -26,58 +27,63 @@ type Selection struct {
 // isNarrow reports whether the operator has asked for particular studies, and so expects to find some.
 func (s Selection) isNarrow() bool { return s.Label != "" || s.List != nil || len(s.Match) > 0 }
 
+func (s Selection) hasLabel(candidate study) bool {
+	return s.Label == "" || slices.Contains(candidate.Labels, s.Label)
+}
+
 // selectStudies sets c.Findings, and counts the studies that it leaves out in the report.
 func (c *Comparison) selectStudies(ctx context.Context) error {
-	exclusions := newExclusions(c.cfg.Exclude)
-	candidates, err := c.listCandidates(ctx, exclusions)
+	t := newTracker(rules.Set{Match: c.cfg.Match, Exclude: c.cfg.Exclude}, c.server.rules)
+	candidates, err := c.listCandidates(ctx, t)
 	if err != nil {
 		return fmt.Errorf("cannot list Orthanc's studies: %w", err)
 	}
 	if err := c.cfg.List.checkFound(); err != nil {
 		return err
 	}
-	for done, s := range candidates {
-		if s.modalities, err = c.readModalitiesIfNeeded(ctx, s, done, len(candidates)); err != nil {
-			return err
-		}
-		c.addIfSelected(ctx, s, exclusions)
-	}
-	if err := exclusions.rejectNearMisses(); err != nil {
+	if err := c.judgeCandidates(ctx, candidates, t); err != nil {
 		return err
 	}
-	c.Report.Exclusions = exclusions.effects()
+	if err := t.rejectUnknownIdentifiers(); err != nil {
+		return err
+	}
+	if err := t.rejectNearMisses(); err != nil && c.isForSending {
+		return err
+	}
+	c.Report.Effects = t.result()
 	slices.SortFunc(c.Findings, func(a, b *Finding) int { return cmp.Compare(b.lastUpdate, a.lastUpdate) })
 	switch {
 	case len(c.Findings) > 0 || !c.cfg.isNarrow():
 		return nil
+	case c.Report.LeftOutByRules > 0:
+		return fmt.Errorf("no study meets all conditions, because the rules of the server %q leave out %s; flags and --from cannot override them", c.cfg.Server, CountStudies(c.Report.LeftOutByRules))
 	case c.cfg.List == nil && len(c.cfg.Match)+len(c.cfg.Exclude) == 0:
 		return fmt.Errorf("the label %q selects no study; check its spelling, and --since", c.cfg.Label)
 	}
 	return errors.New("no study meets all conditions; check the values of the flags that select and exclude studies")
 }
 
-// listCandidates reads all studies, and returns those that may be selected, depending on their
-// modalities and the exclusions.
-func (c *Comparison) listCandidates(ctx context.Context, exclusions exclusions) (candidates []study, err error) {
+// listCandidates reads all studies, and returns those that may be selected, depending on the patterns.
+func (c *Comparison) listCandidates(ctx context.Context, t *tracker) (candidates []study, err error) {
 	now, err := c.orthanc.now(ctx)
 	if err != nil {
 		return nil, err
 	}
 	c.Report.Since = c.cfg.Since.resolve(now)
 	since := c.Report.Since.Format(orthancTimeLayout)
-	matchWithoutModalities := slices.DeleteFunc(slices.Clone(c.cfg.Match), Pattern.isForModalities)
 	older := 0
 	err = c.orthanc.eachStudy(ctx, func(s study) {
 		c.Report.Total++
-		isExcluded := exclusions.match(s)
+		known := rules.NewStudy(s.ID, s.index(), nil)
+		t.noteStudy(known)
 		isRecent := s.LastUpdate >= since || s.LastUpdate == ""
-		hasLabel := c.cfg.Label == "" || slices.Contains(s.Labels, c.cfg.Label)
-		isWanted := c.cfg.List.find(s) && hasLabel && matchesEachTag(matchWithoutModalities, s)
+		isWanted := c.cfg.List.find(s) && c.cfg.hasLabel(s) && !c.conditions()[byMatchFlags].JudgeKnown(known).IsLeftOut()
 		if isWanted && isRecent {
 			s.Labels = nil
 			candidates = append(candidates, s)
 			return
 		}
+		isExcluded := c.isKnownToBeExcluded(known)
 		if isWanted && !isExcluded {
 			older++
 		}
@@ -89,37 +95,53 @@ func (c *Comparison) listCandidates(ctx context.Context, exclusions exclusions) 
 	return candidates, err
 }
 
-// readModalitiesIfNeeded asks for each study, because Orthanc 1.10 has no modalities in its list of studies.
-func (c *Comparison) readModalitiesIfNeeded(ctx context.Context, s study, done, total int) ([]string, error) {
-	if !slices.ContainsFunc(c.cfg.Match, Pattern.isForModalities) && !slices.ContainsFunc(c.cfg.Exclude, Pattern.isForModalities) {
-		return nil, nil
+// judgeCandidates selects the candidates that meet all conditions, and those that cannot be judged.
+func (c *Comparison) judgeCandidates(ctx context.Context, candidates []study, t *tracker) error {
+	done := 0
+	for batch := range slices.Chunk(candidates, batchStudies) {
+		if len(t.patterns) > 0 {
+			c.cfg.Progress("Reading tags", done, len(candidates))
+		}
+		done += len(batch)
+		var judgements []*judgement
+		for _, s := range batch {
+			judgements = append(judgements, c.newJudgement(ctx, s))
+		}
+		if err := c.judgeEach(ctx, judgements); err != nil {
+			return err
+		}
+		for _, j := range judgements {
+			c.addIfSelected(ctx, j, t)
+		}
 	}
-	c.cfg.Progress("Reading modalities", done, total)
-	_, modalities, err := c.orthanc.series(ctx, s.ID)
-	if err != nil && !orthancrest.IsNotFound(err) {
-		return nil, fmt.Errorf("cannot read the modalities of a study from Orthanc: %w", err)
-	}
-	return modalities, nil
+	return nil
 }
 
-// addIfSelected selects a candidate whose modalities are known, if it meets all conditions.
-func (c *Comparison) addIfSelected(ctx context.Context, s study, exclusions exclusions) {
-	isExcluded := exclusions.match(s)
-	switch {
-	case !matchesEachTag(c.cfg.Match, s):
-	case isExcluded:
-		// A study of the other kind is skipped anyway. Counting it would suggest that the pattern has an effect.
-		if meta, err := c.orthanc.metadata(ctx, s.ID); err == nil && meta.isAnonymizedCopy() == c.cfg.Anonymized {
-			exclusions.count(s)
+func (c *Comparison) addIfSelected(ctx context.Context, j *judgement, t *tracker) {
+	t.noteStudy(j.values)
+	if j.verdict.IsLeftOut() {
+		// A study of the other kind is skipped anyway. Counting it would suggest that an exclusion has an effect.
+		if j.by != byExcludeFlags || c.isOfSelectedKind(ctx, j.ID) {
+			t.noteLeftOut(j.ID, j.values, j.verdict, j.by == byRules)
 		}
-	default:
-		exclusions.noteSelected(s)
-		c.Findings = append(c.Findings, newFinding(s))
-		if s.IsStable {
-			return
-		}
+		c.leaveOut(j.study, c.isKnownToBeExcluded(j.values))
+		return
 	}
-	c.leaveOut(s, isExcluded)
+	t.noteSelected(j.ID, j.values)
+	f := newFinding(j.study)
+	f.mayBeQueried = j.err == nil
+	if j.err == nil && j.IsStable {
+		f.judgedUpdate = j.LastUpdate
+	}
+	c.Findings = append(c.Findings, f)
+	if !j.IsStable {
+		c.leaveOut(j.study, j.err != nil)
+	}
+}
+
+func (c *Comparison) isOfSelectedKind(ctx context.Context, id string) bool {
+	meta, err := c.orthanc.metadata(ctx, id)
+	return err == nil && meta.isAnonymizedCopy() == c.cfg.Anonymized
 }
 
 // leaveOut notes a study that is not compared. The archive must not even be asked for an excluded one.

@@ -1,10 +1,9 @@
 package verify
 
 import (
-	"maps"
+	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -13,34 +12,82 @@ import (
 
 const exampleID = "27f7126f-4f66fb14-03f4081b-f9341db2-53925988"
 
-func readList(t *testing.T, content string) (*StudyList, error) {
+// selectFromList returns the last digit of the UID of each study that a file selects.
+func selectFromList(t *testing.T, content, column string) (selected string, err error) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "studies.txt")
 	must(t, os.WriteFile(path, []byte(content), 0o600))
-	return ReadStudyList(path)
-}
-
-func TestReadStudyList_ReadsFilesAsTheyAreSaved(t *testing.T) {
-	utf16, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(exampleID + "\r\n1.2.3\r\n")
-	must(t, err)
-	for _, content := range []string{
-		exampleID + "\n1.2.3", utf16, "\ufeff" + exampleID + "\r1.2.3\r", "\n \u00a0" + strings.ToUpper(exampleID) + "\u200b\t\n\n1.2.3\n1.2.3\n",
-		`"` + exampleID + "\";;\r\n;;\r\n'1.2.3,\r\n",
+	list, err := ReadStudyList(path, column)
+	if err != nil {
+		return "", err
+	}
+	for i, row := range [][2]string{
+		{"P1", "0471"}, {"P2", "0472"}, {"P3", "0473"}, {"P4", "TWO"}, {"P4", "TWO"}, {"P6", "SHARED"}, {"P7", "SHARED"}, {"", "NOBODY"}, {"", "NOBODY"}, {"P10", "00500"}, {"P11", "500"},
 	} {
-		list, err := readList(t, content)
-		if err != nil || !slices.Equal(slices.Sorted(maps.Keys(list.byName)), []string{"1.2.3", exampleID}) {
-			t.Errorf("%q: the list is %+v, and the error is %v", content, list, err)
+		s := study{ID: fmt.Sprint("id", i)}
+		if i == 0 {
+			s.ID = exampleID
 		}
+		s.MainDicomTags.StudyInstanceUID = fmt.Sprint("1.2.3.", i+1)
+		s.PatientMainDicomTags.PatientID = row[0]
+		s.MainDicomTags.AccessionNumber = row[1]
+		if list.find(s) {
+			selected += fmt.Sprint(i + 1)
+		}
+	}
+	return selected, list.checkFound()
+}
+
+func TestStudyList_ReadsFilesAsTheyAreSaved(t *testing.T) {
+	utf16, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String("Name\tNr\r\nDoe, J; jr\t0471\r\n\t0472\r\n")
+	must(t, err)
+	for _, c := range [][2]string{
+		{exampleID + "\n1.2.3.2"},
+		{"\ufeff" + exampleID + "\r1.2.3.2\r"},
+		{"\n \u00a0" + strings.ToUpper(exampleID) + "\u200b\t\n\n1.2.3.2\n1.2.3.2\n"},
+		{`"` + exampleID + "\";;\r\n;;\r\n'1.2.3.2,\r\n"},
+		{"0471\n1.2.3.2\n"},
+		{"Export of 31 January, 2027\r\n\r\nStudy Instance UID\r\n1.2.3.1\r\n\r\nStudy Instance UID\r\n1.2.3.2\r\n"},
+		{";Accession No.\n;0471\n;0472\n"},
+		{"Patient,Accession\n\"Doe, Jane\",0471\n\"two\nlines\",0472\n,\n", "accession"},
+		{"sep=;\nTitle, with a comma;;\nPatient;Größe;Nummer\nDoe, Jane;1,80;0471\nRoe, R\xe9;1,70;0472\n", "Nummer"},
+		{utf16, "Nr"},
+	} {
+		if selected, err := selectFromList(t, c[0], c[1]); err != nil || selected != "12" {
+			t.Errorf("%q selects %q, and the error is %v", c, selected, err)
+		}
+	}
+	if selected, err := selectFromList(t, "TWO\n", ""); err != nil || selected != "45" {
+		t.Errorf("an accession number with two studies selects %q, and the error is %v", selected, err)
 	}
 }
 
-func TestReadStudyList_NamesALineThatIsNoStudyWithoutQuotingIt(t *testing.T) {
-	for _, line := range []string{"Canary", "#" + exampleID, exampleID + " Canary", exampleID + ";Canary", "✗" + exampleID, exampleID[:20], "1.2.*", "1.23E+45"} {
-		if _, err := readList(t, "1.2.3\r\n\r\n"+line); err == nil || !strings.Contains(err.Error(), "line 3 ") || strings.Contains(err.Error(), "Canary") {
-			t.Errorf("%q: the error is %v", line, err)
+func TestStudyList_RefusesADoubtfulFileWithoutQuotingIt(t *testing.T) {
+	for _, c := range []struct{ content, column, want string }{
+		{"\ufeff\r\n;\r\n", "", "names no study"},
+		{"Accession\n", "", "names no study"},
+		{"PK\x03\x04\x00", "", "save the spreadsheet as CSV"},
+		{"StudyInstanceUID;Send\n1.2.3.1;yes\n1.2.3.2;no\n", "", "add --column"},
+		{"1.2.3.1\n1.2.3.2,Canary\n", "", "add --column"},
+		{"1.2.3.1;\n;1.2.3.2\n", "", "add --column"},
+		{"Name,Accession\nCanary,0471\n", "UID", "no line"},
+		{"Accession,Accession\n0471,0472\n", "Accession", "several columns with the heading"},
+		{"Canary\n0471\n", "", "line 1 of"},
+		{"471\n0472\n", "", "line 1 of"},
+		{"0471\nAccession\n0472\n", "", "above the heading"},
+		{"1.2.3.99\nUID\n1.2.3.1\n", "", "above the heading"},
+		{"UID\n0471\n", "", "line 2 of"},
+		{"0471\nSHARED\n", "", "several patients"},
+		{"0471\n500\n", "", "with leading zeros"},
+		{"NOBODY\n", "", "several patients"},
+		{"Name,Accession\nCanary,\nRoe,0472\n", "Accession", "the column is empty"},
+		{"Name,Prior,Accession\nCanary,Jane,0473,0471\n", "Accession", "more cells"},
+		{"Accession,Name\n0471,\"Canary\n0472,Roe\n", "Accession", "quotation mark"},
+		{"0471\n\n#0472\n1.2.*\n0473\n1.23E+45\n0472 Canary\n✗0472\n\"x\"y\n", "", "lines 3, 4, 6 to 8 of"},
+		{"0471\nCanary\nSHARED\n\"x\"y\n", "", "3 bad lines"},
+	} {
+		if _, err := selectFromList(t, c.content, c.column); err == nil || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "Canary") {
+			t.Errorf("%q: the error is %v, want %q", c.content, err, c.want)
 		}
-	}
-	if _, err := readList(t, "\ufeff\r\n;\r\n"); err == nil {
-		t.Error("an empty list was accepted")
 	}
 }

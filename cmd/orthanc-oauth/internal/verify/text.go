@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/util/sanitize"
@@ -47,20 +48,22 @@ func (r *Report) WriteIDs(out io.Writer) error {
 }
 
 // WriteSummary writes what was compared, the counts, and what to do. If the comparison did not
-// start, it writes only the count of older studies, which explains why a label has selected none.
+// start, it writes only what explains why no study was selected.
 func (r *Report) WriteSummary(out io.Writer) {
 	if r.Error != "" && r.Selected == 0 {
+		r.WriteEffects(out)
 		r.writeOlder(out)
 		return
 	}
-	result := fmt.Sprintf("%d listed by the archive, %d missing, %d incomplete, %d unchecked", r.Listed, r.Missing, r.Incomplete, r.Unchecked)
-	terminal.PrintWrapped(out, "Archive:  ", fmt.Sprintf("%s (%s)", r.Server, r.ArchiveURL))
+	result := fmt.Sprintf("%d in the archive, %d missing, %d incomplete, %d unchecked", r.Listed, r.Missing, r.Incomplete, r.Unchecked)
+	terminal.PrintWrapped(out, "Archive:  ", r.describeArchive())
 	terminal.PrintWrapped(out, "Selected: ", r.describeSelection())
-	WriteExclusions(out, r.Exclusions)
+	r.WriteEffects(out)
 	terminal.PrintWrapped(out, "Result:   ", result)
+	terminal.PrintWrapped(out, "Images:   ", fmt.Sprintf("%d of %d in the archive, in the studies that were compared", r.ListedImages, r.Images))
 	terminal.PrintWrapped(out, "Skipped:  ", r.describeSkipped())
 	if r.DroppedImages > 0 {
-		terminal.PrintWrapped(out, "Dropped:  ", terminal.Pluralize(r.DroppedImages, "image")+", not counted as missing. Their studies are shown only with --dropped, and never with --ids.")
+		terminal.PrintWrapped(out, "Dropped:  ", r.describeDropped()+", not counted as missing. Their studies are shown only with --dropped, and never with --ids.")
 	}
 	if r.Unstable > 0 {
 		terminal.PrintWrapped(out, "Recent:   ", CountStudies(r.Unstable)+" not checked, because more images may arrive. "+
@@ -79,17 +82,6 @@ func (r *Report) WriteSummary(out io.Writer) {
 	}
 }
 
-// WriteExclusions writes a line for each value of --exclude.
-func WriteExclusions(out io.Writer, exclusions []Exclusion) {
-	for _, e := range exclusions {
-		text := CountStudies(e.Studies) + " with " + e.Pattern
-		if e.Studies == 0 {
-			text = "no study, because none of the selection has " + e.Pattern + "; check its spelling"
-		}
-		terminal.PrintWrapped(out, "Excluded: ", text)
-	}
-}
-
 // writeOlder writes how many studies the period has left out, if any. Without this line, a clean
 // result would hide the failed uploads of older studies.
 func (r *Report) writeOlder(out io.Writer) {
@@ -100,13 +92,34 @@ func (r *Report) writeOlder(out io.Writer) {
 		"repeat this command with --all and without --since, but do not send studies that were never meant for this archive.")
 }
 
+func (r *Report) describeArchive() string { return fmt.Sprintf("%s (%s)", r.Server, r.ArchiveURL) }
+
+func (r *Report) describeDropped() string {
+	text := terminal.Pluralize(r.DroppedImages, "image")
+	if r.withheldImages > 0 {
+		text += fmt.Sprintf(", and %d more that the archive lacks of the same studies", r.withheldImages)
+	}
+	return text
+}
+
 func (r *Report) describeSelection() string {
 	text := CountStudies(r.Selected)
+	if r.File != "" {
+		text += " from " + r.File
+	} else if r.Since.IsZero() {
+		text += " of any age"
+	}
 	if r.Label != "" {
 		text += fmt.Sprintf(" with the label %q", r.Label)
 	}
 	if !r.Since.IsZero() {
 		text += " changed since " + r.Since.Format("2006-01-02 15:04:05 UTC")
+	}
+	if len(r.Match) > 0 {
+		text += ", matching " + strings.Join(r.Match, ", ")
+	}
+	if r.OnlyAnonymized {
+		text += ", only anonymized copies"
 	}
 	return text
 }

@@ -10,16 +10,21 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+	"orthanc-oauth/cmd/orthanc-oauth/internal/outage"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // Each query occupies one of Orthanc's HTTP threads and counts against the archive's rate limit, so few
-// studies are checked at a time. Sending asks for each study twice, and waits if the archive is busy.
+// studies are checked at a time. Sending asks for each study twice, so it checks more of them, and still more if
+// the archive is far away: one for each queryInterval of its latency.
 const (
 	concurrentStudies           = 2
 	concurrentStudiesForSending = 4
+	maxConcurrentStudies        = 16
+	queryInterval               = 3 * time.Millisecond
 )
 
 // maxKeptImages bounds the memory for the images of all findings to about 30 MB. Recheck reads the others again.
@@ -35,6 +40,10 @@ type Config struct {
 	NamesDropped bool
 	// Progress, if it is set, is called as the work advances. Calls never overlap.
 	Progress func(activity string, done, total int)
+	// OnOutage, if it is set, makes the comparison wait for an archive that has answered a query and then fails.
+	OnOutage outage.Notify
+	// BeforeSelecting, if it is set, is called once the server is known. Its error ends the comparison.
+	BeforeSelecting func(context.Context, *Comparison) error
 }
 
 // Comparison compares one Orthanc with one archive. Its methods must not be called concurrently.
@@ -52,14 +61,16 @@ type Comparison struct {
 	// notCompared has the studies that are not selected or still arriving. They can show which kind of
 	// study the archive gets.
 	notCompared []studyRef
-	rateLimit   rateLimitWaiter
 
 	mu      sync.Mutex // It guards Report, breaker and the calls of Progress while studies are checked.
 	breaker circuitBreaker
 }
 
 // Run compares the selected studies with the archive. Failures are part of the report.
-func Run(ctx context.Context, cfg Config) *Report { return compare(ctx, cfg, false).Report }
+func Run(ctx context.Context, cfg Config) *Report { return Compare(ctx, cfg).Report }
+
+// Compare is like Run, and also returns the findings.
+func Compare(ctx context.Context, cfg Config) *Comparison { return compare(ctx, cfg, false) }
 
 // CompareForSending is like Run, for a caller that goes on to send the missing images. The comparison
 // keeps these images, and it waits if the archive's rate limit is exceeded.
@@ -79,11 +90,29 @@ func compare(ctx context.Context, cfg Config, isForSending bool) *Comparison {
 	}
 	if err := c.run(ctx); err != nil {
 		c.Report.Error = err.Error()
+		c.Report.err = err
+	}
+	c.completeReport()
+	return c
+}
+
+// completeReport adds what the report repeats of the selection, and what follows from all findings.
+func (c *Comparison) completeReport() {
+	if c.cfg.List != nil {
+		c.Report.File = c.cfg.List.path
+	}
+	for _, p := range c.cfg.Match {
+		c.Report.Match = append(c.Report.Match, p.String())
+	}
+	for _, f := range c.Findings {
+		if f.isCompared() {
+			c.Report.Images += f.imageCount
+			c.Report.ListedImages += f.countListed()
+		}
 	}
 	slices.SortFunc(c.Report.Studies, func(a, b StudyResult) int {
 		return cmp.Or(b.LastUpdate.Compare(a.LastUpdate), cmp.Compare(a.ID, b.ID))
 	})
-	return c
 }
 
 // API returns the API of the Orthanc that was compared.
@@ -107,6 +136,11 @@ func (c *Comparison) run(ctx context.Context) error {
 	c.orthanc.rest.HasAccess = true
 	if err := c.findArchive(ctx); err != nil {
 		return err
+	}
+	if c.cfg.BeforeSelecting != nil {
+		if err := c.cfg.BeforeSelecting(ctx, c); err != nil {
+			return err
+		}
 	}
 	if err := c.selectStudies(ctx); err != nil {
 		return err
@@ -137,13 +171,14 @@ func (c *Comparison) rejectSelectionOfSkippedStudies() error {
 }
 
 // sampleUIDs returns the UIDs of the newest and the oldest study. It leaves out a study that is
-// skipped, because an archive for anonymized copies must not learn the UID of an original.
+// skipped, because an archive for anonymized copies must not learn the UID of an original, and a
+// study that the rules may leave out.
 func (c *Comparison) sampleUIDs(ctx context.Context) (uids []string) {
 	if len(c.Findings) == 0 {
 		return nil
 	}
 	for _, f := range []*Finding{c.Findings[0], c.Findings[len(c.Findings)-1]} {
-		if m, err := c.orthanc.metadata(ctx, f.ID); err == nil && m.isAnonymizedCopy() == c.cfg.Anonymized {
+		if mayBeQueried := f.mayBeQueried || f.choice != nil && c.server.rules.IsEmpty(); mayBeQueried && c.isOfSelectedKind(ctx, f.ID) {
 			uids = append(uids, f.uid)
 		}
 	}
@@ -172,6 +207,12 @@ func (c *Comparison) findArchive(ctx context.Context) (err error) {
 	c.Report.ArchiveURL = c.server.url
 	c.archive = &archive{queries: newQuerier(c.orthanc.rest, c.ServerRoute()+"/get"), sampleUIDs: c.sampleUIDs}
 	c.archive.bySeries.Store(c.cfg.BySeries)
+	if c.cfg.OnOutage != nil {
+		c.archive.queries.waitForOutages(c.cfg.OnOutage, c.ServerRoute())
+		c.breaker.ignoresTimeouts = true
+	} else if c.isForSending {
+		c.archive.queries.waitForRateLimits(c.showRateLimit)
+	}
 	return nil
 }
 
@@ -185,6 +226,9 @@ func (c *Comparison) findServer(ctx context.Context) (server, error) {
 		names := cmp.Or(strings.Join(slices.Sorted(maps.Keys(servers)), ", "), "none")
 		return server{}, fmt.Errorf("this Orthanc has no DICOMweb server %q; its servers are: %s", c.cfg.Server, names)
 	}
+	if found.rulesErr != nil && !c.orthanc.hasPluginWithoutRules(ctx) {
+		return server{}, fmt.Errorf("cannot read from the plugin which studies belong in %q (GET /dicomweb-oauth/servers): %w", c.cfg.Server, found.rulesErr)
+	}
 	return found, nil
 }
 
@@ -195,7 +239,7 @@ func (c *Comparison) checkSelectedStudies(ctx context.Context) error {
 	done := 0
 	keptImages := 0
 	c.cfg.Progress("Checking studies", done, total)
-	return c.checkEach(ctx, c.Findings, c.checkStudy, func(f *Finding) {
+	return c.checkEach(ctx, c.Findings, c.readThen(true, c.checkChosenStudy, c.checkStudy), func(f *Finding) {
 		c.Report.add(f.result(c.cfg.NamesDropped))
 		keptImages += len(f.images)
 		if !c.isForSending || keptImages > maxKeptImages {
@@ -206,47 +250,86 @@ func (c *Comparison) checkSelectedStudies(ctx context.Context) error {
 	})
 }
 
-// checkEach calls check for a few findings at a time, and then record, whose calls never overlap. If a
+func (c *Comparison) showRateLimit(string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.cfg.Progress("Waiting for the archive's rate limit", 0, 1)
+}
+
+// checkFunc checks one study, and updates its finding.
+type checkFunc func(context.Context, *Finding) error
+
+// prepareFunc returns the check for the studies of one batch.
+type prepareFunc func(ctx context.Context, batch []*Finding) checkFunc
+
+// readThen returns a check that gets a new snapshot of its study, if that is still selected. A finding with a choice
+// gets checkChosen instead.
+func (c *Comparison) readThen(withDetails bool, checkChosen checkFunc, check func(context.Context, *Finding, *snapshot) error) prepareFunc {
+	return func(ctx context.Context, batch []*Finding) checkFunc {
+		snapshots := c.orthanc.readBatch(ctx, batch, withDetails)
+		return func(ctx context.Context, f *Finding) (err error) {
+			if f.choice != nil {
+				return checkChosen(ctx, f)
+			}
+			s := snapshots[f.ID]
+			if s == nil {
+				if s, err = c.orthanc.readSingly(ctx, f.ID); err != nil {
+					return c.explainReadError(ctx, f, err)
+				}
+			}
+			if isSelected, err := c.stillSelects(ctx, f, s.study); !isSelected {
+				return err
+			}
+			return check(ctx, f, s)
+		}
+	}
+}
+
+// checkEach checks a few findings at a time, and then calls record, whose calls never overlap. If a
 // check fails, its study is unchecked. checkEach returns an error if the comparison must end.
-func (c *Comparison) checkEach(ctx context.Context, findings []*Finding, check func(context.Context, *Finding) error, record func(*Finding)) error {
+func (c *Comparison) checkEach(ctx context.Context, findings []*Finding, prepare prepareFunc, record func(*Finding)) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	taskgroup.ForEach(nil, "check a study", c.concurrency(), findings, func(f *Finding) {
-		if ctx.Err() != nil {
-			return
-		}
-		var err error
-		if c.isForSending {
-			err = c.rateLimit.retry(ctx, func() error { return check(ctx, f) }, c.showRateLimit)
-		} else {
-			err = check(ctx, f)
-		}
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		if err != nil && ctx.Err() != nil {
-			return // The stop has interrupted this check.
-		}
-		if err != nil {
-			f.State = Unchecked
-			f.Err = err
-		}
-		record(f)
-		if reason := c.breaker.record(f.State, err); reason != nil {
-			stop(reason)
-		}
-	})
+	for len(findings) > 0 && ctx.Err() == nil {
+		concurrency, size := c.pace()
+		batch := findings[:min(size, len(findings))]
+		findings = findings[len(batch):]
+		check := prepare(ctx, batch)
+		taskgroup.ForEach(nil, "check a study", concurrency, batch, func(f *Finding) {
+			if ctx.Err() != nil {
+				return
+			}
+			err := check(ctx, f)
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			if err != nil && ctx.Err() != nil {
+				return // The stop has interrupted this check.
+			}
+			if err != nil {
+				f.State = Unchecked
+				f.Err = err
+			}
+			f.checkedAt = time.Now()
+			record(f)
+			if reason := c.breaker.record(f.State, err); reason != nil {
+				stop(reason)
+			}
+		})
+	}
 	return context.Cause(ctx)
 }
 
-func (c *Comparison) concurrency() int {
-	if c.isForSending {
-		return concurrentStudiesForSending
+// pace returns how many studies are checked at a time, and how many are in the next batch.
+func (c *Comparison) pace() (concurrency, batchSize int) {
+	retrier := c.archive.queries.retrier
+	switch {
+	case !c.isForSending:
+		return concurrentStudies, batchStudies
+	case retrier.hasWaited.Load():
+		return concurrentStudiesForSending, batchStudies
+	case retrier.fastest.Load() == 0: // A short batch measures the latency.
+		return concurrentStudiesForSending, 2 * concurrentStudiesForSending
 	}
-	return concurrentStudies
-}
-
-func (c *Comparison) showRateLimit(attempt, attempts int) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.cfg.Progress("Waiting for the archive's rate limit", attempt, attempts)
+	forLatency := int(time.Duration(retrier.fastest.Load()) / queryInterval)
+	return min(max(forLatency, concurrentStudiesForSending), maxConcurrentStudies), batchStudies
 }

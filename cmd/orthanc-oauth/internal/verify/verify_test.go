@@ -34,7 +34,7 @@ func (f clientFunc) Do(ctx context.Context, method, url string, body any) (*http
 func readOnly(ctx context.Context, method, url string, body any) (*http.Response, error) {
 	var content io.Reader
 	if method != http.MethodGet {
-		if !strings.HasSuffix(url, "/get") {
+		if !strings.HasSuffix(url, "/get") && !strings.HasSuffix(url, "/tools/find") && !strings.HasSuffix(url, "/tools/bulk-content") {
 			return nil, fmt.Errorf("%s %s does more than read", method, url)
 		}
 		encoded, _ := json.Marshal(body)
@@ -189,10 +189,13 @@ func testScriptedArchives(t *testing.T, plugin string) {
 
 	var all sync.WaitGroup
 	defer all.Wait()
-	for name := range archives {
+	check := func(name string, waitsForOutages bool) {
 		all.Go(func() {
 			cfg := l.config(name)
 			cfg.BySeries = name == "only-with-series"
+			if waitsForOutages {
+				cfg.OnOutage = func(text string) { t.Errorf("%s: %s", name, text) }
+			}
 			if strings.HasPrefix(name, "slow-") {
 				cfg.Orthanc.Client = withQueryTimeout(time.Second)
 			}
@@ -218,13 +221,19 @@ func testScriptedArchives(t *testing.T, plugin string) {
 			}
 		})
 	}
+	for name := range archives {
+		check(name, false)
+	}
+	for name := range workingArchives() { // None of their habits may look like an outage.
+		check(name, true)
+	}
 }
 
 // withQueryTimeout returns a Client that gives up on queries early. A short Config.Timeout would
 // also apply to Orthanc's own responses, which a busy machine can delay.
 func withQueryTimeout(timeout time.Duration) orthancrest.Client {
 	return clientFunc(func(ctx context.Context, method, url string, body any) (*http.Response, error) {
-		if method == http.MethodGet {
+		if !strings.HasSuffix(url, "/get") {
 			return readOnly(ctx, method, url, body)
 		}
 		var content []byte

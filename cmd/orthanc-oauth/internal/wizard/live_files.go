@@ -11,11 +11,12 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/configfile"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/machine"
 	"orthanc-oauth/internal/app/setup"
+	"orthanc-oauth/internal/secret"
 )
 
-// A running instance uses a changed file within seconds, but changed settings only after a reload.
-// If init overwrote a secret with that of another client, the instance would send the new secret to
-// the old token endpoint. Such content gets a numbered file instead, such as archive.2.secret.
+// If init overwrote a secret with that of another client, the other servers that use the file would send
+// it to their own token endpoint. So would an instance that gets the file before the configuration.
+// Such content gets a numbered file instead, such as archive.2.secret.
 
 // previousConfig returns the output file as it was before this run. It has no servers if the file is
 // missing or cannot be read.
@@ -37,11 +38,44 @@ func (d *configDraft) currentFile(defaultFile string) string {
 	return defaultFile
 }
 
+// secretFileOfClient returns the file in which another server has the secret of this server's client, or "".
+// With one file for each client, none can be forgotten when the secret is replaced. A server that already
+// has this client keeps its own file.
+func (d *configDraft) secretFileOfClient(q setup.Question) string {
+	if d.existing == nil {
+		return ""
+	}
+	old := *d.existing
+	keepsClient := old.HasServer(d.Server) && old.HasSameClient(d.Server, d.method, d.answers)
+	for _, server := range old.ServerNames() {
+		name := old.PresentAnswer(server, d.method, q, nil)
+		if server == d.Server || name == "" || !old.HasSameClient(server, d.method, d.answers) {
+			continue
+		}
+		file := configfile.PathInFolderOf(d.output, name)
+		if machine.FileExists(file) && (!keepsClient || d.serverUsesFile(old, d.Server, file)) {
+			return file
+		}
+	}
+	return ""
+}
+
+// containsSecret reports whether an instance would read the given secret from file.
+func containsSecret(file, text string) bool {
+	content, readErr := os.ReadFile(file) //nolint:gosec // The configuration names the file.
+	found, err := secret.OfFile(content)
+	return readErr == nil && err == nil && found == text
+}
+
 // fileForContent returns the file to which init writes new content for the server. That is its
 // current file, unless an instance may use that file with another client, or with other values for
 // the settings in moreKeys.
 func (d *configDraft) fileForContent(defaultFile, content string, moreKeys ...string) string {
-	file := d.currentFile(defaultFile)
+	return d.replaceOrAvoid(d.currentFile(defaultFile), defaultFile, content, moreKeys...)
+}
+
+// replaceOrAvoid is like fileForContent, with file in place of the server's current file.
+func (d *configDraft) replaceOrAvoid(file, defaultFile, content string, moreKeys ...string) string {
 	if oldContent, err := os.ReadFile(file); !machine.FileExists(file) || err == nil && string(oldContent) == content {
 		return file
 	}
@@ -74,7 +108,7 @@ func (d *configDraft) warnAboutKeptSecret(old setup.ConfigFile) {
 		file := d.answers[q.Name]
 		if q.Kind == setup.Secret && d.serverUsesFile(old, d.Server, file) && !old.HasSameClient(d.Server, d.method, d.answers) {
 			d.warn("the token endpoint or the client changes, but the secret in " + file + " stays. If you need another secret, save it in a new file and name that with --" +
-				q.Name + ", because a running instance would send a changed secret to the old endpoint")
+				q.Name + ", so that neither endpoint gets the secret of the other")
 		}
 	}
 }

@@ -8,11 +8,11 @@ import (
 	"testing"
 	"time"
 
+	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/forward"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/transfers"
-	"orthanc-oauth/internal/app/why"
 )
 
 func (b *browserTab) bannerLevel() string { return eval[string](b, "byId('banner').dataset.level") }
@@ -28,7 +28,7 @@ func TestBanner_IsGreenOnlyIfNothingNeedsAttention(t *testing.T) {
 		"lost job":       {func(s *nodeScene) { s.backlog.entries = []resend.Entry{{State: resend.StateLost, UnknownJobs: 3}} }, "bad", "Some interrupted uploads may not have been sent."},
 		"held study":     {func(s *nodeScene) { s.backlog.entries = undelivered[1:] }, "warning", "1 study (12 images) for research is held"},
 		"waiting study":  {func(s *nodeScene) { s.backlog.entries = undelivered[2:] }, "warning", "1 study (212 images) for azure failed earlier"},
-		"job being read": {func(s *nodeScene) { s.backlog.jobsBeingRead = 1 }, "warning", "1 failed job is still being read."},
+		"job being read": {func(s *nodeScene) { s.backlog.jobsBeingRead = 1 }, "idle", "1 failed job is still being read."},
 		"offline peer":   {func(s *nodeScene) { s.takeLastMemberOffline(time.Hour) }, "warning", "orthanc-3 has been offline since "},
 		"note":           {func(s *nodeScene) { s.status.Notes = []string{"server pacs: new images are not forwarded; enable it"} }, "warning", "Server pacs: new images are not forwarded; enable it."},
 		"failing peer":   {func(s *nodeScene) { s.cluster.Members[1].Sending = diagnosis.SendingStopped }, "warning", "orthanc-2 needs attention: cannot send."},
@@ -97,7 +97,7 @@ func TestBanner_ShowsTheSituationOfAServerWithForward(t *testing.T) {
 		"deleted":  {deliverAll(forward.Status{IsWorking: true, DeletedImages: 72, HasForwarded: true}), "good", "Sending", "72 new images were deleted before"},
 		"broken": {
 			deliverAll(forward.Status{Problem: resend.Limitation{Text: "Orthanc is ReadOnly", Advice: "remove Forward"}}),
-			"bad", "Sending", "Forward does not work for azure. Orthanc is ReadOnly.",
+			"bad", "Cannot send", "Forward does not work for azure. Orthanc is ReadOnly.",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -120,6 +120,42 @@ func TestBanner_ShowsTheSituationOfAServerWithForward(t *testing.T) {
 			}
 			b.wantNoErrors(origin)
 		})
+	}
+}
+
+func TestRows_HaveTheColourOfTheirNotice(t *testing.T) {
+	for want, change := range map[string]func(*nodeScene){
+		"good Sending|good Sending|good Sending": func(*nodeScene) {},
+		"bad Cannot send|bad Cannot send|good Sending": func(s *nodeScene) {
+			s.servers[0].Forward = diagnosis.StatusOfForwarding(forward.Status{Problem: resend.Limitation{Text: "Orthanc is ReadOnly"}})
+		},
+		"bad Cannot send|bad Cannot send|warning Studies are lost": func(s *nodeScene) {
+			s.servers[0].Archive = rejectingArchive()
+			s.backlog.entries = undeliveredScene().backlog.entries[2:]
+			s.cluster.Members[1].Flags.Lost = true
+		},
+		"warning Last request failed|warning Last request failed|idle Last request failed": func(s *nodeScene) {
+			s.servers[0].Archive = rejectingArchive()
+			s.servers[0].LastFailureAt = time.Now().Add(-time.Hour)
+			s.cluster.Members[1].Sending = diagnosis.SendingStopped
+			s.cluster.Members[1].Flags.MayBeOver = true
+		},
+		"good Sending|warning Studies are held|good Sending": func(s *nodeScene) {
+			s.backlog.entries = []resend.Entry{{Server: "azure", Study: heldStudy, State: resend.StateHeld}}
+			s.cluster.Members[0].Flags.Held = true
+		},
+	} {
+		b, s := openTab(t), healthyScene()
+		s.servers = s.servers[:1]
+		s.cluster = fleetOf(2)
+		change(s)
+		_, at := serveScene(t, s)
+		b.loadPage(at, desktop)
+		got := eval[string](b, `Array.from(document.querySelectorAll('tbody tr')).sort((a, b) => a.item.name.localeCompare(b.item.name))
+			.map((row) => row.dataset.level + ' ' + fieldOf(row, 'state').textContent).join('|')`)
+		if got != want {
+			t.Errorf("the server, this instance and its peer are %q, want %q", got, want)
+		}
 	}
 }
 
@@ -212,11 +248,11 @@ func TestBanner_WarnsWhileTheDoctorShowsAProblem(t *testing.T) {
 }
 
 func TestBanner_NamesTheCauseOfAHeldStudyOnce(t *testing.T) {
-	const cause = "the image is corrupt"
+	const reason = "the image is corrupt"
 	b, s := openTab(t), healthyScene()
-	s.failures = []transfers.Failure{{Time: time.Now(), Server: "azure", Operation: "STOW", RequestID: "1", Cause: cause}}
-	s.backlog.entries = []resend.Entry{{Server: "azure", Study: heldStudy, State: resend.StateHeld, Cause: why.Text(cause)}}
-	s.backlog.changeAzure = func(azure *resend.ServerSummary) { azure.HeldCause = why.Text(cause) }
+	s.failures = []transfers.Failure{{Time: time.Now(), Server: "azure", Operation: "STOW", RequestID: "1", Cause: reason}}
+	s.backlog.entries = []resend.Entry{{Server: "azure", Study: heldStudy, State: resend.StateHeld, Cause: cause.Text(reason)}}
+	s.backlog.changeAzure = func(azure *resend.ServerSummary) { azure.HeldCause = cause.Text(reason) }
 	s.servers[0].LastFailedUpload = &s.failures[0]
 	_, at := serveScene(t, s)
 	b.loadPage(at, desktop)

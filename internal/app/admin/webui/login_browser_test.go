@@ -102,7 +102,8 @@ func TestPage_OfASidecarNamesCommandsThatCallTheSidecar(t *testing.T) {
 	s.backlog.entries = slices.Repeat(s.backlog.entries, 13) // The page names the command that lists the rest.
 	_, at := serveScene(t, s)
 	b.loadPage(at, desktop)
-	const want = "orthanc-oauth resend azure --sidecar|orthanc-oauth resend azure --sidecar|orthanc-oauth unsent --wide --sidecar"
+	const resendAndList = "orthanc-oauth resend azure --sidecar|orthanc-oauth unsent --details --server azure --sidecar|"
+	const want = resendAndList + resendAndList + "orthanc-oauth unsent drop --server azure --study STUDY --sidecar|--force|orthanc-oauth unsent --wide --sidecar"
 	if got := b.visible("code"); got != want {
 		t.Errorf("the commands are %s", got)
 	}

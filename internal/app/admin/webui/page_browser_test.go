@@ -19,11 +19,11 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/transfers"
-	"orthanc-oauth/internal/app/why"
 )
 
 var (
@@ -160,7 +160,7 @@ func TestPage_ClaimsNothingAboutTheTimeBeforeARestart(t *testing.T) {
 
 func TestPage_ShowsCommandsInCodeTypeAndBreaksNoWord(t *testing.T) {
 	b, s := openTab(t), healthyScene()
-	s.backlog.entries = []resend.Entry{{Server: "azure", State: resend.StateLost, UnknownJobs: 1, Since: time.Now(), Cause: why.Text("orthanc-oauth doctor is no command here")}}
+	s.backlog.entries = []resend.Entry{{Server: "azure", State: resend.StateLost, UnknownJobs: 1, Since: time.Now(), Cause: cause.Text("orthanc-oauth doctor is no command here")}}
 	_, at := serveScene(t, s)
 	b.loadPage(at, phone)
 	const want = "orthanc-oauth verify azure --since 7d|orthanc-oauth unsent acknowledge --server azure --study unknown"

@@ -5,6 +5,7 @@ package webui_test
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"net/http/httptest"
 	"strings"
 	"sync/atomic"
@@ -14,8 +15,11 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/app/resend/upload"
 	"orthanc-oauth/internal/app/transfers"
 )
 
@@ -62,7 +66,7 @@ func TestResend_SaysWhatBecameOfTheStudy(t *testing.T) {
 		"is dropped by somebody else": {"li", func(b *sceneBacklog) {
 			b.deliver(waitingStudy)
 			b.setProgress(allFailed)
-		}, "The resend of " + study + " has ended, and the study is no longer listed.", false},
+		}, "The resend of " + study + " has ended, and the study has left the list.", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b, s := openTab(t), undeliveredScene()
@@ -210,4 +214,130 @@ func TestTest_AResultLastsUntilItsProblemEnds(t *testing.T) {
 			t.Errorf("after the upload, the result is still %q", got)
 		}
 	}
+}
+
+func TestResend_AFailureGoesWhenTheStudyHasArrived(t *testing.T) {
+	b, s := openTab(t), undeliveredScene()
+	s.backlog.isSlow = true
+	_, at := serveScene(t, s)
+	b.loadPage(at, desktop)
+	b.awaitStudyRows(3)
+	b.click(panel(3, "li [data-act=resend]"))
+	b.awaitAction()
+	s.backlog.setProgress(resend.Progress{Requested: 212, Failed: 212})
+	s.backlog.changeEntry(waitingStudy, func(e *resend.Entry) { e.Sending = false })
+	b.refresh()
+	s.backlog.changeEntry(waitingStudy, func(e *resend.Entry) { e.State = resend.StateHeld })
+	b.refresh()
+	if got := b.visible("#unsent-result.error"); !strings.Contains(got, "failed") {
+		t.Errorf("while the study is unsent, the result is %q", got)
+	}
+	s.backlog.deliver(waitingStudy)
+	b.refresh()
+	b.wantResult("", false)
+}
+
+// serveUnreliably serves a scene, but closes the connection of each request whose path ends with the stored suffix.
+func serveUnreliably(t *testing.T, conf admin.Config) (page string, failing *atomic.Pointer[string]) {
+	failing = new(atomic.Pointer[string])
+	routes := admin.New(conf)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if suffix := failing.Load(); suffix != nil && strings.HasSuffix(r.URL.Path, *suffix) {
+			panic(http.ErrAbortHandler)
+		}
+		routes.ServeHTTP(w, r)
+	}))
+	t.Cleanup(server.Close)
+	return server.URL + "/dicomweb-oauth/ui/", failing
+}
+
+func TestResults_ThatReportNoResponseGoWhenTheInstanceResponds(t *testing.T) {
+	b := openTab(t)
+	at, failing := serveUnreliably(t, undeliveredScene().config())
+	b.loadPage(at, desktop)
+	failing.Store(new(""))
+	for _, button := range []string{"#servers [data-act=test]", "#run-doctor", panel(2, "footer [data-act=drop]")} {
+		b.click(button)
+	}
+	b.awaitCount(".result.error", 3)
+	b.waitUntil("shownData === undefined")
+	failing.Store(nil)
+	b.refresh()
+	if got := b.visible(".result"); got != "" {
+		t.Errorf("the page still says %q", got)
+	}
+}
+
+func TestResults_CanBeClosed(t *testing.T) {
+	b, s := openTab(t), undeliveredScene()
+	at, failing := serveUnreliably(t, s.config())
+	b.loadPage(at, desktop)
+	b.click(panel(3, "header [data-act=resend]"))
+	b.awaitAction()
+	b.click("#servers [data-act=test]")
+	b.awaitCount(".result .close", 2)
+	failing.Store(new("/doctor"))
+	b.click("#run-doctor")
+	b.awaitCount(".result .close", 3)
+	b.refresh()
+	for range 3 {
+		b.click(".result .close")
+	}
+	b.refresh()
+	if got := b.visible(".result"); got != "" || s.renewed.Load() != nil {
+		t.Errorf("the page still says %q, and has renewed the token of %v", got, s.renewed.Load())
+	}
+}
+
+func TestRenew_ADoubleClickMakesOneRequest(t *testing.T) {
+	var renewals atomic.Int32
+	conf := healthyScene().config()
+	conf.Renew = func(context.Context, string) (diagnosis.TestResult, error) {
+		renewals.Add(1)
+		return diagnosis.TestResult{}, nil
+	}
+	b := openTab(t)
+	at, _ := serveUnreliably(t, conf)
+	b.loadPage(at, desktop)
+	for count := 1; count <= 2; count++ { // The first request has ended before the second click.
+		eval[bool](b, fmt.Sprintf("document.querySelector('[data-act=renew]').dispatchEvent(new MouseEvent('click', {bubbles: true, detail: %d}))", count))
+		b.awaitCount("#servers [aria-busy]", 0)
+	}
+	if n := renewals.Load(); n != 1 {
+		t.Errorf("there were %d requests", n)
+	}
+}
+
+func TestLogOut_SaysThatItHasFailed(t *testing.T) {
+	b := openTab(t)
+	at, failing := serveUnreliably(t, healthyScene().config())
+	b.loadPage(at, desktop)
+	failing.Store(new("/leave"))
+	eval[bool](b, "byId('leave').click(), true") // Only a session makes the button visible.
+	b.awaitCount("#support-result.error", 1)
+	b.refresh()
+	b.wantText("#support-result", "You are still logged in. This instance did not respond. Check that it is running.")
+}
+
+func TestBanner_SaysWhenThePauseAfterARepairedSecretEnds(t *testing.T) {
+	b, s := openTab(t), forwardingOutageScene()
+	s.servers[0].Archive = transfers.ArchiveStatus{State: transfers.ArchiveOK}
+	s.backlog.changeAzure = func(azure *resend.ServerSummary) {
+		azure.Outage = &resend.Outage{Origin: upload.Origin{Side: problem.SideToken}}
+		azure.NextAttemptAt = time.Now().Add(150 * time.Second)
+		azure.RetryCause = cause.Text("Entra ID: the client secret has expired")
+		azure.RetriedAt = time.Now()
+	}
+	origin, at := serveScene(t, s)
+	b.loadPage(at, desktop)
+	if got := b.visible("#banner"); !strings.Contains(got, "The next attempt is in 2 min") || strings.Contains(got, "being sent") || strings.Contains(got, "archive's") {
+		t.Errorf("the banner says %q", got)
+	}
+	b.click("#try-now")
+	b.awaitAction()
+	wantActions(t, s, "resend server=azure study= state=waiting")
+	if got := b.visible("#banner button"); got != "" {
+		t.Errorf("without waiting studies, the banner offers %q", got)
+	}
+	b.wantNoErrors(origin)
 }

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/app/why"
 )
 
 // sceneBacklog is the backlog of a scene. It records the actions that the page requests, and
@@ -24,6 +24,7 @@ type sceneBacklog struct {
 
 	changeAzure func(*resend.ServerSummary) // It adds the facts about that server that no entry shows.
 
+	queuedFor     []string
 	isSlow        bool // a resend leaves waitingStudy in the list, as being sent
 	jobsBeingRead int
 	isManual      bool // the setting Resend is off
@@ -35,6 +36,8 @@ func (b *sceneBacklog) Capabilities() resend.Capabilities {
 	return resend.Capabilities{Known: true, IsSidecar: b.isSidecar, Automatic: !b.isManual, TracksFailedJobs: !b.hasProxyList, TracksQueuedJobs: !b.hasProxyList}
 }
 func (b *sceneBacklog) IsConfigured(string) bool { return true }
+
+func (b *sceneBacklog) ServersQueuing(string) []string { return b.queuedFor }
 
 func (b *sceneBacklog) AwaitLoaded(context.Context) {}
 
@@ -64,7 +67,10 @@ func (b *sceneBacklog) Summary() (summary resend.Summary) {
 }
 
 func countEntry(server *resend.ServerSummary, e resend.Entry) {
-	counts := map[resend.State]*resend.Counts{resend.StateWaiting: &server.Waiting, resend.StateHeld: &server.Held, resend.StateLost: &server.Lost}[e.State]
+	counts := map[resend.State]*resend.Counts{
+		resend.StateWaiting: &server.Waiting, resend.StateHeld: &server.Held, resend.StateLost: &server.Lost,
+		resend.StateUnchecked: &server.Unchecked,
+	}[e.State]
 	counts.Studies++
 	counts.Instances += len(e.Instances)
 	counts.OldestAt = cmp.Or(counts.OldestAt, e.Since)
@@ -74,7 +80,9 @@ func countEntry(server *resend.ServerSummary, e resend.Entry) {
 	if e.State == resend.StateWaiting && !e.IsQueued {
 		server.Failed.Studies++
 	}
-	if e.IsGap {
+	if e.IsGap && e.State == resend.StateUnchecked {
+		server.DoubtCause = e.Cause
+	} else if e.IsGap {
 		server.GapCause = e.Cause
 	}
 }
@@ -116,17 +124,17 @@ func (b *sceneBacklog) apply(action string, s resend.Selection) (resend.Selected
 		description += fmt.Sprintf(" also_for=%v", s.AlsoFor)
 	}
 	b.actions = append(b.actions, description)
-	var names []resend.StudyName
-	uploading := 0
+	var names, uploading []resend.StudyName
 	b.entries = slices.DeleteFunc(b.entries, func(e resend.Entry) bool {
-		isOfServer := (s.Server == "" || s.Server == e.Server) && (s.State == "" || s.State == e.State) || slices.Contains(s.AlsoFor, e.Server)
+		isCounted := s.Counted == nil || s.Counted[e.Fingerprint()]
+		isOfServer := (s.Server == "" || s.Server == e.Server) && (s.State == "" || s.State == e.State) && isCounted || slices.Contains(s.AlsoFor, e.Server)
 		matches := isOfServer && (s.Study == "" || s.Study == cmp.Or(e.Study, resend.Unknown)) &&
-			(e.State == resend.StateLost) == (action == "acknowledge")
+			(e.State == resend.StateLost || e.State == resend.StateUnchecked) == (action == "acknowledge")
 		if matches {
 			names = append(names, resend.StudyName{Server: e.Server, Study: e.Study})
 		}
 		if matches && e.Sending {
-			uploading++
+			uploading = append(uploading, names[len(names)-1])
 		}
 		return matches
 	})
@@ -140,6 +148,12 @@ func (b *sceneBacklog) changeEntry(study string, change func(*resend.Entry)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	change(&b.entries[slices.IndexFunc(b.entries, func(e resend.Entry) bool { return e.Study == study })])
+}
+
+func (b *sceneBacklog) add(entries ...resend.Entry) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.entries = append(b.entries, entries...)
 }
 
 // deliver removes a study, as its arrival at the archive does.
@@ -169,15 +183,15 @@ func undeliveredScene() *nodeScene {
 	s.backlog.entries = []resend.Entry{
 		{
 			Server: "azure", Study: lostStudy, State: resend.StateLost, Instances: make([]string, 4), Since: time.Now().Add(-5 * time.Hour),
-			Cause: why.Text("the images were deleted, modified or recycled in Orthanc before the archive confirmed them"),
+			Cause: cause.Text("the images were deleted, modified or recycled in Orthanc before the archive confirmed them"),
 		},
 		{
 			Server: "research", Study: heldStudy, State: resend.StateHeld, Hold: resend.HoldRefused, Instances: make([]string, 12),
-			Since: time.Now().Add(-2 * time.Hour), Cause: why.Text("the archive does not support the SOP class"),
+			Since: time.Now().Add(-2 * time.Hour), Cause: cause.Text("the archive does not support the SOP class"),
 		},
 		{
 			Server: "azure", Study: waitingStudy, State: resend.StateWaiting, Instances: make([]string, 212), Since: time.Now().Add(-3 * time.Minute),
-			NextAttemptAt: time.Now().Add(150 * time.Second), Cause: why.Text("Entra ID: the client secret has expired"),
+			NextAttemptAt: time.Now().Add(150 * time.Second), Cause: cause.Text("Entra ID: the client secret has expired"),
 		},
 	}
 	return s

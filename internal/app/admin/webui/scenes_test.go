@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/forward"
@@ -20,7 +21,6 @@ import (
 	"orthanc-oauth/internal/app/proxy"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/transfers"
-	"orthanc-oauth/internal/app/why"
 	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/tokens"
 )
@@ -89,7 +89,7 @@ func (s *nodeScene) serversWithProblems() []diagnosis.ServerStatus {
 }
 
 func degradeBy(problem string) func(*diagnosis.Status) {
-	return func(status *diagnosis.Status) { status.Degrade(diagnosis.Degraded, problem, "correct it") }
+	return func(status *diagnosis.Status) { status.Degrade(problem, "correct it") }
 }
 
 func ago(d time.Duration) string { return time.Now().Add(-d).UTC().Format(time.RFC3339Nano) }
@@ -233,7 +233,7 @@ func failingScene() *nodeScene {
 
 // outageScene has one instance and one archive, which has responded with 503 to the uploads of 41 studies.
 func outageScene() *nodeScene {
-	const cause, advice = "the archive is overloaded or down for maintenance (STOW returned HTTP 503)", "ask the archive's operator, or check its log or status page"
+	const reason, advice = "the archive is overloaded or down for maintenance (STOW returned HTTP 503)", "ask the archive's operator, or check its log or status page"
 	s := healthyScene()
 	s.servers = s.servers[:1]
 	s.failures = nil
@@ -241,15 +241,15 @@ func outageScene() *nodeScene {
 	s.cluster = diagnosis.ClusterStatus{}
 	s.status.Backend.Name = "memory"
 	azure := &s.servers[0]
-	azure.Archive = transfers.ArchiveStatus{State: transfers.ArchiveRefuses, Since: ago(45 * time.Minute), Problem: &problem.Problem{Cause: cause, Hints: []string{advice}}}
+	azure.Archive = transfers.ArchiveStatus{State: transfers.ArchiveRefuses, Since: ago(45 * time.Minute), Problem: &problem.Problem{Cause: reason, Hints: []string{advice}}}
 	azure.LastSent = ago(50 * time.Minute)
 	azure.LastDay.Failed[23] = 41
 	for i := range 41 {
 		study := fmt.Sprintf("%x-4f66fb14-03f4081b", sha256.Sum256([]byte{byte(i)}))[56:]
 		at := time.Now().Add(time.Duration(i-45) * time.Minute)
-		s.backlog.entries = append(s.backlog.entries, resend.Entry{Server: "azure", Study: study, State: resend.StateWaiting, Instances: make([]string, 30+i), Since: at, Cause: why.Text(cause)})
+		s.backlog.entries = append(s.backlog.entries, resend.Entry{Server: "azure", Study: study, State: resend.StateWaiting, Instances: make([]string, 30+i), Since: at, Cause: cause.Text(reason)})
 		s.failures = slices.Insert(s.failures, 0, transfers.Failure{
-			Time: at, Server: "azure", Operation: "STOW", RequestID: study, Study: study, Job: fmt.Sprint("job-", i), Unsent: true, Cause: cause, Advice: advice,
+			Time: at, Server: "azure", Operation: "STOW", RequestID: study, Study: study, Job: fmt.Sprint("job-", i), Unsent: true, Cause: reason, Advice: advice,
 		})
 	}
 	return s
@@ -301,7 +301,7 @@ func hostileScene() *nodeScene {
 	}
 	s.status.Instance, s.cluster.Offline[0].Name, s.cluster.Offline[0].Address = evil("instance"), evil("name"), evil("address")
 	s.status.ExpiringCredentials = []diagnosis.CredentialExpiry{{Text: evil("text"), Advice: evil("do")}}
-	s.backlog.entries = []resend.Entry{{Server: evil("server"), Study: evil("study"), State: resend.StateWaiting, Cause: why.Text(evil("cause")), Label: evil("label")}}
+	s.backlog.entries = []resend.Entry{{Server: evil("server"), Study: evil("study"), State: resend.StateWaiting, Cause: cause.Text(evil("cause")), Label: evil("label")}}
 	s.backlog.progress = resend.Progress{Requested: 2, Remaining: 1, Error: evil("error")}
 	s.report.Groups = []doctor.Group{{Name: evil("group"), Findings: []doctor.Finding{{Name: evil("name"), State: doctor.StateFailed, Observed: evil("seen"), Fix: evil("do")}}}}
 	return s

@@ -31,6 +31,20 @@ func TestSupport_ShowsTheDoctorsProblemsFirst(t *testing.T) {
 	b.wantNoErrors(origin)
 }
 
+func TestSupport_SaysThatTheDoctorsReportIsCached(t *testing.T) {
+	for _, isCached := range []bool{false, true} {
+		b, s := openTab(t), healthyScene()
+		s.report.IsCached = isCached
+		_, at := serveScene(t, s)
+		b.loadPage(at, desktop)
+		b.click("#run-doctor")
+		b.waitUntil("!byId('doctor').hidden")
+		if got := b.text("#doctor-summary"); strings.Contains(got, "repeats the checks") != isCached {
+			t.Errorf("cached %v: the summary is %q", isCached, got)
+		}
+	}
+}
+
 func TestSupport_DownloadsTheBundle(t *testing.T) {
 	b, folder := openTab(t), t.TempDir()
 	_, at := serveScene(t, failingScene())

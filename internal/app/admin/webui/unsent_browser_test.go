@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/transfers"
-	"orthanc-oauth/internal/app/why"
 )
 
 // panel returns the selector of the nth panel of unsent studies, followed by a descendant.
@@ -109,7 +109,7 @@ func TestUnsent_DropCoversTheOtherServersUnlessTheyAreDeselected(t *testing.T) {
 		b.answerDialog(question, button)
 	}
 	wantActions(t, s, "drop server=research study="+heldStudy+" state=held also_for=[offsite]")
-	if got := b.visible("#unsent-result"); !strings.HasPrefix(got, "1 dropped study is still listed for <b>cloud</b>, and can be sent there.") {
+	if got := b.visible("#unsent-result"); !strings.HasPrefix(got, "1 dropped study is still unsent for <b>cloud</b>, and can be sent there.") {
 		t.Errorf("the result is %q", got)
 	}
 	b.click(`#unsent li [aria-label$="for azure"][data-act=drop]:not([hidden])`)
@@ -133,7 +133,7 @@ func TestUnsent_ShowsTheNotesOfADropFirstAndUncut(t *testing.T) {
 	b.click(panel(1, "footer [data-act=drop]"))
 	b.answerDialog("Drop 20 held studies for research?", "#confirmed")
 	got := b.visible("#unsent-result")
-	if !strings.HasPrefix(got, "20 dropped studies are still listed for "+strings.Join(servers, ", ")) || !strings.HasSuffix(got, heldStudy[8:]+".") {
+	if !strings.HasPrefix(got, "20 dropped studies are still unsent for "+strings.Join(servers, ", ")) || !strings.HasSuffix(got, heldStudy[8:]+".") {
 		t.Errorf("the result is %q", got)
 	}
 	b.wantNoOverflow()
@@ -173,7 +173,7 @@ func TestUnsent_ActsOnAllStudiesOfAServer(t *testing.T) {
 	b, s := openTab(t), undeliveredScene()
 	var older []resend.Entry
 	for i := range 600 { // The route returns at most 500 at once, so these hide all other studies.
-		older = append(older, resend.Entry{Server: "teleradiology", Study: fmt.Sprint("study-", i), State: resend.StateWaiting, Cause: why.Text(fmt.Sprint("cause ", i%2))})
+		older = append(older, resend.Entry{Server: "teleradiology", Study: fmt.Sprint("study-", i), State: resend.StateWaiting, Cause: cause.Text(fmt.Sprint("cause ", i%2))})
 	}
 	s.backlog.entries = slices.Concat(older, s.backlog.entries)
 	origin, at := serveScene(t, s)
@@ -267,7 +267,7 @@ func TestUnsent_ShowsTheProgressOfAResend(t *testing.T) {
 		if got := b.visible("#resend-text"); got != want {
 			t.Errorf("shows %q, want %q", got, want)
 		}
-		if got := b.visible("#unsent-note"); want != "" && !strings.HasPrefix(got, "No study is listed as unsent") {
+		if got := b.visible("#unsent-note"); want != "" && !strings.HasPrefix(got, "This instance knows of no unsent study") {
 			t.Errorf("the empty list shows %q", got)
 		}
 	}
@@ -284,7 +284,7 @@ func TestUnsent_DropsQueuedStudiesOnlyOneByOne(t *testing.T) {
 	b.loadPage(at, phone)
 	b.wantNoOverflow()
 	b.wantText("#unsent [data-is=labels]", "Label in Orthanc: unsent-901f0bba0e418934")
-	b.wantText("#unsent [data-is=partial]", "The list of unsent studies is full for azure. 5 studies (9 images) are not listed, but will be sent automatically too.")
+	b.wantText("#unsent [data-is=partial]", "The list of unsent studies is full for azure. 5 studies (9 images) are not shown, but will be sent automatically too.")
 	if got := b.visible("#unsent :is(.panel > * > [data-act], .group:first-child [data-is=cause])"); got != "Try now|Queued during an outage." {
 		t.Errorf("the panel shows %q", got)
 	}
@@ -298,7 +298,7 @@ func TestUnsent_DropsQueuedStudiesOnlyOneByOne(t *testing.T) {
 
 func TestUnsent_ExplainsAGapWithoutAJob(t *testing.T) {
 	b, s := openTab(t), healthyScene()
-	s.backlog.entries = []resend.Entry{{Server: "azure", State: resend.StateLost, UnknownJobs: 1, IsGap: true, Since: time.Now(), Cause: why.Text("the numbers repeat")}}
+	s.backlog.entries = []resend.Entry{{Server: "azure", State: resend.StateLost, UnknownJobs: 1, IsGap: true, Since: time.Now(), Cause: cause.Text("the numbers repeat")}}
 	_, at := serveScene(t, s)
 	b.loadPage(at, desktop)
 	b.awaitStudyRows(1)
@@ -328,7 +328,7 @@ func TestUnsent_DiscardedStudiesDoNotLookDelivered(t *testing.T) {
 	b.awaitStudyRows(1)
 	b.openGroups("#failures")
 	b.awaitCount("#failures a[href]", 2)
-	if got := b.visible("#failures :is([data-is=state], [data-is=study])"); got != "Loss acknowledged|Dropped|Open study|Resolved|Open study" {
+	if got := b.visible("#failures :is([data-is=state], [data-is=study])"); got != "Resolved|Open study|Dropped|Open study|Loss acknowledged" {
 		t.Errorf("the failures show %s", got)
 	}
 }
@@ -343,12 +343,19 @@ func TestUnsent_ShowsTheCommandWhereTheInstanceCannotResend(t *testing.T) {
 		s.backlog.entries[1].IsIncomplete = true
 		origin, at := serveScene(t, s)
 		b.loadPage(at, desktop)
-		want := "orthanc-oauth unsent resend --server research --study STUDY" + flag + "|orthanc-oauth resend azure" + flag
+		others := func(server string) string {
+			commands := "|orthanc-oauth unsent --details --server " + server + flag
+			if isSidecar {
+				commands += "|orthanc-oauth unsent drop --server " + server + " --study STUDY --sidecar|--force"
+			}
+			return commands
+		}
+		want := "orthanc-oauth unsent resend --server research --study STUDY" + flag + others("research") + "|orthanc-oauth resend azure" + flag + others("azure")
 		if got := b.visible("#unsent [data-is=command] code"); got != want {
 			t.Errorf("the commands are %s", got)
 		}
 		buttons := b.visible("#unsent button")
-		if strings.Contains(buttons, "Resend") || !strings.Contains(buttons, "Drop 1 study") || strings.Contains(buttons, "accession") == isSidecar {
+		if strings.Contains(buttons, "Resend") || strings.Contains(buttons, "Drop") == isSidecar || strings.Contains(buttons, "accession") == isSidecar {
 			t.Errorf("the buttons are %s", buttons)
 		}
 		if facts := b.visible("#unsent [data-is=facts]"); !strings.Contains(facts, "At least 212 images") {

@@ -111,6 +111,7 @@ func (b *Backlog) readyItems(g *Group, hasRoom bool) (items []*item) {
 	if !isPending {
 		g.isRequested = false
 		g.isUrgent = false
+		g.overridesRules = false
 		i := slices.Index(b.requested, g)
 		b.requested = slices.Delete(b.requested, i, i+1)
 	}

@@ -3,7 +3,7 @@ package backlog
 import (
 	"testing"
 
-	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 var waitingLabel = Key{Hash: pacs.Hash}.Label()

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 // stepInterval is how often a running job takes a step.

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/dicomweb"
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/resend/archives"
 	"orthanc-oauth/internal/app/resend/journal"
-	"orthanc-oauth/internal/app/resend/orthanc"
 	"orthanc-oauth/internal/app/resend/proof"
 	"orthanc-oauth/internal/app/resend/runloop"
 	"orthanc-oauth/internal/app/resend/upload"

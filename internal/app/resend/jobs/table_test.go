@@ -4,8 +4,8 @@ import (
 	"slices"
 	"testing"
 
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/resend/archives"
-	"orthanc-oauth/internal/app/resend/orthanc"
 	"orthanc-oauth/internal/app/resend/proof"
 )
 

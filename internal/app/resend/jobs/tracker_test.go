@@ -3,8 +3,8 @@ package jobs
 import (
 	"testing"
 
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/resend/journal"
-	"orthanc-oauth/internal/app/resend/orthanc"
 )
 
 func TestTracker_HowAJobEnds(t *testing.T) {

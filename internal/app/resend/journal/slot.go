@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -26,6 +27,8 @@ const (
 
 	// HeartbeatInterval is how often a process shows that it still uses its slot.
 	HeartbeatInterval = 10 * time.Second
+	// unsharedHeartbeatInterval applies if no other process can see the journal.
+	unsharedHeartbeatInterval = time.Hour
 	// AbandonedAfter is how long a header must stay unchanged before its journal is taken over.
 	AbandonedAfter = 3 * HeartbeatInterval
 )
@@ -47,6 +50,10 @@ type Header struct {
 	Pages     int       `json:"pages"`
 	WrittenAt time.Time `json:"written_at"`
 	Closed    bool      `json:"closed,omitempty"`
+	// IsKeptOpen says that the process renews the header even if its journal is empty. See Journal.KeepOpen.
+	IsKeptOpen bool `json:"kept_open,omitempty"`
+	// Note is for the next process. Unlike an unknown record, it is no damage to a release that does not know it.
+	Note string `json:"note,omitempty"`
 }
 
 // Slot is the place of one journal in Orthanc's database.
@@ -183,9 +190,11 @@ func (s *Slot) ReadRecords() (records map[string]json.RawMessage, damaged int, e
 		if err != nil {
 			return nil, 0, fmt.Errorf("cannot read the list of unsent studies: %w", err)
 		}
-		if text != "" && (text == "null" || json.Unmarshal([]byte(text), &records) != nil) {
+		var ofPage map[string]json.RawMessage // It stays nil for the JSON value null.
+		if text != "" && (json.Unmarshal([]byte(text), &ofPage) != nil || ofPage == nil) {
 			damaged++
 		}
+		maps.Copy(records, ofPage)
 	}
 	return records, damaged, nil
 }

@@ -10,9 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/resend/archives"
 	"orthanc-oauth/internal/app/resend/backlog"
-	"orthanc-oauth/internal/app/resend/orthanc"
 	"orthanc-oauth/internal/app/resend/runloop"
 	"orthanc-oauth/internal/app/resend/schedule"
 )

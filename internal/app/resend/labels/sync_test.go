@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/app/resend/orthanc"
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 func TestApplySharedWrites(t *testing.T) {

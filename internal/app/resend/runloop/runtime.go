@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/resend/journal"
-	"orthanc-oauth/internal/app/resend/orthanc"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 

@@ -11,6 +11,8 @@ type Holds struct {
 	URL string `json:"url"`
 	// Studies has Orthanc's IDs of the studies that must not be sent without an operator's decision.
 	Studies []string `json:"studies"`
+	// StudyUIDs has the hashes of the UIDs of those that Orthanc may know under another ID.
+	StudyUIDs []uint64 `json:"study_uids,omitempty"`
 	// FailedAt and Cause describe the newest failure in the list.
 	FailedAt time.Time `json:"failed_at,omitzero"`
 	Cause    string    `json:"cause,omitempty"`

@@ -15,6 +15,11 @@ class AccessDenied extends Error {}
 // RouteError is an error response of a route. Its message is meant for the user.
 class RouteError extends Error {}
 
+// GatewayError is an error response that Orthanc or a reverse proxy has sent in place of a route.
+class GatewayError extends RouteError {}
+
+const isRouteResponse = (error) => error instanceof RouteError && !(error instanceof GatewayError);
+
 // requestRoute sends a request and returns the result of readResponse, within the timeout.
 async function requestRoute(path, {method = 'GET', body, timeoutMs}, readResponse) {
   const headers = {'Orthanc-Oauth-Page': '1'}; // A page from another origin cannot send this.
@@ -35,7 +40,7 @@ async function requestRoute(path, {method = 'GET', body, timeoutMs}, readRespons
 async function errorOf(response) {
   if (response.status === 401) return new AccessDenied();
   const {data, timestamp} = await response.json().catch(() => ({}));
-  if (!data) return response.status === 403 ? new AccessDenied() : new RouteError('The request failed with HTTP status ' + response.status + '.');
+  if (!data) return response.status === 403 ? new AccessDenied() : new GatewayError('The request failed with HTTP status ' + response.status + '.');
   const advice = (data.archive || data).troubleshooting || [];
   const message = data.details?.server ? describeTokenError(data, timestamp) : data.summary || data.message;
   return new RouteError([message, advice[0]].filter(Boolean).map(asSentence).join(' '));

@@ -4,11 +4,12 @@
 
 const levelRank = {bad: 0, warning: 1, good: 2, idle: 2};
 
-// levelOfSending maps the sending state of an instance or a server to a level.
-const levelOfSending = (state) => new Map([
-  ['no', 'bad'], ['partly', 'bad'], ['queries_fail', 'bad'], ['yes', 'good'], ['catching_up', 'good'],
-  ['at_risk', 'warning'], ['last_failed', 'warning'], ['may_be_over', 'warning'], ['keeps_failing', 'warning'], ['no_response', 'warning'], ['not_shrinking', 'warning'],
-]).get(state) || 'idle';
+// levelOf returns the colour of a server or an instance. Only the instance judges, so that is the level of the notice
+// about it. Without a notice, the state says only whether anything has been sent.
+function levelOf(notice, state) {
+  if (notice && notice.level !== 'ok') return levelOfNotice.get(notice.level);
+  return state === 'yes' ? 'good' : 'idle';
+}
 
 // Some notices stay true although nothing is left to do, for example after an instance was removed
 // on purpose. The user can dismiss those. The browser remembers that if it allows local storage.
@@ -75,7 +76,7 @@ function goodNewsOf(status, forwarding) {
 // seem to cover studies that never got a job, or the unsent studies of other instances.
 function sendingNotice(status, servers, situation) {
   const {sending, backlog} = status;
-  const notice = {...sending, level: levelOfSending(sending.state)};
+  const notice = {...sending, level: levelOf(undefined, sending.state)};
   if (servers.length === 0) return notice;
   if (situation.length > 0) return undefined;
   const forwarding = servers.filter((server) => server.forward).map((server) => server.name);
@@ -100,24 +101,39 @@ function collectNotices(status, servers, fleet) {
 // noticesInBanner holds the good news of the instance that the banner shows, so that no server's row repeats it.
 let noticesInBanner = [];
 
+// awaitsRetry reports whether a notice is about studies that wait only for their next automatic attempt.
+const awaitsRetry = (notice) => notice.kind === 'retrying';
+
+// adviceOfNotice adds the limit of a resend by command, because such an instance does not notice a deletion.
+function adviceOfNotice(notice) {
+  const mayBeDeleted = resendsByCommand && notice.commands && notice.list_command;
+  return [adviceOf(notice), mayBeDeleted && [' A study that was deleted in Orthanc cannot be resent; ', forThisInstance(notice.list_command), ' shows those.']];
+}
+
 // showBanner shows the first notice as the headline and lists the others.
 function showBanner([headline, ...others]) {
   adviceShown.clear();
   noticesInBanner = [headline, ...others].flatMap((notice) => notice.news || []);
   byId('banner').dataset.level = headline.level;
   setText(byId('sentence'), headline.text);
-  setText(byId('do'), adviceOf(headline));
+  setText(byId('do'), adviceOfNotice(headline));
   setText(byId('words'), headline.words || '');
   byId('headline').item = headline;
   byId('dismiss').hidden = !headline.dismiss;
+  byId('try-now').hidden = !awaitsRetry(headline);
   updateRows(byId('warnings'), 'notice', others, (_, i) => i, (row, notice) => {
     row.dataset.level = notice.level;
-    fillRow(row, {text: notice.text, do: adviceOf(notice)});
+    fillRow(row, {text: notice.text, do: adviceOfNotice(notice)});
     row.querySelector('button').hidden = !notice.dismiss;
+    row.querySelector('[data-act]').hidden = !awaitsRetry(notice);
   });
   byId('warnings').hidden = others.length === 0;
   const mark = {good: '\u2713 ', warning: '! ', bad: '\u2717 ', idle: ''}[headline.level];
   document.title = mark + Array.from(new Set([byId('instance').textContent, 'orthanc-oauth'])).join(' \u00b7 ');
 }
 
-onButton(byId('banner'), (button) => button.closest('li, #headline').item.dismiss());
+onButton(byId('banner'), (button) => {
+  const notice = button.closest('li, #headline').item;
+  if (button.dataset.act) runUnsentAction(button.dataset.act, {server: notice.servers[0], state: 'waiting'});
+  else notice.dismiss();
+});

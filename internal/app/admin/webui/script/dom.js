@@ -70,32 +70,64 @@ function updateTable(sectionId, template, items, keyOf, showRow) {
   byId(sectionId).hidden = items.length === 0;
 }
 
-// onButton calls a handler for clicks on the buttons in a container, also on those added later.
+// onButton calls a handler for clicks on the buttons in a container, also on those added later. It ignores
+// the second click of a double click, because a fast action has ended by then, and would be repeated.
 function onButton(container, handler) {
   container.addEventListener('click', (event) => {
     const button = event.target.closest('button');
-    if (button) handler(button);
+    if (button && event.detail <= 1) handler(button);
   });
 }
 
-// showResult shows the result of an action for a while. Only such a text may be longer than usual, up to maxLength.
-function showResult(element, text, {isError = false, maxLength} = {}) {
+// shownResults holds the options of each result on the page, by its element.
+const shownResults = new Map();
+
+// showResult shows the result of an action for a while, or until isOutdated returns true for the data of a later
+// refresh. Only such a text may be longer than usual, up to maxLength.
+function showResult(element, text, {isError = false, isPending = false, isOutdated, maxLength} = {}) {
   clearTimeout(element.timer);
+  shownResults.delete(element);
   element.classList.toggle('error', isError);
   setText(element, text, maxLength);
-  element.timer = setTimeout(() => setText(element, ''), resultShownMs);
+  if (!text || isPending) return;
+  shownResults.set(element, {isOutdated});
+  element.timer = setTimeout(() => showResult(element, ''), resultShownMs);
+  if (element.querySelector('.close')) return;
+  element.append(byId('close-result').content.firstElementChild.cloneNode(true));
+  element.lastChild.addEventListener('click', (event) => {
+    event.stopPropagation(); // It is none of the actions of its row.
+    const container = element.parentElement.closest('tr, header, main');
+    container.tabIndex = -1;
+    container.focus({preventScroll: true});
+    showResult(element, '');
+  });
 }
 
+// removeOutdatedResults checks the results that were shown before the data was requested.
+function removeOutdatedResults(earlierResults, data) {
+  for (const [element, result] of earlierResults) {
+    if (shownResults.get(element) === result && result.isOutdated?.(data)) showResult(element, '');
+  }
+}
+
+// recoveries counts the signs that the instance works again: a successful action, or a refresh after a failed one.
+let recoveries = 0;
+
 // runAction marks an element as busy while an action runs, shows the text that the action returns
-// or its error, and refreshes the page. It does nothing if the element is busy already.
-async function runAction(busyElement, resultElement, pendingText, action, maxLength) {
+// or its error, and refreshes the page. It does nothing if the element is busy already. The options
+// are those of showResult, and isErrorOutdated replaces isOutdated after a failure.
+async function runAction(busyElement, resultElement, pendingText, action, {isErrorOutdated, ...options} = {}) {
   if (busyElement.hasAttribute('aria-busy')) return;
   busyElement.setAttribute('aria-busy', 'true');
-  showResult(resultElement, pendingText);
+  showResult(resultElement, pendingText, {isPending: true});
   try {
-    showResult(resultElement, asSentence(await action()), {maxLength});
+    showResult(resultElement, asSentence(await action()), options);
+    recoveries++;
   } catch (error) {
-    showResult(resultElement, describeError(error), {isError: true});
+    const recoveriesBefore = recoveries;
+    const hasRecovered = () => !isRouteResponse(error) && recoveries > recoveriesBefore;
+    const isOutdated = (data) => hasRecovered() || (isErrorOutdated ?? options.isOutdated)?.(data, error);
+    showResult(resultElement, describeError(error), {isError: true, isOutdated});
   }
   busyElement.removeAttribute('aria-busy');
   poll();
@@ -103,7 +135,7 @@ async function runAction(busyElement, resultElement, pendingText, action, maxLen
 
 // askToConfirm shows a question in a dialog, and resolves to true if the user confirms it.
 // Each of the choices gets a checkbox that is selected at first; see selectedChoices.
-function askToConfirm(question, explanation, confirmLabel, {title = '', choices = []} = {}) {
+function askToConfirm(question, explanation, confirmLabel, {caution = '', title = '', choices = []} = {}) {
   const dialog = byId('confirm');
   byId('choices').hidden = choices.length === 0;
   setText(byId('choices-title'), title);
@@ -111,6 +143,7 @@ function askToConfirm(question, explanation, confirmLabel, {title = '', choices 
   updateRows(byId('choice-list'), 'choice', choices, (name) => name, (row, name) => fillRow(row, {name}));
   setText(byId('question'), question);
   setText(byId('explanation'), explanation);
+  setText(byId('caution'), caution);
   setText(byId('confirmed'), confirmLabel);
   dialog.returnValue = '';
   dialog.showModal();

@@ -5,22 +5,30 @@ const offlineKey = (member) => 'offline ' + member.address;
 
 // fleetOf returns the offline instances and then the others, starting with those that have problems.
 function fleetOf(cluster, status, servers) {
-  // The member list may lag behind this instance, and has no state for a single failed upload.
-  const hasFailedUpload = ['yes', 'unknown'].includes(status.sending.state) && servers.some(({state}) => state === 'last_failed');
-  const ownState = hasFailedUpload ? 'last_failed' : status.sending.state;
-  const online = (cluster.members || []).map((member) => ({...member, ...describeMember(member, member.self ? ownState : member.sending)}));
+  const online = (cluster.members || []).map((member) => ({...member, ...member.self ? describeSelf(member, status, servers) : describePeer(member, status)}));
   online.sort((a, b) => levelRank[a.level] - levelRank[b.level] || a.name.localeCompare(b.name, 'en', {numeric: true}));
   const offline = (cluster.offline || []).filter((member) => !isDismissed(offlineKey(member), Date.parse(member.since)));
-  return offline.map((member) => ({...member, offline: true, level: 'bad', label: 'Offline since ' + formatTime(member.since)})).concat(online);
+  const level = (member) => levelOf(noticeOfPeer(member, status));
+  return offline.map((member) => ({...member, offline: true, level: level(member), label: 'Offline since ' + formatTime(member.since)})).concat(online);
 }
 
-// describeMember returns the level and the label of an instance that is online.
-function describeMember({self, flags, attention}, state) {
-  const cannotSend = levelOfSending(state) === 'bad';
-  if (attention) return {level: cannotSend || flags?.lost ? 'bad' : 'warning', label: capitalize(attention)};
-  if (cannotSend && flags?.may_be_over) return {level: 'idle', label: sendingLabels.get('may_be_over')};
-  if (!self && !flags && state === 'yes') return {level: 'idle', label: 'Sending; unsent studies unknown'};
-  return {level: levelOfSending(state), label: sendingLabels.get(state) || 'Online'};
+// noticeOfPeer returns the most urgent notice about another instance.
+const noticeOfPeer = ({address}, {situation = []}) => situation.find(({peers}) => peers?.some((peer) => peer.address === address));
+
+// describeSelf returns the level and the label of this instance. Its entry in the member list may lag behind its notices.
+function describeSelf({attention}, status, servers) {
+  const notice = status.situation?.find(({kind, level}) => !kind.startsWith('peer_') && ['error', 'warning'].includes(level));
+  const [worst] = byUrgency(servers, status);
+  const state = notice && worst && noticeOfServer(worst, status) ? worst.state : status.sending.state;
+  return {level: levelOf(notice, state), label: notice && capitalize(attention) || sendingLabels.get(state) || 'Online'};
+}
+
+// describePeer returns the level and the label of another instance that is online.
+function describePeer(member, status) {
+  const {attention, flags, sending} = member;
+  if (!attention && !flags && sending === 'yes') return {level: 'idle', label: 'Sending; unsent studies unknown'};
+  const state = flags?.may_be_over ? 'may_be_over' : sending;
+  return {level: levelOf(noticeOfPeer(member, status), attention || state), label: capitalize(attention) || sendingLabels.get(state) || 'Online'};
 }
 
 // withOfflineDismissal lets the user dismiss the notice about offline instances. It returns undefined once

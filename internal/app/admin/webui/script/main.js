@@ -25,6 +25,7 @@ function showAll({now, version, status, servers, cluster, failures, unsent}) {
   instanceNow = now;
   instanceZone = status.time_zone;
   isSidecar = status.backlog?.sidecar === true;
+  resendsByCommand = status.backlog?.resent_by_command === true;
   const fleet = fleetOf(cluster, status, servers);
   showHeader(status, version);
   showBanner(collectNotices(status, servers, fleet));
@@ -48,8 +49,9 @@ async function redraw() {
   lookingUp = true;
   const failures = shownItems('failures');
   const hasJobs = failures.some((failure) => failure.job_id);
-  const learned = [
-    !isSidecar && await lookUpStudies(shownItems('unsent').map((entry) => entry.study).filter(Boolean), showsStudyDetails),
+  const learned = isSidecar ? [] : [
+    // With resendsByCommand, only Orthanc can tell that a waiting study has been deleted.
+    await lookUpStudies(shownItems('unsent').map((entry) => entry.study).filter(Boolean), showsStudyDetails || resendsByCommand),
     await lookUpStudies(failures.map((failure) => failure.study_id).filter(Boolean), true), // A deleted study gets no link.
   ];
   if (hasJobs) await lookUpJobs();
@@ -62,7 +64,7 @@ async function redraw() {
 function clearPage() {
   byId('confirm').close();
   for (const element of document.querySelectorAll('#support, #leave, section:not(#banner)')) element.hidden = true;
-  for (const element of document.querySelectorAll('tbody, #doctor ul, #unsent-panels, #failure-groups, #about, #question, #explanation, #resend-text, .result')) element.replaceChildren();
+  for (const element of document.querySelectorAll('tbody, #doctor ul, #unsent-panels, #failure-groups, #about, #question, #explanation, #caution, #resend-text, .result')) element.replaceChildren();
   setText(byId('instance'), 'orthanc-oauth');
   instanceNow = 0;
   showsStudyDetails = false;
@@ -91,15 +93,18 @@ async function poll() {
   pollRequested = polling;
   if (polling || document.hidden) return;
   polling = true;
+  const earlierResults = Array.from(shownResults);
   const data = await fetchAll().catch((error) => error);
   polling = false;
   pollTimer = setTimeout(poll, pollRequested ? 0 : pollIntervalMs);
+  const wasStale = document.body.classList.contains('stale');
   document.body.classList.toggle('stale', data instanceof Error);
   shownData = data instanceof Error ? undefined : data;
-  if (shownData) redraw();
-  else showUnreachable(data);
+  if (!shownData) return showUnreachable(data);
+  if (wasStale) recoveries++;
+  removeOutdatedResults(earlierResults, data);
+  redraw();
 }
 
 document.addEventListener('visibilitychange', poll);
-byId('leave').addEventListener('click', () => postAction('ui/leave').catch(() => {}).then(poll));
 poll();

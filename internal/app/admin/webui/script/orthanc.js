@@ -4,6 +4,7 @@
 
 const maxConcurrentLookups = 4; // A long list must not occupy Orthanc's HTTP threads.
 const maxKnownStudies = 5000;
+const deletionCheckMs = 60 * 1000; // An instance that cannot submit jobs does not notice a deletion, so the page looks again.
 
 const getFromOrthanc = (path) => getJSON('../' + path);
 
@@ -33,7 +34,7 @@ async function lookUpStudy(id) {
     return {uid: tags.StudyInstanceUID, accession: tags.AccessionNumber, date: tags.StudyDate};
   } catch (error) {
     if (error instanceof AccessDenied) return {problem: 'No permission', isUnavailable: true};
-    return error.status === 404 ? {problem: 'Not in Orthanc', isUnavailable: true} : {problem: 'Lookup failed'};
+    return error.status === 404 ? {problem: 'Not in Orthanc', isUnavailable: true, isMissing: true} : {problem: 'Lookup failed'};
   }
 }
 
@@ -45,10 +46,11 @@ async function lookUpStudies(ids, isRequired) {
   explorer2Path ??= await findExplorer2();
   if (!isRequired && !explorer2Path) return isFirst;
   if (knownStudies.size > maxKnownStudies) knownStudies.clear();
-  const queue = Array.from(new Set(ids)).filter((id) => !knownStudies.has(id));
+  const isDue = (id) => !knownStudies.has(id) || resendsByCommand && instanceNow - knownStudies.get(id).knownAt > deletionCheckMs;
+  const queue = Array.from(new Set(ids)).filter(isDue);
   const hasWork = queue.length > 0;
   await Promise.all(Array.from({length: maxConcurrentLookups}, async () => {
-    for (let id; (id = queue.shift());) knownStudies.set(id, await lookUpStudy(id));
+    for (let id; (id = queue.shift());) knownStudies.set(id, {...await lookUpStudy(id), knownAt: instanceNow});
   }));
   return isFirst || hasWork;
 }

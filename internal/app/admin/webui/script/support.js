@@ -26,7 +26,10 @@ async function runDoctor() {
   const report = (await getJSON('doctor', actionTimeoutMs)).data;
   const findings = (report.groups || []).flatMap((group) => group.findings.map((finding) => ({...finding, group: group.name})));
   const [problems, notes, passed] = ['wrong', 'note', 'right'].map((state) => findings.filter((finding) => finding.state === state));
-  setText(byId('doctor-summary'), (problems.length > 0 ? plural(problems.length, 'problem') : 'No problems') + ' found at ' + formatTime(report.time) + '.');
+  setText(byId('doctor-summary'), [
+    (problems.length > 0 ? plural(problems.length, 'problem') : 'No problems') + ' found at ' + formatTime(report.time) + '.',
+    report.cached && ' This repeats the checks from a moment ago. To check again, choose Run doctor in a few seconds.',
+  ]);
   showFindings(byId('doctor-findings'), problems.concat(notes));
   setText(byId('doctor-passed-count'), plural(passed.length, 'check') + ' passed');
   showFindings(byId('doctor-passed'), passed);
@@ -44,9 +47,17 @@ async function downloadBundle() {
   return 'The bundle ' + link.download + ' contains host names and client ids, but no secrets, tokens or patient data';
 }
 
-for (const [id, action] of [['run-doctor', runDoctor], ['download-bundle', downloadBundle]]) {
-  byId(id).addEventListener('click', () => runAction(byId('support'), byId('support-result'), 'Running the checks. This takes up to 15 seconds\u2026', action));
+// logOut leaves it to the next refresh to clear the page.
+async function logOut() {
+  await postAction('ui/leave').catch((error) => {
+    if (error.status !== 401) throw new RouteError('You are still logged in. ' + describeError(error));
+  });
 }
+
+for (const [id, action] of [['run-doctor', runDoctor], ['download-bundle', downloadBundle]]) {
+  onButton(byId(id), () => runAction(byId('support'), byId('support-result'), 'Running the checks. This takes up to 15 seconds\u2026', action));
+}
+onButton(byId('leave'), (button) => runAction(button, byId('support-result'), '', logOut));
 byId('close-doctor').addEventListener('click', () => {
   byId('doctor').hidden = true;
   byId('run-doctor').focus();

@@ -2,21 +2,32 @@
 // This file resends, drops or acknowledges unsent studies.
 
 // describeSelection names the studies that an action will affect, with their current number.
-function describeSelection(selection, {studies, total}) {
+function describeSelection(selection, {studies, total, snapshot}) {
   const destination = selection.server && selection.server !== 'unknown' ? ' for ' + selection.server : '';
-  if (selection.study === 'unknown') return 'lost images from unknown studies' + destination;
-  if (!selection.study) return countEntries(studies, total, selection.state + ' ') + destination;
+  if (selection.study === 'unknown') return selection.state + ' images from unknown studies' + destination;
+  const limit = snapshot?.total < total ? 'the oldest ' + formatCount(snapshot.total) + ' of ' : '';
+  if (!selection.study) return limit + countEntries(studies, total, selection.state + ' ') + destination;
   const accession = showsStudyDetails && knownStudies.get(selection.study)?.accession;
   return 'study ' + shortID(selection.study) + (accession ? ' (accession ' + accession + ')' : '') + destination;
 }
 
-// findOtherServers returns the further servers for which the study of a selection is waiting or held. It asks
-// the instance, because the page shows only a part of a long list.
-async function findOtherServers({server, study}) {
-  if (!study) return [];
-  const {studies} = await queryUnsent({study});
-  const others = studies.filter((entry) => entry.study === study && entry.server && entry.server !== server && entry.state !== 'lost');
-  return Array.from(new Set(others.map((entry) => entry.server))).sort();
+// describeOtherArchives says where else the studies of a drop are, or will go. It leaves out the servers that are choices of the dialog.
+function describeOtherArchives({server, study}, {also_unsent: alsoUnsent = {}, queued_for: queuedFor = []}) {
+  const others = (shownData?.servers || []).filter(({name}) => name !== server && !(study && Object.hasOwn(alsoUnsent, name)));
+  const namesOf = (isWanted) => listNames(others.filter(isWanted).map(({name}) => name));
+  const queuing = namesOf(({name}) => queuedFor.includes(name));
+  const hasPassed = ({forward}) => study && forward?.working && !forward.more; // Only then would queuedFor name the server.
+  const sent = namesOf((other) => hasPassed(other) && !queuedFor.includes(other.name));
+  const forwarding = namesOf((other) => other.forward && !hasPassed(other) && !queuedFor.includes(other.name));
+  const unknown = namesOf(({name, forward}) => !forward && !queuedFor.includes(name));
+  const unsent = study ? [] : Object.entries(alsoUnsent).map(([name, count]) => formatCount(count) + ' for ' + name);
+  return [
+    queuing && 'Forward will still send this study to ' + queuing + '. To prevent that, delete it in Orthanc.',
+    sent && 'Forward has already sent this study to ' + sent + ', unless it was dropped or lost for that server, or arrived before Forward was turned on.',
+    forwarding && 'Forward also sends every study to ' + forwarding + ', and this drop does not change that.',
+    unsent.length > 0 && 'These studies are unsent for other servers too, and can still be sent there: ' + listNames(unsent) + '.',
+    unknown && 'A user or a script may have sent ' + (study ? 'it' : 'them') + ' to ' + unknown + '.',
+  ].filter(Boolean).join(' ');
 }
 
 // explainDrop says what a drop does. An upload can begin while the dialog is open, so it never promises that nothing arrives.
@@ -27,22 +38,34 @@ function explainDrop(selection, studies) {
     'No further upload of the missing images will begin, and this list will no longer show them. ',
     takesQueued && 'That includes any further images of the study that are due. ',
     'A drop cannot stop an upload that has begun. Nothing is deleted from Orthanc.',
-    isSidecar && [' The commands verify and send leave a study out only if you drop it with ', forThisInstance('orthanc-oauth unsent drop --study STUDY'), ' instead.'],
   ];
 }
 
-// confirmUnsentAction asks before studies leave the list, and before held studies are sent.
-async function confirmUnsentAction(action, selection, list) {
-  if (action === 'resend' && selection.state !== 'held') return true;
+// needsQuestion reports whether an action takes studies out of the list, or sends held ones.
+const needsQuestion = (action, {state}) => action !== 'resend' || state === 'held';
+
+function confirmUnsentAction(action, selection, list) {
   const explanation = {
-    resend: [selection.study && list.total > 0 && asSentence(list.studies[0].cause) + ' ', 'The images go to the address that is configured now, without any HTTP headers of the original job.'],
+    resend: [selection.study && asSentence(list.studies[0].cause) + ' ', 'The images go to the address that is configured now, without any HTTP headers of the original job.'],
     drop: explainDrop(selection, list.studies),
-    acknowledge: 'The archive has not confirmed these images, and this list will no longer show them.',
+    acknowledge: selection.state === 'unchecked' ? 'Images may be missing from the archive, and nothing will say so any more. The command resend can check that.' :
+      'The archive has not confirmed these images, and this list will no longer show them.',
   }[action];
-  const choices = action === 'drop' ? await findOtherServers(selection) : [];
-  const title = 'The study is listed for other servers too. Also drop it for:';
-  return askToConfirm(capitalize(action) + ' ' + describeSelection(selection, list) + '?', explanation, capitalize(action), {title, choices});
+  const details = action === 'drop' ? {
+    caution: describeOtherArchives(selection, list.snapshot),
+    title: 'The study is unsent for other servers too. Also drop it for:',
+    choices: selection.study ? Object.keys(list.snapshot.also_unsent || {}).sort() : [],
+  } : {};
+  return askToConfirm(capitalize(action) + ' ' + describeSelection(selection, list) + '?', explanation, capitalize(action), details);
 }
+
+// hasLeft returns a function that reports whether a refresh has found none of the selected studies unsent. A study
+// that has failed again may be in another state.
+const hasLeft = ({server, study, state}) => ({unsent: {panels, total, error}}) => {
+  const isComplete = !error && sum(panels.map((panel) => panel.total)) >= total;
+  const mayHaveStudy = (panel) => panel.studies.length < panel.total || panel.studies.some((entry) => entry.study === study);
+  return isComplete && !panels.some((panel) => (!server || panel.server === server) && (study ? mayHaveStudy(panel) : panel.state === state));
+};
 
 // followedResend is the server and the study of a resend whose outcome the page has yet to show.
 let followedResend;
@@ -54,13 +77,15 @@ async function followResend() {
   const list = followed && await queryUnsent({study: followed.study}).catch(() => undefined);
   if (!list || followed !== followedResend) return;
   const name = describeSelection(followed, list), entries = list.studies.filter((entry) => entry.server === followed.server);
-  if (entries.some((entry) => entry.sending)) return showResult(byId('unsent-result'), 'Resending ' + name + '\u2026');
+  if (entries.some((entry) => entry.sending)) return;
   followedResend = undefined;
-  const isListed = entries.length > 0, hasFailed = list.backlog.progress?.failed !== 0;
-  let outcome = hasFailed ? 'has ended, and the study is no longer listed.' : 'succeeded.';
-  if (isListed) outcome = (hasFailed ? 'failed. ' : 'has ended, but images of the study are still listed. ') + asSentence(entries[0].cause);
-  showResult(byId('unsent-result'), 'The resend of ' + name + ' ' + outcome, {isError: isListed});
+  const isUnsent = entries.length > 0, hasFailed = list.backlog.progress?.failed !== 0;
+  let outcome = hasFailed ? 'has ended, and the study has left the list.' : 'succeeded.';
+  if (isUnsent) outcome = (hasFailed ? 'failed. ' : 'has ended, but images of the study are still unsent. ') + asSentence(entries[0].cause);
+  showResult(byId('unsent-result'), 'The resend of ' + name + ' ' + outcome, {isError: isUnsent, isOutdated: isUnsent ? hasLeft(followed) : undefined});
 }
+
+const adviceIfTooLate = 'Studies that have left the list have probably been sent. Check the archive.';
 
 // describeUnsentResult describes the result of an action on the studies with the given name. The notes of
 // a drop come first, because they say which images can still be sent.
@@ -71,19 +96,34 @@ function describeUnsentResult({status, summary, outcome, studies, progress, left
     return [hasBegun ? 'the resend of ' + name + ' has begun' : 'no study to resend', ...notes].map(asSentence).join(' ');
   }
   const text = [...notes.flatMap((note, i) => [note, advice[i]]), outcome].map(asSentence).join(' ');
-  if (studies === 0 && !leftQueued) throw new RouteError(text + ' Studies that have left the list have probably been sent. Check the archive.');
+  if (studies === 0 && !leftQueued) throw new RouteError(text + ' ' + adviceIfTooLate);
   return text;
 }
 
 async function actOnUnsent(action, selection) {
-  const list = await queryUnsent(selection);
-  if (!await confirmUnsentAction(action, selection, list)) return '';
+  const asksFirst = needsQuestion(action, selection);
+  const list = await queryUnsent(asksFirst ? {...selection, snapshot: ''} : selection);
+  if (asksFirst) {
+    const advice = action === 'acknowledge' ? '' : adviceIfTooLate;
+    if (!list.snapshot) throw Object.assign(new RouteError('Nothing was done, because the list has changed. ' + advice), {status: 404});
+    if (!await confirmUnsentAction(action, selection, list)) return '';
+    selection.snapshot = list.snapshot.id;
+  }
   if (action === 'drop' && selectedChoices().length > 0) selection.also_for = selectedChoices();
   const result = await postAction('unsent/' + action, selection);
-  const isOneResend = action === 'resend' && result.studies === 1 && list.total === 1 && list.studies[0].study;
+  const isOneResend = action === 'resend' && result.studies === 1 && !result.left_uncounted && list.total === 1 && list.studies[0].study;
   if (!isOneResend) return describeUnsentResult(result, describeSelection(selection, list));
   followedResend = list.studies[0];
   return 'Resending ' + describeSelection(followedResend, list) + '\u2026';
+}
+
+function runUnsentAction(action, selection) {
+  // An error which says that the studies have left the list must stay.
+  const isErrorOutdated = (data, error) => action === 'resend' && error.status !== 404 && hasLeft(selection)(data);
+  runAction(byId('unsent'), byId('unsent-result'), '', () => {
+    followedResend = undefined;
+    return actOnUnsent(action, selection);
+  }, {maxLength: Infinity, isErrorOutdated});
 }
 
 // A button acts on the study of its row, on its panel, or else on all waiting studies.
@@ -94,8 +134,5 @@ onButton(byId('unsent'), (button) => {
   const panel = button.closest('.panel')?.item;
   const selection = panel ? selectionOf(panel) : {state: 'waiting'};
   if (entry) selection.study = entry.study || 'unknown';
-  runAction(byId('unsent'), byId('unsent-result'), '', () => {
-    followedResend = undefined;
-    return actOnUnsent(action, selection);
-  }, Infinity);
+  runUnsentAction(action, selection);
 });

@@ -1,0 +1,357 @@
+package proxyresend
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"orthanc-oauth/cmd/orthanc-oauth/internal/action"
+	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
+	"orthanc-oauth/cmd/orthanc-oauth/internal/send"
+	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
+	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
+	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/app/resend"
+)
+
+// listingWait is how long an archive may take to list what it has stored of a failed job. It is the default of send.
+const listingWait = 30 * time.Second
+
+// All resends of an Orthanc wait for each other, but not for a send, which may run for nights. No server has this name.
+const (
+	runName        = "/resend"
+	otherRunsQuiet = 2 * time.Second
+)
+
+// Resend sends the selected entries of one instance. It is used once.
+type Resend struct {
+	Selection admin.UnsentSelection
+	// Ask puts a question to the operator. Text has the details before that.
+	Ask func(question string) (isYes, isAnswered bool)
+	// SendsWithoutAsking consents to each question that is about sending.
+	SendsWithoutAsking bool
+	Text               io.Writer
+	Bar                *terminal.ProgressBar
+
+	site    *site
+	others  *send.OtherRuns
+	history jobHistory
+	arrived int
+	held    int
+	unsent  map[string]int // It counts the other studies by what has kept them back.
+	checked []string       // These servers have no doubt any more.
+	caveats []string       // They say what the end of a doubt rests on.
+	errs    []error
+}
+
+// These say why a study has not arrived.
+const (
+	reasonDeclined = "not confirmed by you; run the command at a terminal, where it asks, or see its help"
+	reasonDeleted  = "Orthanc no longer has all of the images; if another Orthanc has sent them, give its address with --orthanc; otherwise send them again from their source, or drop the study"
+	reasonDropped  = "dropped earlier; drop the study again, or select it with unsent resend --study"
+	reasonStopped  = "not sent yet; repeat this command"
+)
+
+// Run returns when all studies have arrived or failed. Its result is OK if only held studies are left.
+func (r *Resend) Run(ctx context.Context, c *apiclient.Client, instance string) action.Result {
+	r.unsent = map[string]int{}
+	if err := r.run(ctx, c, instance); ctx.Err() != nil {
+		r.errs = []error{errors.New("interrupted")}
+	} else if err != nil {
+		r.errs = append(r.errs, err)
+	}
+	r.Bar.Clear()
+	var parts []string
+	if r.arrived > 0 || len(r.checked) == 0 {
+		parts = append(parts, diagnosis.Count(r.arrived, "study has", "studies have")+" arrived")
+	}
+	if r.held > 0 {
+		parts = append(parts, diagnosis.Count(r.held, "held study was", "held studies were")+" not sent (see orthanc-oauth unsent)")
+	}
+	for _, reason := range slices.Sorted(maps.Keys(r.unsent)) {
+		parts = append(parts, fmt.Sprintf("%s (%s)", diagnosis.Count(r.unsent[reason], "study has not", "studies have not"), reason))
+	}
+	if len(r.checked) > 0 {
+		parts = append(parts, "no further study has to be sent to "+diagnosis.AbbreviateNames(r.checked))
+	}
+	parts = append(parts, r.caveats...)
+	for _, err := range r.errs {
+		parts = append(parts, err.Error())
+	}
+	result := action.Result{URL: instance, OK: len(r.errs)+len(r.unsent) == 0, Studies: r.arrived}
+	if result.OK {
+		result.Summary = strings.Join(parts, "; ")
+	} else {
+		result.Error = strings.Join(parts, "; ")
+	}
+	return result
+}
+
+// route is the way to an archive: Orthanc's name for a server, and the instance's. A study can have several
+// entries for one route, which are sent in separate rounds.
+type route struct {
+	name, server string
+	round        int
+}
+
+func (r *Resend) run(ctx context.Context, c *apiclient.Client, instance string) (err error) {
+	var entries []*entry
+	if r.site, entries, err = readEntries(ctx, c, instance, r.Selection); err != nil {
+		return err
+	}
+	if r.site.isSidecar && r.others == nil {
+		terminal.NoteSidecar(r.Text)
+	}
+	if entries = slices.DeleteFunc(entries, r.leavesHeld); len(entries)+len(r.site.doubts) == 0 {
+		return nil
+	}
+	if err := r.site.connect(ctx); err != nil {
+		return err
+	}
+	r.others = send.NewOtherRuns(r.site.orthanc, runName, otherRunsQuiet, func(text string) { _, _ = fmt.Fprintln(r.Text, text) })
+	if hasWaited, err := r.others.Await(ctx); err != nil {
+		return err
+	} else if hasWaited { // The list has changed.
+		r.held = 0
+		return r.run(ctx, c, instance)
+	}
+	r.history = readJobHistory(ctx, r.site.orthanc)
+	var servers []string
+	for _, e := range slices.Concat(entries, r.site.doubts) {
+		if !slices.Contains(servers, e.Server) {
+			servers = append(servers, e.Server)
+		}
+	}
+	for _, server := range servers { // An archive that is still down must not keep the studies from the others.
+		isForOther := func(e *entry) bool { return e.Server != server }
+		err := r.resendTo(ctx, server, slices.DeleteFunc(slices.Clone(entries), isForOther), slices.DeleteFunc(slices.Clone(r.site.doubts), isForOther))
+		if ctx.Err() != nil {
+			break
+		}
+		if err != nil {
+			r.errs = append(r.errs, err)
+		}
+	}
+	return nil
+}
+
+// resendTo sends the entries of one server and the rest of their jobs, and then tries to end its doubts.
+func (r *Resend) resendTo(ctx context.Context, server string, entries, doubts []*entry) (err error) {
+	d := &delivery{server: server, arrived: map[string]bool{}, studies: map[string]*study{}}
+	if d.url, err = r.site.archiveURL(ctx, server); err != nil {
+		return err
+	}
+	d.script = r.site.newScriptRecorder(ctx, d)
+	further, err := r.findJobs(ctx, d, doubts)
+	if err != nil {
+		return err
+	}
+	var routes []route
+	byRoute := map[route][]*entry{}
+	rounds := map[[2]string]int{}
+	for _, e := range slices.Concat(entries, further) {
+		name, err := r.chooseServer(e)
+		if err != nil {
+			r.unsent[err.Error()]++
+			continue
+		}
+		to := route{name, server, rounds[[2]string{name, e.Study}]}
+		rounds[[2]string{name, e.Study}]++
+		if byRoute[to] == nil {
+			routes = append(routes, to)
+		}
+		byRoute[to] = append(byRoute[to], e)
+	}
+	for _, to := range routes {
+		if err := r.sendTo(ctx, d, to, byRoute[to]); err != nil {
+			return err
+		}
+	}
+	added, err := r.readAddedDoubts(ctx, server, doubts)
+	if err != nil {
+		return err
+	}
+	for _, doubt := range slices.Concat(doubts, added) {
+		if err := r.endDoubt(ctx, d, doubt); err != nil {
+			return fmt.Errorf("%s stays unchecked: %w", server, err)
+		}
+	}
+	if len(doubts) > 0 {
+		r.checked = append(r.checked, server)
+	}
+	return nil
+}
+
+// isDecided reports whether the operator has chosen held studies on purpose.
+func (r *Resend) isDecided() bool {
+	return resend.Selection{Study: r.Selection.Study, State: r.Selection.State}.IncludesHeld()
+}
+
+// leavesHeld applies the rule of the plugin's own resend, and counts the entry if it stays held.
+func (r *Resend) leavesHeld(e *entry) bool {
+	isLeft := e.Hold == resend.HoldServerRemoved || e.Hold.NeedsDecision() && !r.isDecided()
+	if isLeft {
+		r.held++
+	}
+	return isLeft
+}
+
+// chooseServer returns Orthanc's name for the server of an entry, or the reason why the entry is not sent.
+func (r *Resend) chooseServer(e *entry) (string, error) {
+	if r.history.showsCancel(e.record) && !r.isDecided() {
+		return "", errors.New("a job was cancelled when the upload failed; drop the study, or select it with unsent resend --study")
+	}
+	return r.site.chooseName(e)
+}
+
+// chooseName returns the DICOMweb server of Orthanc through which an entry is sent.
+func (s *site) chooseName(e *entry) (string, error) {
+	switch names, err := s.namesInOrthanc(e); {
+	case err != nil:
+		return "", err
+	case len(names) == 1:
+		return names[0], nil
+	case e.record.Hold == resend.HoldOwnHeaders || !slices.Contains(names, e.Server): // Their headers may select different tenants.
+		return "", fmt.Errorf("the servers %s of Orthanc all lead to this one; send the study through the right one with send --from, and drop it if it is still shown as unsent", strings.Join(names, ", "))
+	}
+	return e.Server, nil
+}
+
+// sendTo sends entries that have the same route.
+func (r *Resend) sendTo(ctx context.Context, d *delivery, to route, entries []*entry) error {
+	studies, err := r.locate(d, entries)
+	if err != nil {
+		return err
+	}
+	if studies, err = r.decide(ctx, d, to, studies); err != nil || len(studies) == 0 {
+		return err
+	}
+	if hasWaited, err := r.others.Await(ctx); hasWaited || err != nil {
+		return cmp.Or(err, errors.New("another resend has run meanwhile; repeat this command"))
+	}
+	a := &archive{site: r.site, delivery: d, studies: map[*verify.Finding]*study{}, held: map[string]bool{}}
+	a.Comparison, err = r.compare(ctx, to.name, studies, (*study).selectForSending)
+	a.Orthanc = send.Orthanc{API: r.site.orthanc, Server: to.name, ServerRoute: a.Comparison.ServerRoute(), OtherRuns: r.others}
+	for _, s := range studies {
+		a.studies[s.finding] = s
+	}
+	if err == nil {
+		err = r.transfer(ctx, a)
+	}
+	for _, s := range studies {
+		if s.finding.State == verify.Deselected {
+			r.holdLeftOut(context.WithoutCancel(ctx), s)
+			continue
+		}
+		switch reason := r.settle(context.WithoutCancel(ctx), s); {
+		case reason == "":
+			s.hasArrived = true
+			if s.isListed() || s.wasSent {
+				r.arrived++
+			}
+			if err := d.script.record(context.WithoutCancel(ctx), to.name, s.id); err != nil {
+				_, _ = fmt.Fprintf(r.Text, "Study %s has arrived, but forward.lua may send it again at Orthanc's next start: %v\n", s.id, err)
+			}
+		case reason == reasonDropped && !s.isListed():
+			s.hasArrived = true
+		default:
+			r.unsent[reason]++
+		}
+	}
+	return err
+}
+
+// holdLeftOut has the instance hold a study that the server's rules leave out. A further study of a failed job has
+// no entry, and needs nothing.
+func (r *Resend) holdLeftOut(ctx context.Context, s *study) {
+	s.hasArrived = true
+	if !s.isListed() {
+		return
+	}
+	if result := action.SendWithBody(ctx, r.site.client, r.site.instance, "unsent/hold", admin.HoldRequest{ID: s.ID}); result.OK {
+		r.held++
+	} else {
+		r.unsent["the server's rules leave it out, but it could not be held: "+result.Error]++
+	}
+}
+
+// locate finds the studies of entries in Orthanc.
+func (r *Resend) locate(d *delivery, entries []*entry) (studies []*study, err error) {
+	for _, e := range entries {
+		if e.Hold != resend.HoldURLChanged && !r.isDecided() && !d.isFor(e) {
+			return nil, fmt.Errorf("stopped, because the Url of the server %q has changed", d.server)
+		}
+		s := &study{entry: e, delivery: d, latest: e.record}
+		if s.id, err = r.site.locator.FindStudy(e.record); err != nil {
+			return nil, err
+		}
+		d.studies[s.id] = s
+		studies = append(studies, s)
+	}
+	return studies, nil
+}
+
+// compare gives each study a new finding.
+func (r *Resend) compare(ctx context.Context, name string, studies []*study, selectImages func(*study, []verify.Image) (unlessListed, anyway []verify.Image)) (*verify.Comparison, error) {
+	mayOverrideRules := resend.Selection{Study: r.Selection.Study, Server: r.Selection.Server}.MayOverrideRules(r.site.servers)
+	var choices []verify.Choice
+	for _, s := range studies {
+		choices = append(choices, verify.Choice{
+			Study: s.id, IgnoresDrops: r.Selection.Study != "", IgnoresRules: mayOverrideRules && s.record.IsLeftOut(), OnCompared: s.noteMissing,
+			Select: func(all []verify.Image) ([]verify.Image, []verify.Image) { return selectImages(s, all) },
+		})
+	}
+	defer r.Bar.Clear()
+	comparison, err := verify.CompareChosen(ctx, r.verifyConfig(name), choices)
+	for i, f := range comparison.Findings {
+		studies[i].finding = f
+	}
+	return comparison, err
+}
+
+func (r *Resend) verifyConfig(name string) verify.Config {
+	return verify.Config{Orthanc: r.site.orthanc, Server: name, Progress: r.Bar.Show}
+}
+
+func (r *Resend) transfer(ctx context.Context, a *archive) error {
+	transfer, err := send.New(ctx, send.Config{
+		Archive: a, Sender: a, Wait: listingWait, OnFailure: func(string, string) {},
+		OnProgress: func(p send.Progress) { r.Bar.ShowWithNote("Sending", p.Done, p.Studies, p.Note()) },
+	}, a.Findings)
+	if err != nil {
+		return err
+	}
+	defer r.Bar.Clear()
+	defer context.AfterFunc(ctx, func() { r.Bar.ShowLast("Stopping after the current job...") })()
+	return transfer.Run(ctx)
+}
+
+// settle clears the entry of a study that the archive has, unless its uploads have done so. Otherwise it returns the reason.
+func (r *Resend) settle(ctx context.Context, s *study) (reason string) {
+	f := s.finding
+	switch {
+	case f.Err != nil:
+		return "could not be checked: " + f.Err.Error()
+	case len(f.DroppedImageIDs) > 0:
+		return reasonDropped
+	case f.State == verify.Deleted, f.State == verify.Listed && s.countDeleted() > 0:
+		return reasonDeleted
+	case s.hasFailedAgain() && !s.isFailureCovered():
+		return "failed again: " + s.latest.Cause.Text
+	case f.State != verify.Listed:
+		return reasonStopped
+	case s.latest.Uploads == 0:
+		return ""
+	}
+	if err := r.site.confirm(ctx, s.ID, s.latest); err != nil {
+		return "the archive has the images, but the entry stays: " + err.Error()
+	}
+	return ""
+}

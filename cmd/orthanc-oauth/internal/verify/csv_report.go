@@ -1,0 +1,66 @@
+package verify
+
+import (
+	"encoding/csv"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"orthanc-oauth/internal/util/sanitize"
+)
+
+// formulaPattern matches what a spreadsheet takes for the start of a formula. A cell can also begin after a
+// semicolon, because that is the separator in many countries.
+var formulaPattern = regexp.MustCompile(`(^|;)([ "]*[=+@-])`)
+
+// FormatCSV returns a table with one row for each selected study. It has patient data.
+func (c *Comparison) FormatCSV() string {
+	var text strings.Builder
+	text.WriteString("\ufeff") // Excel reads UTF-8 only after this mark.
+	rows := [][]string{{"Study Instance UID", "Accession number", "Study date", "Images", "Images in archive", "State", "Archive", "Checked at"}}
+	for _, f := range c.Findings {
+		var images, listed, checkedAt string
+		if f.imageCount > 0 {
+			images = strconv.Itoa(f.imageCount)
+		}
+		if f.isCompared() {
+			listed = strconv.Itoa(f.countListed())
+		}
+		if !f.checkedAt.IsZero() {
+			checkedAt = f.checkedAt.UTC().Format(time.RFC3339)
+		}
+		cells := []string{f.uid, f.AccessionNumber, FormatDate(f.Date), images, listed, c.describeState(f.State), c.Report.describeArchive(), checkedAt}
+		for i, cell := range cells {
+			cells[i] = formulaPattern.ReplaceAllString(sanitize.Line(cell), "$1'$2")
+		}
+		rows = append(rows, cells)
+	}
+	_ = csv.NewWriter(&text).WriteAll(rows) // A strings.Builder never fails.
+	return text.String()
+}
+
+func (c *Comparison) describeState(state State) string {
+	switch {
+	case state == Listed:
+		return "complete"
+	case state == Unstable:
+		return "skipped: not yet stable"
+	case state == Deleted:
+		return "skipped: deleted"
+	case state == OtherKind && c.cfg.Anonymized:
+		return "skipped: not anonymized"
+	case state == OtherKind:
+		return "skipped: anonymized"
+	}
+	return string(state)
+}
+
+// FormatDate returns "" for a value that is not a date.
+func FormatDate(dicomDate string) string {
+	date, err := time.Parse("20060102", dicomDate)
+	if err != nil {
+		return ""
+	}
+	return date.Format(time.DateOnly)
+}

@@ -1,0 +1,304 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/testkit/idptest"
+	"orthanc-oauth/internal/testkit/proctest"
+)
+
+// This file tests the resend after uploads that the sidecar has read only in part.
+
+// doubtLab is a sidecarLab whose Orthanc reaches the sidecar over a line that can stall. Whether an upload of
+// real size is read to its end would otherwise depend on the machine's speed.
+type doubtLab struct {
+	*sidecarLab
+	stallsAfter atomic.Int64 // It is 0 while the line works.
+}
+
+// stallingLine passes on so much of a stalling upload that the sidecar sees its first images.
+const stallingLine = 3 << 20
+
+func startDoubtLab(t *testing.T) *doubtLab {
+	t.Helper()
+	l := &doubtLab{sidecarLab: startSidecarLab(t)}
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	l.must(err)
+	var relays sync.WaitGroup
+	t.Cleanup(func() { listener.Close(); l.orthanc.Kill(); relays.Wait() })
+	sidecar := strings.TrimPrefix(l.sidecar.Data.Base, "http://")
+	relays.Go(func() {
+		for near, err := listener.Accept(); err == nil; near, err = listener.Accept() {
+			relays.Go(func() { l.relay(near, sidecar) })
+		}
+	})
+	entry := fmt.Sprintf(`{"Url": "http://%s/pacs/", "Username": "orthanc", "Password": "password"}`, listener.Addr())
+	_, err = l.orthanc.Do(t.Context(), http.MethodPut, "/dicom-web/servers/cloud", "application/json", strings.NewReader(entry))
+	l.must(err)
+	return l
+}
+
+func (l *doubtLab) relay(near net.Conn, address string) {
+	defer near.Close()
+	far, err := new(net.Dialer).DialContext(l.t.Context(), "tcp", address)
+	if err != nil {
+		return
+	}
+	defer far.Close()
+	go io.Copy(near, far)
+	if limit := l.stallsAfter.Load(); limit > 0 {
+		io.CopyN(far, near, limit)
+		io.Copy(io.Discard, near)
+	} else {
+		io.Copy(far, near)
+	}
+}
+
+// studyOfSize returns a study whose images have 0.5 MB each.
+func studyOfSize(number, images int) []idptest.Instance {
+	study := proctest.SyntheticStudy(number, images)
+	for i := range study {
+		study[i].Raw = study[i].Encode(500_000)
+	}
+	return study
+}
+
+// failPartly runs a job that fails before the sidecar has read more than its first images.
+func (l *doubtLab) failPartly(request map[string]any) {
+	l.t.Helper()
+	l.stallsAfter.Store(stallingLine)
+	defer l.stallsAfter.Store(0)
+	l.failWith(func(w http.ResponseWriter, _ *http.Request) {
+		http.NewResponseController(w).EnableFullDuplex()
+		w.Header().Set("Connection", "close")
+		w.WriteHeader(http.StatusInsufficientStorage)
+	})
+	defer l.failWith(nil)
+	if l.orthanc.Post(l.t.Context(), "/dicom-web/servers/cloud/stow", request, nil) == nil {
+		l.t.Fatal("the job has succeeded")
+	}
+}
+
+// jobsNameImages reports whether this Orthanc's DICOMweb plugin is 1.18 or newer.
+func (l *doubtLab) jobsNameImages() bool {
+	var jobs []orthanc.Job
+	l.must(l.orthanc.Get(l.t.Context(), "/jobs?expand", &jobs))
+	return slices.ContainsFunc(jobs, func(j orthanc.Job) bool { return len(j.Content.Resources.Instances) > 0 })
+}
+
+// forgetJobs pushes all jobs out of Orthanc's history.
+func (l *doubtLab) forgetJobs(study string) {
+	for range 11 {
+		_, err := l.orthanc.Do(l.t.Context(), http.MethodGet, "/studies/"+study+"/archive", "", nil)
+		l.must(err)
+	}
+}
+
+// answer runs resend at a terminal, and checks its exit code and how many images it has sent.
+func (l *sidecarLab) answer(typed string, code, images int, texts ...string) {
+	l.t.Helper()
+	keyboard, terminal := openPTY(l.t)
+	fmt.Fprint(keyboard, typed)
+	var out strings.Builder
+	l.expectImages("resend at a terminal", images, func() {
+		got := run(l.commandLine("resend"), terminal, &out, &out)
+		wantTexts(l.t, commandResult{code: got, out: out.String()}, code, append(texts, "")...)
+	})
+}
+
+func TestResend_EndsAnOutageOfRealSizeAndSendsNothingThatNobodyChose(t *testing.T) {
+	t.Parallel()
+	l := startDoubtLab(t)
+	large := l.store(l.orthanc, studyOfSize(1, 300))
+	further, err := l.orthanc.ImportInstances(t.Context(), proctest.SyntheticStudy(2, 3))
+	l.must(err)
+	unchosen := l.store(l.orthanc, proctest.SyntheticStudy(3, 1))
+	l.failPartly(resources(large, further[0].ID, further[1].ID))
+	l.run("unsent --state lost", exitOK, 0, "no unsent studies")
+	l.run("unsent --state unchecked", exitOK, 0, "only partly read")
+	if l.jobsNameImages() {
+		l.run("resend", exitOK, 302, "2 studies have arrived", "no further study")
+		l.wantList()
+		return
+	}
+	l.run("resend", exitFailed, 0, "its job may have had only a part")
+	l.run("resend --yes", exitFailed, 300, "stays unchecked", further[0].ParentStudy, unchosen, "send cloud --from FILE --dry-run")
+	l.answer("n\n", exitFailed, 0, "none of them belongs in pacs")
+	l.wantList("0")
+	l.answer("y\n", exitOK, 0)
+	l.wantList()
+}
+
+func TestResend_ComparesPriorsButNoStudyThatArrivedAfterTheFailure(t *testing.T) {
+	t.Parallel()
+	l := startDoubtLab(t)
+	study := l.store(l.orthanc, studyOfSize(1, 20))
+	prior := l.store(l.orthanc, withPatient(proctest.SyntheticStudy(2, 1), "Canary1"))
+	other := l.store(l.orthanc, proctest.SyntheticStudy(3, 1))
+	l.failPartly(resources(study, prior))
+	l.forgetJobs(other)
+	l.must(l.orthanc.Post(t.Context(), "/dicom-web/servers/cloud/stow", resources(study), nil))
+	l.wantList("0")
+	l.store(l.archive, proctest.SyntheticStudy(3, 1))
+	l.run("resend --yes", exitFailed, 0, "it lacks 1 study", prior+" ", "as in a failed upload")
+
+	l.store(l.archive, withPatient(proctest.SyntheticStudy(2, 1), "Canary1"))
+	l.store(l.orthanc, proctest.SyntheticStudy(4, 1))
+	l.restart(func(page string) string { // The failure moves into the past, before the last study has arrived.
+		return regexp.MustCompile(`"failed_at":"[^"]*"`).ReplaceAllString(page, `"failed_at":"2020-01-01T00:00:00Z"`)
+	})
+	l.run("resend", exitOK, 0, "no further study")
+	l.wantList()
+}
+
+func TestResend_SendsNoStudyOfAJobThatIsDroppedOrHeld(t *testing.T) {
+	t.Parallel()
+	l := startDoubtLab(t)
+	dropped := l.store(l.orthanc, studyOfSize(1, 20))
+	held := l.store(l.orthanc, proctest.SyntheticStudy(2, 1))
+	l.failPartly(resources(dropped, held))
+	l.failJob(map[string]any{"Resources": []string{held}, "HttpHeaders": map[string]string{"X-Tenant": "trial"}})
+	// Without Orthanc's login, only the list knows of the drop.
+	wantTexts(t, runCommand(t, "", "unsent", "drop", "--study", dropped, "--force", "--sidecar="+l.fleet.Dir()+"/sidecar.json", "--orthanc", l.orthanc.Base), exitOK, "dropped 1 study")
+	l.expectImages("resend", 0, func() { runCommand(t, "", l.commandLine("resend --yes")...) })
+	l.run("unsent drop --study "+held, exitOK, 0)
+	l.run("resend --yes", exitOK, 0)
+	l.wantList()
+}
+
+func TestResend_BelievesAConfirmedJobWhateverTheArchiveLists(t *testing.T) {
+	t.Parallel()
+	for name, status := range map[string]int{"lists nothing": http.StatusNoContent, "forbids queries": http.StatusForbidden} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l := startDoubtLab(t)
+			l.queryStatus.Store(int64(status))
+			study := l.store(l.orthanc, studyOfSize(1, 20))
+			l.failPartly(resources(study))
+			if status == http.StatusForbidden {
+				l.run("resend", exitFailed, 0, "cannot be asked")
+			}
+			l.run("resend --yes", exitOK, 20, "1 study has arrived")
+			l.wantList()
+		})
+	}
+}
+
+func TestResend_AsksBeforeItRepeatsImagesThatTheArchiveLists(t *testing.T) {
+	t.Parallel()
+	l := startSidecarLab(t)
+	study := l.store(l.orthanc, proctest.SyntheticStudy(1, 3))
+	l.store(l.archive, proctest.SyntheticStudy(1, 3)[1:])
+	l.failJob(resources(study))
+	l.run("resend", exitFailed, 0, "ALREADY IN THE ARCHIVE", "2 images")
+	l.wantList(study + " 3")
+	l.answer("n\n", exitOK, 1)
+	l.wantList()
+	l.failJob(resources(study))
+	l.answer("y\n", exitOK, 3)
+	l.wantList()
+}
+
+func TestResend_EndsTheDoubtAfterAKill(t *testing.T) {
+	t.Parallel()
+	l := startSidecarLab(t)
+	study := l.store(l.orthanc, proctest.SyntheticStudy(1, 1))
+	l.sidecar.Kill()
+	l.restart(func(page string) string { return page })
+	l.run("resend --yes", exitFailed, 0, study, "send cloud")
+	l.store(l.archive, proctest.SyntheticStudy(1, 1))
+	l.run("resend", exitOK, 0)
+	l.wantList()
+}
+
+func TestCommands_FindAStudyThatIsListedUnderAnotherID(t *testing.T) {
+	t.Parallel()
+	l := startSidecarLab(t)
+	images := proctest.SyntheticStudy(1, 2)
+	for i := range images {
+		images[i].PatientID = "\xb0\xb1-1002" // These are Cyrillic letters.
+		first := "\x08\x00\x16\x00UI"
+		images[i].Raw = []byte(strings.Replace(string(images[i].Encode(16)), first, "\x08\x00\x05\x00CS\x0a\x00ISO_IR 144"+first, 1))
+	}
+	study := l.store(l.orthanc, images)
+	l.failJob(map[string]any{"Resources": []string{study}, "HttpHeaders": map[string]string{"X-Tenant": "trial"}})
+	l.must(l.orthanc.AwaitStable(t.Context(), study))
+	if list := runCommand(t, "", l.commandLine("unsent --details")...).out; strings.Contains(list, study) || !strings.Contains(list, "2026-01-01") {
+		t.Errorf("the study should be listed under another ID, but with its date:\n%s", list)
+	}
+	l.expectImages("send", 0, func() {
+		wantTexts(t, runCommand(t, "", "send", "cloud", "--all", "--yes", l.orthanc.Base, "--user", "alice", "--password-file", l.passwordFile), exitFailed, "held by the sidecar")
+	})
+	l.run("unsent drop --study "+study, exitOK, 0, "dropped 1 study")
+	l.wantList()
+}
+
+func TestResend_RemembersTheStudiesOfAJobThatOrthancForgets(t *testing.T) {
+	t.Parallel()
+	l := startDoubtLab(t)
+	first := l.store(l.orthanc, studyOfSize(1, 20))
+	second := l.store(l.orthanc, proctest.SyntheticStudy(2, 3))
+	l.failPartly(resources(first, second))
+	if !l.jobsNameImages() {
+		l.answer("y\ny\n", exitOK, 20, "1 missing study stays out of the archive", "check them with verify")
+		return
+	}
+	l.failWith(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusInsufficientStorage) })
+	l.run("resend --yes", exitFailed, 0)
+	l.failWith(nil)
+	l.forgetJobs(second)
+	l.run("unsent", exitOK, 0, second)
+	l.run("resend --yes", exitOK, 23, "2 studies have arrived")
+	l.wantList()
+}
+
+func TestResend_WaitsForTheJobOfAKilledResend(t *testing.T) {
+	t.Parallel()
+	l := startSidecarLab(t)
+	study := l.store(l.orthanc, proctest.SyntheticStudy(1, 3))
+	l.failJob(resources(study))
+	hasBegun, mayEnd := make(chan struct{}), make(chan struct{})
+	l.failWith(func(w http.ResponseWriter, _ *http.Request) {
+		l.failWith(nil)
+		close(hasBegun)
+		<-mayEnd
+		w.WriteHeader(http.StatusInsufficientStorage)
+	})
+	killed := exec.CommandContext(t.Context(), os.Getenv("ORTHANC_OAUTH_BINARY"), l.commandLine("resend --yes")...)
+	l.must(killed.Start())
+	<-hasBegun
+	l.must(killed.Process.Kill())
+	_ = killed.Wait()
+	out := &watchedText{text: "Another run of this command has left a job", seen: sync.OnceFunc(func() { close(mayEnd) })}
+	defer out.seen()
+	l.expectImages("resend", 3, func() {
+		code := run(l.commandLine("resend --yes"), strings.NewReader(""), out, out)
+		wantTexts(t, commandResult{code: code, out: out.String()}, exitOK, out.text)
+	})
+}
+
+// watchedText calls seen when a text is written to it.
+type watchedText struct {
+	strings.Builder
+	text string
+	seen func()
+}
+
+func (w *watchedText) Write(p []byte) (int, error) {
+	if strings.Contains(string(p), w.text) {
+		w.seen()
+	}
+	return w.Builder.Write(p)
+}

@@ -1,0 +1,116 @@
+package orthanc
+
+import (
+	"errors"
+	"fmt"
+)
+
+// These are minor versions of Orthanc's DICOMweb plugin.
+const (
+	// firstReportingRunningJobs names the server and the instances of a job once it has started.
+	firstReportingRunningJobs = 18
+	// firstReportingQueuedJobs names them as soon as the job is submitted.
+	firstReportingQueuedJobs = 23
+)
+
+// Capabilities says which parts of resending work with this Orthanc.
+type Capabilities struct {
+	Known           bool // The other fields are valid. This is false until Orthanc has started.
+	OrthancVersion  string
+	DICOMwebVersion string
+	ConcurrentJobs  int    // The number of Orthanc's job workers.
+	OnlyServer      string // The server that advice names. It is empty unless exactly one is configured.
+
+	IsSidecar        bool // The instance runs outside of Orthanc, and knows nothing about it.
+	Automatic        bool // Every server is resent to automatically, because of "Resend" or its "Forward".
+	TracksFailedJobs bool // Failed jobs enter the engine's backlog. Otherwise the proxy lists their uploads.
+	TracksQueuedJobs bool // Jobs that are still queued at a restart enter the backlog too.
+	Labels           bool // The backlog is stored as labels on the instances.
+	SharedDatabase   bool // A database plugin is in use, which other Orthancs may share.
+	ReadOnly         bool // Nothing can be stored, so a restart loses the backlog.
+	NoJobHistory     bool // JobsHistorySize is 0.
+	FixedIdentifier  bool // DatabaseServerIdentifier is set.
+}
+
+// DetectCapabilities asks Orthanc for its versions. It leaves the fields zero that follow from the configuration.
+func (c Client) DetectCapabilities() (Capabilities, error) {
+	var system struct {
+		Version               string
+		HasLabels, ReadOnly   bool
+		DatabaseBackendPlugin string
+	}
+	if err := c.Get("/system", &system); err != nil {
+		return Capabilities{}, err
+	}
+	var dicomWeb struct{ Version string }
+	if err := c.Get("/plugins/dicom-web", &dicomWeb); err != nil && !errors.Is(err, ErrNotFound) {
+		return Capabilities{}, err
+	}
+	var minor int
+	if _, err := fmt.Sscanf(dicomWeb.Version, "1.%d", &minor); err != nil {
+		minor = firstReportingQueuedJobs // A build from source calls itself "mainline".
+	}
+	return Capabilities{
+		Known: true, OrthancVersion: system.Version, DICOMwebVersion: dicomWeb.Version,
+		TracksFailedJobs: minor >= firstReportingRunningJobs, TracksQueuedJobs: minor >= firstReportingQueuedJobs,
+		Labels: system.HasLabels && !system.ReadOnly, SharedDatabase: system.DatabaseBackendPlugin != "", ReadOnly: system.ReadOnly,
+	}, nil
+}
+
+// Limitation is something that does not work with this Orthanc.
+type Limitation struct {
+	Text   string
+	Advice string
+}
+
+// Limitations lists what does not work, the most serious first.
+func (c Capabilities) Limitations() []Limitation {
+	if !c.Known || c.IsSidecar {
+		return nil
+	}
+	var list []Limitation
+	switch {
+	case !c.TracksFailedJobs:
+		list = append(list, Limitation{
+			fmt.Sprintf("uploads are resent only by the command resend, and the jobs that a restart of Orthanc drops are not shown as unsent, because version %s of the DICOMweb plugin does not report what a job sends", c.DICOMwebVersion),
+			"upgrade the DICOMweb plugin: version 1.18 or newer can resend automatically, and 1.23 or newer also lists the jobs that were queued when Orthanc stopped; " +
+				`until then, let the job queue empty before a restart, and do not use Orthanc's "Resubmit", which skips images; ` +
+				"after a restart, the command send can send the missing studies that belong in this archive, and verify finds them",
+		})
+	case !c.TracksQueuedJobs:
+		list = append(list, Limitation{
+			fmt.Sprintf("jobs that are still queued when Orthanc stops cannot be resent, because version %s of the DICOMweb plugin reports what a job sends only once it runs", c.DICOMwebVersion),
+			"wait until Orthanc's job queue is empty before a restart, and set JobsHistorySize to 1000 if scripts queue hundreds of jobs; or upgrade to version 1.23 or newer of the DICOMweb plugin; failed uploads can already be resent with your version",
+		})
+	}
+	switch {
+	case c.ReadOnly:
+		list = append(list, Limitation{"unsent studies are forgotten at a restart, because Orthanc is ReadOnly", "run orthanc-oauth resend before you restart Orthanc"})
+	case !c.TracksFailedJobs:
+	case c.SharedDatabase && !c.Labels:
+		list = append(list, Limitation{
+			"other Orthancs on this database cannot take over unsent studies, because the database does not support labels",
+			"give each Orthanc its own fixed DatabaseServerIdentifier, or upgrade Orthanc and its database plugin",
+		})
+	case c.SharedDatabase && !c.FixedIdentifier:
+		list = append(list, Limitation{
+			"jobs that are queued or running when Orthanc crashes are forgotten if it restarts with another network address or port, because DatabaseServerIdentifier is not set",
+			"give each Orthanc a fixed DatabaseServerIdentifier",
+		})
+	}
+	if c.TracksFailedJobs && c.NoJobHistory {
+		list = append(list, Limitation{"jobs that fail at once may be missed, because JobsHistorySize is 0", "set JobsHistorySize to 10 or more"})
+	}
+	return list
+}
+
+// UsesProxyList reports whether the proxy keeps the list of unsent studies, and a command has to resend them.
+func (c Capabilities) UsesProxyList() bool { return c.Known && !c.TracksFailedJobs }
+
+// ListsEveryFailure reports whether a failed upload is certain to enter the backlog and to stay there.
+func (c Capabilities) ListsEveryFailure() bool {
+	return c.TracksFailedJobs && !c.ReadOnly && !c.NoJobHistory
+}
+
+// UsesLeases reports whether other Orthancs may see this one's backlog and send it.
+func (c Capabilities) UsesLeases() bool { return c.Labels && c.SharedDatabase }

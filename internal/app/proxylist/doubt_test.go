@@ -1,0 +1,139 @@
+package proxylist
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"orthanc-oauth/internal/app/cause"
+	"orthanc-oauth/internal/app/resend"
+)
+
+// wantTraces checks how many uploads of the doubt a job can explain, and whether it has any other.
+func (s *site) wantTraces(count int, hasOthers bool) {
+	s.Helper()
+	_, doubt := s.recordOf("")
+	traces := slices.DeleteFunc(slices.Clone(doubt.PartialUploads), func(u PartialUpload) bool { return u.FailedAt.IsZero() })
+	if len(traces) != count || len(traces) < len(doubt.PartialUploads) != hasOthers {
+		s.Errorf("the doubt has the uploads %v, want %d with a trace", doubt.PartialUploads, count)
+	}
+}
+
+func TestDoubt_IsKeptApartFromEveryLoss(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.upload(attempt{isIncomplete: true}, "a.1")
+		s.NoteOwnHeaders(s.servers[0].Name, s.servers[0].URL)
+		s.upload(attempt{isBrokenOff: true})
+		s.upload(attempt{isIncomplete: true}, "a.1")
+		s.restart()
+		s.upload(stored, "a.1", "a.2")
+		s.want("pacs unchecked", "pacs unknown")
+		server := s.Summary().Servers["pacs"]
+		if server.GapCause.Kind != cause.WrongLogin|cause.BrokenOff || server.DoubtCause != causePartlyRead {
+			s.Errorf("the loss has the cause %#v, and the doubt %#v", server.GapCause, server.DoubtCause)
+		}
+		s.Drop(s.Context(), resend.Selection{})
+		s.Acknowledge(s.Context(), resend.Selection{State: resend.StateLost})
+		s.want("pacs unchecked")
+		s.Acknowledge(s.Context(), resend.Selection{Study: resend.Unknown})
+		s.want()
+	})
+}
+
+func TestDoubt_HasNoTraceOfAHeldUploadOrACrash(t *testing.T) {
+	for name, event := range map[string]func(*site){
+		"headers": func(s *site) { s.upload(attempt{isIncomplete: true, headers: "tenant"}, "b.1") },
+		"cancel": func(s *site) {
+			s.upload(attempt{isIncomplete: true, meanwhile: func() { time.Sleep(time.Millisecond); s.NoteCancel() }}, "b.1")
+		},
+		"no image": func(s *site) { s.upload(attempt{isIncomplete: true}) },
+		"crash":    func(s *site) { s.kill() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSite(t, func(s *site) {
+				s.upload(attempt{isIncomplete: true}, "a.1")
+				s.restart()
+				s.wantTraces(1, false)
+				time.Sleep(time.Second)
+				event(s)
+				s.wantTraces(1, true)
+			})
+		})
+	}
+}
+
+func TestDoubt_IsBoundedWithoutClaimingToKnowAllUploads(t *testing.T) {
+	var doubt Record
+	for i := range maxPartialUploads + 1 {
+		doubt.addPartialUploads([]PartialUpload{{FailedAt: time.Unix(int64(i), 0)}})
+	}
+	if len(doubt.PartialUploads) != maxPartialUploads || !doubt.PartialUploads[0].FailedAt.IsZero() {
+		t.Errorf("the doubt has %d uploads, and the first is %v", len(doubt.PartialUploads), doubt.PartialUploads[0])
+	}
+	seen := make([]SeenStudy, maxSeenStudies+1)
+	for i := range seen {
+		seen[i].Study = fmt.Sprint(i)
+	}
+	if doubt.addSeen(seen); len(doubt.Seen) != maxSeenStudies || len(doubt.PartialUploads) != 1 {
+		t.Errorf("the doubt has %d studies and %d uploads", len(doubt.Seen), len(doubt.PartialUploads))
+	}
+}
+
+func TestDoubt_RemembersWhatHasBecomeOfItsStudies(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.upload(attempt{isIncomplete: true}, "a.1", "b.1", "c.1")
+		s.upload(stored, "a.1", "a.2", "d.1")
+		s.upload(stored, "e.1")
+		s.Drop(s.Context(), resend.Selection{Study: "b"})
+		s.restart()
+		_, doubt := s.recordOf("")
+		var got []string
+		for _, seen := range doubt.Seen {
+			got = append(got, fmt.Sprint(seen.Study, " ", seen.Confirmed, " ", seen.IsDropped))
+		}
+		if slices.Sort(got); strings.Join(got, "|") != "a 2 false|b 0 true|c 0 false|d 1 false" {
+			s.Errorf("the doubt has seen %q", got)
+		}
+	})
+}
+
+// Version 1.10.0 keeps only the last cause, so its entry may hide a crash.
+func TestDoubt_OfTheFirstFormatHasNoTrace(t *testing.T) {
+	withSite(t, func(s *site) {
+		hash := s.servers[0].Hash()
+		s.Close(s.Context())
+		os.WriteFile(s.folder+"/unsent-0.json", []byte(`{"version":1,"process":"P","host":"","pages":1,"written_at":"2027-01-05T08:00:00Z","closed":true}`), 0o600)
+		os.WriteFile(s.folder+"/unsent-1.json", []byte(`{"`+hash+`/":{"to":{"hash":"`+hash+`","server":"pacs","url":"https://pacs"},
+			"cause":"failed uploads were too large [partly_read]","since":"2027-01-05T08:00:00Z","uploads":2,"failed_at":"2027-01-05T08:00:00Z"}}`), 0o600)
+		s.start()
+		s.upload(attempt{isIncomplete: true}, "a.1")
+		s.want("pacs a 1+", "pacs unchecked")
+		s.wantTraces(1, true)
+	})
+}
+
+func TestDoubt_FollowsAKillOrAStopThatCannotWrite(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.restart()
+		s.want()
+		time.Sleep(12 * time.Hour)
+		s.kill()
+		s.want("pacs unchecked", "other unchecked")
+		if _, doubt := s.recordOf(""); time.Since(doubt.Since) > 2*time.Hour {
+			s.Errorf("the doubt goes back %v, so a comparison would too", time.Since(doubt.Since))
+		}
+		s.Acknowledge(s.Context(), resend.Selection{})
+		time.Sleep(time.Second)
+		os.Rename(s.folder, s.folder+".away")
+		os.WriteFile(s.folder, nil, 0o600)
+		s.upload(attempt{}, "a.1")
+		s.Close(s.Context())
+		os.Remove(s.folder)
+		os.Rename(s.folder+".away", s.folder)
+		s.start()
+		s.want("pacs unchecked", "other unchecked")
+	})
+}

@@ -1,0 +1,25 @@
+package proxylist
+
+import (
+	"testing"
+	"time"
+
+	"orthanc-oauth/internal/app/resend"
+)
+
+func TestDrop_LeavesWhatTheCommandHasNotRecorded(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.upload(attempt{}, "a.1", "b.1")
+		recorded := map[string]time.Time{}
+		for _, study := range []string{"a", "b"} {
+			id, record := s.recordOf(study)
+			recorded[id] = record.FailedAt
+		}
+		time.Sleep(time.Second)
+		s.upload(attempt{}, "b.2", "c.1")
+		s.Drop(s.Context(), resend.Selection{Recorded: map[string]time.Time{}})
+		s.want("pacs a 1", "pacs b 2", "pacs c 1")
+		s.Drop(s.Context(), resend.Selection{Recorded: recorded})
+		s.want("pacs b 2", "pacs c 1")
+	})
+}

@@ -1,0 +1,58 @@
+package proxylist
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"orthanc-oauth/internal/app/cause"
+	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/app/resend/archives"
+	"orthanc-oauth/internal/app/resend/backlog"
+)
+
+// AddUnjudged lists a whole study that forward.lua does not send, because its tags cannot be read. It uses the
+// engine's list if that is in use.
+func (l *List) AddUnjudged(ctx context.Context, to resend.Server, study string, cause cause.Cause) error {
+	if l.isInUse() {
+		l.awaitLoading(ctx)
+		now := time.Now()
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.addLocked(Record{
+			To: archives.NewDestination(to.Name, to.URL), Study: study, Cause: cause,
+			Since: now, FailedAt: now, Uploads: 1, IsIncomplete: true, PartialUploads: untraceable(),
+		}, "")
+		return nil
+	}
+	images, err := orthanc.NewClient(l.cfg.Orthanc).LabelsInStudy(study)
+	for part := range slices.Chunk(images, resend.MaxOrderSize) {
+		order := resend.Order{To: to, Study: study, ListOnly: true, Cause: cause, Done: func() {}}
+		for _, image := range part {
+			order.Images = append(order.Images, image.ID)
+		}
+		l.cfg.Engine.Deliver(order)
+	}
+	return err
+}
+
+// IsLeftOut reports whether a study is held because its server's rules leave it out.
+func (r *Record) IsLeftOut() bool { return r.Hold != "" && r.Cause.Is(cause.LeftOut) }
+
+// HoldLeftOut holds an entry whose study the command resend has found to be left out. It stores that as the engine does.
+func (l *List) HoldLeftOut(id string) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	e := l.entries[id]
+	if e == nil || e.Study == "" {
+		return resend.ErrNoMatch
+	}
+	l.updateLocked(e, func() {
+		e.Cause = backlog.CauseLeftOut
+		if e.Hold != resend.HoldOwnHeaders { // That hold also says which uploads can clear the entry.
+			e.Hold = resend.HoldCancelled
+		}
+	})
+	return nil
+}
