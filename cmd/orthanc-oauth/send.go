@@ -170,12 +170,15 @@ func (r *sendRun) compareAndSend(ctx context.Context) error {
 		return err
 	}
 	sidecar := &send.Sidecar{Orthanc: r.orthanc}
-	var sender send.Sender = sidecar
+	var sender interface {
+		send.Sender
+		send.Site
+	} = sidecar
 	if comparison.IsPluginsServer() {
 		sender = r.orthanc
 	}
 	transfer, err := send.New(ctx, send.Config{
-		Archive: comparison, Sender: sender, Site: r.orthanc, Workers: r.orthanc.CountWorkers(ctx), Due: r.due, Wait: r.wait,
+		Archive: comparison, Sender: sender, Site: sender, Workers: r.orthanc.CountWorkers(ctx), Due: r.due, Wait: r.wait,
 		OnWait: r.config.OnOutage, OnProgress: r.showProgress, OnFailure: r.showFailure,
 	}, comparison.Findings)
 	if err != nil {
@@ -208,7 +211,9 @@ func (r *sendRun) awaitOtherSenders(ctx context.Context, c *verify.Comparison) (
 			return err
 		}
 	}
-	r.due, err = r.orthanc.DueStudies(ctx)
+	if c.IsPluginsServer() {
+		r.due, err = r.orthanc.DueStudies(ctx)
+	}
 	return err
 }
 

@@ -15,6 +15,10 @@ import (
 // maxFailuresInARow is how many images may be given up, with no success between them.
 const maxFailuresInARow = 10
 
+// maxLoneFailures is how often an image may fail alone while the archive answers queries. If only bad images are left,
+// no success can show that the archive works. The pauses between these attempts outlast an outage of a minute.
+const maxLoneFailures = 7
+
 var errNothingAccepted = stopError("stopped, because ten images in a row have failed")
 
 // suspect is an image that has failed alone, in a way that an outage can explain too. It is sent again right after
@@ -45,6 +49,7 @@ func (t *Transfer) recordFailure(ctx context.Context, j job, result JobResult, i
 		t.size.recordFailure(j.weight, unlisted)
 	case mayBeOutage:
 		t.suspect = suspect{j.studies[0], j.images[0]}
+		t.loneFailures[j.images[0]]++
 		t.size.recordFailedImage()
 		t.moveLast(j.studies[0])
 	default:
@@ -59,7 +64,7 @@ func (t *Transfer) recordFailure(ctx context.Context, j job, result JobResult, i
 // examineFailure returns the weight of the job's images that the archive does not list. If the archive may be down,
 // it pauses, and asks again afterwards, because the archive may have gone on storing a broken-off upload.
 func (t *Transfer) examineFailure(ctx context.Context, j job, result JobResult, isRetest bool) (unlisted int64, mayBeOutage bool, err error) {
-	isKnownBad := len(j.images) == 1 && (isRetest || j.studies[0].state == Failed)
+	isKnownBad := len(j.images) == 1 && (isRetest || j.studies[0].state == Failed || t.loneFailures[j.images[0]] >= maxLoneFailures)
 	var retryAfter time.Duration
 	if t.cfg.Site != nil && t.hasSucceeded && !result.MayBeCancelled && !result.IsOutdated {
 		var isAboutImages bool
@@ -67,7 +72,7 @@ func (t *Transfer) examineFailure(ctx context.Context, j job, result JobResult, 
 		mayBeOutage = retryAfter > 0 || !isAboutImages && !isKnownBad
 	}
 	if retryAfter == 0 {
-		if unlisted, err = t.findUnlisted(ctx, j, result); err != nil || unlisted == 0 || !mayBeOutage {
+		if unlisted, err = t.findUnlisted(ctx, j, result, mayBeOutage); err != nil || unlisted == 0 || !mayBeOutage {
 			return unlisted, false, err
 		}
 		if unlisted < j.weight {
@@ -88,6 +93,7 @@ func (t *Transfer) noteArchiveWorks() {
 	t.hasSucceeded = true
 	t.failuresInARow = 0
 	t.backoff.Reset()
+	clear(t.loneFailures)
 	t.retest = t.suspect
 	t.suspect = suspect{}
 }

@@ -130,3 +130,27 @@ func TestRun_DoesNotWaitForImagesThatTheArchiveRejects(t *testing.T) {
 		}
 	})
 }
+
+func TestRun_GivesUpABadImageThatNoSuccessFollows(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &fakeSite{studies: 2, imagesPerStudy: 1, isUnattended: true, isCauseUnclear: true}
+		transfer := s.plan(t)
+		invalid := transfer.queue[1].ID + "/0"
+		s.isInvalid = func(image string) bool { return image == invalid }
+		began := time.Now()
+		counts, err := s.finish(t.Context(), t, transfer)
+		if took := time.Since(began); err != nil || counts[Failed] != 1 || counts[Arrived] != 1 || took < time.Minute || took > 5*time.Minute {
+			t.Errorf("after %v, the states are %v, and the error is %v", took, counts, err)
+		}
+	})
+}
+
+func TestRun_DoesNotRepeatASingleImageThatTheArchiveListsLate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &fakeSite{studies: 5, imagesPerStudy: 1, imageSize: 1 << 30, isUnattended: true, lag: 20 * time.Second}
+		s.losesResponse = func(images int) bool { return images == 1 && len(s.jobTimes) == 3 }
+		if counts, err := s.run(t); err != nil || counts[Arrived] != s.studies {
+			t.Errorf("the states are %v, and the error is %v", counts, err)
+		}
+	})
+}

@@ -32,8 +32,9 @@ type fakeSite struct {
 	imageTime      time.Duration // The archive needs this for each image of an upload, however many uploads it has.
 	isDown         func() bool   // Every upload fails.
 	retryAt        time.Time
-	isCauseUnclear bool          // The rejection of an upload looks like an outage.
-	resendsAfter   time.Duration // The plugin resends the images of a failed job after this time.
+	losesResponse  func(images int) bool // The archive stores the upload, but a gateway reports a timeout.
+	isCauseUnclear bool                  // The rejection of an upload looks like an outage.
+	resendsAfter   time.Duration         // The plugin resends the images of a failed job after this time.
 	otherRun       func() bool
 	// afterJob is called with the number of jobs so far. It can replace the job's result by an error.
 	afterJob func(jobs int) error
@@ -81,6 +82,10 @@ func (s *fakeSite) RunJob(_ context.Context, images []string) (JobResult, error)
 		}
 	}
 	result := JobResult{IsSuccess: !isRejected && !hasInvalid && !s.hasNoHistory, IsUnknown: s.hasNoHistory, Took: took, Cause: "rejected"}
+	if s.losesResponse != nil && s.losesResponse(len(images)) {
+		s.wasRejected = false
+		result.IsSuccess = false
+	}
 	if s.afterJob != nil {
 		return result, s.afterJob(len(s.jobTimes))
 	}

@@ -17,8 +17,6 @@ import (
 )
 
 const (
-	// jobPriority is below that of users' jobs, of Forward and of the plugin's resends. See also OtherRuns.
-	jobPriority  = -2
 	pollInterval = 50 * time.Millisecond
 	// After an interruption, a running job gets finishTime, because a cancelled upload leaves in doubt
 	// what the archive has. It is then cancelled, and gets cancelTime to end.
@@ -63,19 +61,16 @@ type Orthanc struct {
 	API         orthancrest.API
 	Server      string // This is the archive's name in the plugin.
 	ServerRoute string // Orthanc's DICOMweb plugin calls the archive below this route.
-	// OtherRuns, if it is set, marks the jobs as those of a run of send.
+	// OtherRuns marks the jobs as those of a run of send.
 	OtherRuns *OtherRuns
 }
 
 // RunJob sends images in a new job, and returns when that job has ended. It never resumes or resubmits a
-// job, because Orthanc then skips images. If ctx is cancelled, it still ends the job first.
+// job, because Orthanc then skips images. If ctx is cancelled, it ends the job first, or says that it goes on.
 func (o Orthanc) RunJob(ctx context.Context, imageIDs []string) (JobResult, error) {
 	submittedAt := time.Now()
 	var job struct{ ID string }
-	request := map[string]any{"Resources": imageIDs, "Synchronous": false, "Priority": jobPriority}
-	if o.OtherRuns != nil {
-		request["Priority"] = o.OtherRuns.priority
-	}
+	request := map[string]any{"Resources": imageIDs, "Synchronous": false, "Priority": o.OtherRuns.priority}
 	// An abandoned request would leave a job whose ID is unknown.
 	switch err := o.API.Post(context.WithoutCancel(ctx), o.ServerRoute+"/stow", request, &job); {
 	case orthancrest.IsNotFound(err):
@@ -85,9 +80,7 @@ func (o Orthanc) RunJob(ctx context.Context, imageIDs []string) (JobResult, erro
 	case err != nil:
 		return JobResult{}, fmt.Errorf("cannot submit a job: %w", err)
 	}
-	if o.OtherRuns != nil {
-		o.OtherRuns.noteOwn(job.ID)
-	}
+	o.OtherRuns.noteOwn(job.ID)
 	submitTime := time.Since(submittedAt)
 	result, err := o.awaitJob(ctx, job.ID)
 	result.Took += submitTime
@@ -146,6 +139,8 @@ func (o Orthanc) awaitJob(ctx context.Context, id string) (JobResult, error) {
 			// all running uploads. Such a job ends by itself, and the next run waits for it.
 			if job.State == "Pending" || o.namesItsImages(uninterrupted, id) {
 				o.cancelJob(uninterrupted, id)
+			} else {
+				o.OtherRuns.notify("A job is still running in Orthanc. Wait for its end before you restart Orthanc.")
 			}
 			return JobResult{}, ctx.Err()
 		case job.State == "Pending":

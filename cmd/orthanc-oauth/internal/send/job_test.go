@@ -84,7 +84,12 @@ func TestRunJob_LeavesNoJobBehindAndSubmitsOnce(t *testing.T) {
 				if c.interruptAfter > 0 {
 					time.AfterFunc(c.interruptAfter, interrupt)
 				}
-				got, err := Orthanc{API: orthancrest.API{Client: &c.job, Timeout: timeout}}.RunJob(ctx, []string{"image"})
+				api := orthancrest.API{Client: &c.job, Timeout: timeout}
+				said := ""
+				got, err := Orthanc{API: api, OtherRuns: NewOtherRuns(api, "", 0, func(text string) { said = text })}.RunJob(ctx, []string{"image"})
+				if (said != "") != c.job.hidesImages {
+					t.Errorf("the operator is told %q", said)
+				}
 				got.Cause = ""
 				if !errors.Is(err, c.wantErr) || err == nil && got != c.want {
 					t.Errorf("the result is %+v and %v, want %+v and %v", got, err, c.want, c.wantErr)

@@ -128,7 +128,7 @@ func (t *Transfer) probeListing(ctx context.Context, j job) error {
 
 // findUnlisted returns the weight of those images of a failed job that the archive does not list. An
 // archive that lists its uploads late gets time for that, or it would get its stored images again.
-func (t *Transfer) findUnlisted(ctx context.Context, j job, result JobResult) (int64, error) {
+func (t *Transfer) findUnlisted(ctx context.Context, j job, result JobResult, mayBeOutage bool) (int64, error) {
 	deadline := time.Now().Add(t.cfg.Wait)
 	unlisted := j.weight
 	for pause := firstAskPause; ; pause *= 2 {
@@ -143,8 +143,8 @@ func (t *Transfer) findUnlisted(ctx context.Context, j job, result JobResult) (i
 		if isListedAtOnce := unlisted == 0 && pause == firstAskPause; isListedAtOnce && result.IsUnknown {
 			t.listing.isPrompt = true
 		}
-		// A single image is not sent again anyway. It is awaited only if its job may have succeeded.
-		isWorthWaiting := !t.listing.isPrompt && (len(j.images) > 1 || result.IsUnknown)
+		// A single image is sent again only after an outage. Otherwise, it is awaited only if its job may have succeeded.
+		isWorthWaiting := !t.listing.isPrompt && (len(j.images) > 1 || result.IsUnknown || mayBeOutage)
 		if unlisted == 0 || !isWorthWaiting || !time.Now().Before(deadline) {
 			return unlisted, nil
 		}

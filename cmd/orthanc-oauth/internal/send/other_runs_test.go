@@ -31,7 +31,7 @@ func (o jobTimetable) Do(_ context.Context, _, url string, _ any) (*http.Respons
 	ids := []string{}
 	all := []jobStatus{}
 	for i, j := range o.jobs {
-		status := jobStatus{ID: fmt.Sprint(i), State: "Running", Priority: jobPriority}
+		status := jobStatus{ID: fmt.Sprint(i), State: "Running", Priority: -2}
 		if j.server != "" {
 			status.Priority = NewOtherRuns(orthancrest.API{}, j.server, 0, nil).priority
 		}

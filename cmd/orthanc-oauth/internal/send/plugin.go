@@ -92,7 +92,7 @@ func (o Orthanc) RetriedStudies(ctx context.Context, failed map[string]bool) (co
 	}
 }
 
-// eachUnsent visits the unsent studies in one state, of all servers if o names none. The status is nil without the plugin.
+// eachUnsent visits the unsent studies in one state. The status is nil without the plugin.
 func (o Orthanc) eachUnsent(ctx context.Context, state resend.State, visit func(diagnosis.UnsentStudy)) (*diagnosis.BacklogStatus, error) {
 	for offset := 0; ; {
 		var page struct{ Data admin.UnsentList }

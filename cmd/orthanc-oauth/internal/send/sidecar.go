@@ -71,3 +71,6 @@ func (s *Sidecar) ask(ctx context.Context) (upload.Holds, error) {
 	}
 	return response.Data, err
 }
+
+// DueStudies returns none, because only the plugin sends by itself. A filter may deny its routes at a site without it.
+func (*Sidecar) DueStudies(context.Context) (map[string]bool, error) { return map[string]bool{}, nil }

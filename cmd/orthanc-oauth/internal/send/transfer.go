@@ -81,6 +81,8 @@ type Transfer struct {
 	backoff        outage.Backoff
 	// suspect has failed since the last success, and retest before it.
 	suspect, retest suspect
+	// loneFailures counts how often each image has failed alone since the last success.
+	loneFailures map[string]int
 
 	listing  listingWait
 	progress Progress
@@ -94,7 +96,7 @@ func New(ctx context.Context, cfg Config, findings []*verify.Finding) (*Transfer
 	if err != nil {
 		return nil, err
 	}
-	t := &Transfer{cfg: cfg, parallelism: parallelism{most: cfg.Workers / 2}, backoff: outage.Backoff{Notify: cfg.OnWait}}
+	t := &Transfer{cfg: cfg, parallelism: parallelism{most: cfg.Workers / 2}, backoff: outage.Backoff{Notify: cfg.OnWait}, loneFailures: map[string]int{}}
 	for _, f := range findings {
 		s := &study{Finding: f, state: stateOf(f)}
 		switch {
@@ -117,8 +119,7 @@ func New(ctx context.Context, cfg Config, findings []*verify.Finding) (*Transfer
 	return t, nil
 }
 
-// Run sends the planned studies. It returns an error if it stops early, but none for a failed study. No
-// job is running when it returns.
+// Run sends the planned studies. It returns an error if it stops early, but none for a failed study.
 func (t *Transfer) Run(ctx context.Context) error {
 	t.progress.startedAt = time.Now()
 	var err error
