@@ -302,3 +302,23 @@ func (w *watchedText) Write(p []byte) (int, error) {
 	}
 	return w.Builder.Write(p)
 }
+
+func TestResend_AfterAKillAsksForNoOriginalIfTheArchiveMayGetOnlyCopies(t *testing.T) {
+	t.Parallel()
+	l := startSidecarLab(t)
+	original := l.store(l.orthanc, proctest.SyntheticStudy(1, 1))
+	l.must(l.orthanc.Post(t.Context(), "/studies/"+original+"/anonymize", struct{}{}, nil))
+	l.sidecar.Kill()
+	l.restart(func(page string) string { return page })
+	l.run("resend --yes", exitFailed, 0, "whether this archive gets those or the originals", "--anonymized=false", "acknowledge")
+}
+
+func TestResend_OfTheUnknownStudySendsNoStudyThatWasDroppedEarlier(t *testing.T) {
+	t.Parallel()
+	l := startDoubtLab(t)
+	dropped := l.store(l.orthanc, proctest.SyntheticStudy(2, 1))
+	l.failJob(resources(dropped))
+	l.run("unsent drop --study "+dropped, exitOK, 0)
+	l.failPartly(resources(l.store(l.orthanc, studyOfSize(1, 20)), dropped))
+	l.expectImages("resend", 0, func() { runCommand(t, "", l.commandLine("unsent resend --study unknown")...) })
+}

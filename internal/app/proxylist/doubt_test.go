@@ -137,3 +137,18 @@ func TestDoubt_FollowsAKillOrAStopThatCannotWrite(t *testing.T) {
 		s.want("pacs unchecked", "other unchecked")
 	})
 }
+
+func TestExtend_AJobsStudyStillWaitsAfterOneOfItsImagesHasArrived(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.upload(attempt{isIncomplete: true}, "a.1")
+		id, _ := s.recordOf("")
+		if err := s.Extend(s.Context(), JobStudy{Doubt: id, Study: "b"}); err != nil {
+			s.Fatal(err)
+		}
+		s.upload(stored, "b.1")
+		isWaiting := func(e resend.Entry) bool { return e.Study == "b" && e.State == resend.StateWaiting }
+		if list := s.List.List(s.Context()); !slices.ContainsFunc(list, isWaiting) {
+			s.Errorf("the list is %+v", list)
+		}
+	})
+}

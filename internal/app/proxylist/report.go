@@ -52,7 +52,7 @@ func (d destinations) describe(e *entry) resend.Entry {
 		described.Cause = e.Cause.After(backlog.CauseURLChanged)
 	case e.IsLeftOut():
 		described.Hold = resend.HoldLeftOut
-	case e.Hold == "" && e.Images.Len() == 0 && e.Confirmed.Len() > 0:
+	case e.Hold == "" && e.Images.Len() == 0 && e.Confirmed.Len() > 0 && e.Cause != causeOfJob: // Of a failed job's study, no image was seen.
 		described.State = resend.StateUnchecked
 		described.Cause = causeSeenArrived
 	case e.Hold == "":

@@ -25,6 +25,8 @@ import (
 // clockPrecision covers the whole seconds in which the instance and Orthanc tell their times.
 const clockPrecision = 3 * time.Second
 
+var errUnknownKind = errors.New("Orthanc has anonymized copies, and nothing says whether this archive gets those or the originals") //nolint:staticcheck // Orthanc is a name.
+
 // readAddedDoubts returns the doubts that have arisen during the resend, as they were before their first upload.
 func (r *Resend) readAddedDoubts(ctx context.Context, server string, known []*entry) ([]*entry, error) {
 	selection := r.Selection
@@ -67,6 +69,10 @@ func (r *Resend) endDoubt(ctx context.Context, d *delivery, doubt *entry) error 
 	default:
 		search := &search{Resend: r, delivery: d, doubt: doubt, latest: latest, listed: listed}
 		missing, err := search.findMissing(ctx)
+		if errors.Is(err, errUnknownKind) {
+			compare := terminal.CommandLine("verify", terminal.ShellArg(search.name, "server"), "--since", search.since.Format(time.DateOnly))
+			return fmt.Errorf("%w; if it gets the copies, run %s --anonymized, and otherwise %s --anonymized=false; send what belongs there, and then run %s", err, compare, compare, acknowledge)
+		}
 		if err != nil {
 			return fmt.Errorf("%w; repeat this command later; if the archive can never be asked, compare it with your RIS, and then run %s", err, acknowledge)
 		}
@@ -125,6 +131,9 @@ func (s *search) findMissing(ctx context.Context) (missing []*verify.Finding, er
 	}
 	ids := slices.Concat(slices.Sorted(maps.Keys(s.ofPatient)), slices.DeleteFunc(recent, func(id string) bool { return s.ofPatient[id] }))
 	ids = slices.DeleteFunc(ids, s.isAccountedFor)
+	if err := s.requireKind(ctx, ids); err != nil {
+		return nil, err
+	}
 	choices := make([]verify.Choice, len(ids))
 	hasOlderImage := make([]bool, len(ids))
 	for i, id := range ids {
@@ -193,17 +202,40 @@ func (s *search) readPatients(ctx context.Context) (err error) {
 	s.hasKind = map[bool]bool{}
 	for id := range s.seen {
 		var patient struct{ Studies []string }
-		var metadata []string
-		err := cmp.Or(s.site.orthanc.Get(ctx, "/studies/"+id+"/patient", &patient), s.site.orthanc.Get(ctx, "/studies/"+id+"/metadata", &metadata))
+		isCopy, err := s.isAnonymizedCopy(ctx, id)
+		err = cmp.Or(err, s.site.orthanc.Get(ctx, "/studies/"+id+"/patient", &patient))
 		if orthancrest.IsNotFound(err) {
 			continue
 		}
 		if err != nil {
 			return err
 		}
-		s.hasKind[slices.Contains(metadata, "AnonymizedFrom")] = true
+		s.hasKind[isCopy] = true
 		for _, study := range patient.Studies {
 			s.ofPatient[study] = true
+		}
+	}
+	return nil
+}
+
+func (s *search) isAnonymizedCopy(ctx context.Context, study string) (bool, error) {
+	var metadata []string
+	err := s.site.orthanc.Get(ctx, "/studies/"+study+"/metadata", &metadata)
+	return slices.Contains(metadata, "AnonymizedFrom"), err
+}
+
+// requireKind returns errUnknownKind if one of the studies is an anonymized copy, and no upload shows which kind the
+// archive gets, as after a crash.
+func (s *search) requireKind(ctx context.Context, studies []string) error {
+	if len(s.hasKind) > 0 {
+		return nil
+	}
+	for _, id := range studies {
+		switch isCopy, err := s.isAnonymizedCopy(ctx, id); {
+		case isCopy:
+			return errUnknownKind
+		case err != nil && !orthancrest.IsNotFound(err):
+			return fmt.Errorf("cannot read a study from Orthanc: %w", err)
 		}
 	}
 	return nil

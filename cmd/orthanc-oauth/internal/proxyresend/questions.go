@@ -115,13 +115,13 @@ func (r *Resend) reasonsToAsk(s *study, hasOtherPatient bool) (reasons []string)
 	if s.hasUnlistedImages() {
 		reasons = append(reasons, "its job may have had only a part of these")
 	}
-	if s.queryErr != nil && !s.hasOnlyFailedImages() {
+	if s.queryErr != nil && (!s.hasOnlyFailedImages() || errors.Is(s.queryErr, verify.ErrOtherUIDs)) {
 		reasons = append(reasons, "the archive may have some of these, but cannot be asked ("+s.queryErr.Error()+")")
 	}
 	if r.history.mayHideCancel(s.record) && s.isListed() && !r.isDecided() {
 		reasons = append(reasons, "its job may have been cancelled or paused")
 	}
-	if hasOtherPatient && r.Selection.Study == "" {
+	if hasOtherPatient && !r.isNamed(s) {
 		reasons = append(reasons, "Orthanc has it under another patient too, and the archive may keep the wrong one")
 	}
 	return reasons

@@ -162,8 +162,12 @@ func (r *Resend) resendTo(ctx context.Context, server string, entries, doubts []
 			r.unsent[err.Error()]++
 			continue
 		}
-		to := route{name, server, rounds[[2]string{name, e.Study}]}
-		rounds[[2]string{name, e.Study}]++
+		id, err := r.site.locator.FindStudy(e.record) // The list may have one study under two IDs.
+		if err != nil {
+			return err
+		}
+		to := route{name, server, rounds[[2]string{name, id}]}
+		rounds[[2]string{name, id}]++
 		if byRoute[to] == nil {
 			routes = append(routes, to)
 		}
@@ -304,7 +308,7 @@ func (r *Resend) compare(ctx context.Context, name string, studies []*study, sel
 	var choices []verify.Choice
 	for _, s := range studies {
 		choices = append(choices, verify.Choice{
-			Study: s.id, IgnoresDrops: r.Selection.Study != "", IgnoresRules: mayOverrideRules && s.record.IsLeftOut(), OnCompared: s.noteMissing,
+			Study: s.id, IgnoresDrops: r.isNamed(s), IgnoresRules: mayOverrideRules && s.record.IsLeftOut(), OnCompared: s.noteMissing,
 			Select: func(all []verify.Image) ([]verify.Image, []verify.Image) { return selectImages(s, all) },
 		})
 	}
@@ -314,6 +318,11 @@ func (r *Resend) compare(ctx context.Context, name string, studies []*study, sel
 		studies[i].finding = f
 	}
 	return comparison, err
+}
+
+// isNamed reports whether the operator has named a study. The word for a doubt names none of its jobs' studies.
+func (r *Resend) isNamed(s *study) bool {
+	return r.Selection.Study != "" && r.Selection.Study == s.Study
 }
 
 func (r *Resend) verifyConfig(name string) verify.Config {

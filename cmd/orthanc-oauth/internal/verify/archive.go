@@ -28,8 +28,10 @@ var (
 	errMatchLacksUID = errors.New("a result of the archive has no UID")
 	errUnusableUID   = errors.New("the study has a UID that cannot be used in a query")
 	errNoImageListed = errors.New("the archive has the study, but lists none of its images, neither for the study nor by series; check whether it supports queries for images")
-	errOtherUIDs     = errors.New("the archive lacks images of the study, but has others in their place, with other UIDs: either it assigns new UIDs, as for lossy compression, " +
-		"or it has an outdated version of the study; look at the study in the archive first, because sending it again can duplicate it")
+	// ErrOtherUIDs says that sending the missing images may add copies of them.
+	ErrOtherUIDs = errors.New("the archive lacks images of the study, but has others in their place, with other UIDs: it assigns new UIDs, as for lossy compression, " +
+		"or has an outdated version of the study, or a part of a series that Orthanc no longer has; look at the study in the archive first, " +
+		"because sending it again can duplicate it, and send what it lacks with Orthanc Explorer")
 )
 
 // queryableUID also accepts the letters that some devices put into UIDs. It rejects characters that
@@ -67,7 +69,7 @@ type archive struct {
 
 // findMissing returns those images of a study that the archive does not list, and the IDs of the patients under
 // which it lists the study. These can be missing for a complete study, unless needsPatients is set. With
-// errOtherUIDs, the images are those of the other series.
+// ErrOtherUIDs, the images are those of the other series.
 func (a *archive) findMissing(ctx context.Context, studyUID string, images []Image, needsPatients bool) (missing []Image, patients []string, err error) {
 	// One query shows that a study is complete, and another one that it is absent. Its neighbour suggests which.
 	if a.hadLastStudy.Load() && !needsPatients {
@@ -102,7 +104,7 @@ func (a *archive) listsAll(ctx context.Context, studyUID string, images []Image)
 }
 
 // findUnlisted returns those of the sent images of a study that the archive does not list. It fails with
-// errOtherUIDs only once the archive has something for every image, so that a study is not left half sent.
+// ErrOtherUIDs only once the archive has something for every image, so that a study is not left half sent.
 func (a *archive) findUnlisted(ctx context.Context, studyUID string, images, sent []Image) ([]Image, error) {
 	if isComplete, err := a.listsAll(ctx, studyUID, sent); isComplete || err != nil {
 		return nil, err
@@ -117,13 +119,13 @@ func (a *archive) findUnlisted(ctx context.Context, studyUID string, images, sen
 	}
 	unlisted := listed.unlisted(sent)
 	if len(unlisted) > 0 && listed.hasReplacementForEach(images) {
-		return nil, errOtherUIDs
+		return nil, ErrOtherUIDs
 	}
 	return unlisted, nil
 }
 
 // findMissingImages returns those of the wanted images that the archive does not list. The study has the given
-// images in Orthanc, and count images in the archive. With errOtherUIDs, the result has those of the other series.
+// images in Orthanc, and count images in the archive. With ErrOtherUIDs, the result has those of the other series.
 func (a *archive) findMissingImages(ctx context.Context, studyUID string, images, wanted []Image, count int) ([]Image, error) {
 	listed, err := a.listWanted(ctx, studyUID, images, wanted, count)
 	if err != nil {
@@ -145,7 +147,7 @@ func (a *archive) listWanted(ctx context.Context, studyUID string, images, wante
 		count = len(listed.images)
 	}
 	if count == len(images) && !slices.ContainsFunc(images, listed.has) { // The series may have other UIDs too.
-		return nil, errOtherUIDs
+		return nil, ErrOtherUIDs
 	}
 	for _, i := range wanted {
 		if !listed.has(i) && !isListComplete && !listed.emptySeries[i.seriesUID] {

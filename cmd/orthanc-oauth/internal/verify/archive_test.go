@@ -91,7 +91,7 @@ func TestRun_FindsTheWayThatWorks(t *testing.T) {
 	defer running.Wait()
 	for name, c := range cases {
 		running.Go(func() {
-			r := Run(t.Context(), l.config(name))
+			r := Compare(t.Context(), l.config(name)).Report
 			counts := fmt.Sprint(r.Listed, r.Missing, r.Incomplete, r.Unchecked)
 			// Without counts, the result depends on the order of the queries, but nothing is missing.
 			hasCounts := counts == c.want.counts || c.want.counts == "" && !r.HasFindings()

@@ -48,7 +48,7 @@ func TestRun_ReadsStudiesInBatchesWithTheSameResultAsSingly(t *testing.T) {
 				}
 				return readOnly(ctx, method, url, body)
 			})
-			r := Run(t.Context(), cfg)
+			r := Compare(t.Context(), cfg).Report
 			isExact := r.Listed == studies-2 && r.Dropped == 1 && r.Incomplete == 1 && r.Images == len(all) && r.ListedImages == len(all)-2
 			if !isExact || requests.Load() > c.maxRequests {
 				t.Errorf("after %d requests, the report is %+v", requests.Load(), r)

@@ -37,7 +37,7 @@ func (b *circuitBreaker) record(state State, err error) error {
 		return errStoppedByRateLimit
 	case errors.Is(err, orthancrest.ErrDenied):
 		return errStoppedByDenial
-	case state == Listed, state == Missing, state == Incomplete, state == Dropped, errors.Is(err, errOtherUIDs), errors.Is(err, errFormerPatient):
+	case state == Listed, state == Missing, state == Incomplete, state == Dropped, errors.Is(err, ErrOtherUIDs), errors.Is(err, errFormerPatient):
 		b.failuresInARow = 0
 	case err != nil && !errors.Is(err, errUnusableUID):
 		b.failuresInARow++

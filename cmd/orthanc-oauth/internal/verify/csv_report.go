@@ -46,6 +46,8 @@ func (c *Comparison) describeState(state State) string {
 		return "complete"
 	case state == Unstable:
 		return "skipped: not yet stable"
+	case state == Deselected:
+		return "skipped: no longer selected"
 	case state == Deleted:
 		return "skipped: deleted"
 	case state == OtherKind && c.cfg.Anonymized:

@@ -93,7 +93,7 @@ func (f *Finding) setAbsent(absent []Image, isDropped func(imageID string) bool)
 		f.State = Incomplete
 	case f.otherUIDImages > 0:
 		f.State = Unchecked
-		f.Err = errOtherUIDs
+		f.Err = ErrOtherUIDs
 	default:
 		f.State = Listed
 		f.ForgetImages()

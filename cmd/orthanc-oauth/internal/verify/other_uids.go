@@ -6,12 +6,12 @@ import "slices"
 // an image again would add a copy. An archive may change the UIDs of images, but not those of a report, so each
 // series is judged by itself.
 
-// otherUIDsError is errOtherUIDs for a number of images, while the study's other images have been checked.
+// otherUIDsError is ErrOtherUIDs for a number of images, while the study's other images have been checked.
 type otherUIDsError struct{ images int }
 
-func (otherUIDsError) Error() string { return errOtherUIDs.Error() }
+func (otherUIDsError) Error() string { return ErrOtherUIDs.Error() }
 
-func (otherUIDsError) Unwrap() error { return errOtherUIDs }
+func (otherUIDsError) Unwrap() error { return ErrOtherUIDs }
 
 // seriesCounts compares one series in Orthanc with the archive's listing of it.
 type seriesCounts struct {

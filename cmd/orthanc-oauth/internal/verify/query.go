@@ -30,7 +30,7 @@ var (
 	errTooLong       = fmt.Errorf("the response to a query exceeds the limit of %d results or %d MiB; check whether the archive ignores the query's filter and limit", maxQueryMatches, maxQueryBytes>>20)
 )
 
-const seeFailures = "for the archive's response, run orthanc-oauth failures, with --sidecar if you use one"
+const seeFailures = "for the archive's response, run orthanc-oauth failures, or with a sidecar, orthanc-oauth failures --sidecar"
 
 // mayMeanNoMatch reports whether err is a response that some archives use for an empty result. A
 // wrong Url or an unsupported route causes the same responses.

@@ -74,6 +74,8 @@ type Report struct {
 	ListedImages int `json:"listed_images"`
 	// DroppedImages counts the dropped images that the archive lacks, in all studies.
 	DroppedImages int `json:"dropped_images,omitempty"`
+	// WithheldImages counts the other images that the archive lacks of the dropped studies.
+	WithheldImages int `json:"withheld_images,omitempty"`
 
 	// Studies has the studies that need attention, newest first.
 	Studies []StudyResult `json:"studies"`
@@ -83,8 +85,6 @@ type Report struct {
 	// older counts the studies that were left out only because they last changed before Since. Sending
 	// a study does not change it, so an upload of any of them can have failed during the period.
 	older int
-	// withheldImages counts the other images that the archive lacks of the dropped studies.
-	withheldImages int
 	// err is Error with its parts.
 	err error
 }
@@ -131,7 +131,7 @@ func (r *Report) add(result StudyResult) {
 		r.Deleted++
 	case Dropped:
 		r.Dropped++
-		r.withheldImages += result.MissingImages
+		r.WithheldImages += result.MissingImages
 		if result.DroppedImageIDs != nil {
 			r.Studies = append(r.Studies, result)
 		}

@@ -124,7 +124,7 @@ func (o fakeOrthanc) verify(t *testing.T, since, label string) *Report {
 		cfg.Since, err = ParseSince(since, time.Now())
 		must(t, err)
 	}
-	return Run(t.Context(), cfg)
+	return Compare(t.Context(), cfg).Report
 }
 
 var olderLinePattern = regexp.MustCompile(`(?m)^Older: +(.*) not checked\.`)
@@ -202,7 +202,7 @@ func TestRun_CountsOlderStudiesOfAllPagesOrNotAtAll(t *testing.T) {
 
 func TestRun_FindsTheDropsOfAServerUnderItsFormerName(t *testing.T) {
 	o := fakeOrthanc{studies: []fakeStudy{{id: "dropped"}}, hasForward: true}
-	report := Run(t.Context(), Config{Orthanc: orthancrest.API{Client: o, BaseURL: "http://orthanc.invalid", Timeout: waitfor.HangTimeout}, Server: "alias"})
+	report := Compare(t.Context(), Config{Orthanc: orthancrest.API{Client: o, BaseURL: "http://orthanc.invalid", Timeout: waitfor.HangTimeout}, Server: "alias"}).Report
 	if report.Dropped != 1 || report.ArchiveURL != "https://archive.invalid/" {
 		t.Errorf("the report is %+v", report)
 	}

@@ -96,8 +96,8 @@ func (r *Report) describeArchive() string { return fmt.Sprintf("%s (%s)", r.Serv
 
 func (r *Report) describeDropped() string {
 	text := terminal.Pluralize(r.DroppedImages, "image")
-	if r.withheldImages > 0 {
-		text += fmt.Sprintf(", and %d more that the archive lacks of the same studies", r.withheldImages)
+	if r.WithheldImages > 0 {
+		text += fmt.Sprintf(", and %d more that the archive lacks of the same studies", r.WithheldImages)
 	}
 	return text
 }

@@ -66,13 +66,10 @@ type Comparison struct {
 	breaker circuitBreaker
 }
 
-// Run compares the selected studies with the archive. Failures are part of the report.
-func Run(ctx context.Context, cfg Config) *Report { return Compare(ctx, cfg).Report }
-
-// Compare is like Run, and also returns the findings.
+// Compare compares the selected studies with the archive. Failures are part of the report.
 func Compare(ctx context.Context, cfg Config) *Comparison { return compare(ctx, cfg, false) }
 
-// CompareForSending is like Run, for a caller that goes on to send the missing images. The comparison
+// CompareForSending is like Compare, for a caller that goes on to send the missing images. The comparison
 // keeps these images, and it waits if the archive's rate limit is exceeded.
 func CompareForSending(ctx context.Context, cfg Config) *Comparison {
 	c := compare(ctx, cfg, true)
@@ -178,7 +175,7 @@ func (c *Comparison) sampleUIDs(ctx context.Context) (uids []string) {
 		return nil
 	}
 	for _, f := range []*Finding{c.Findings[0], c.Findings[len(c.Findings)-1]} {
-		if mayBeQueried := f.mayBeQueried || f.choice != nil && c.server.rules.IsEmpty(); mayBeQueried && c.isOfSelectedKind(ctx, f.ID) {
+		if f.mayBeQueried && c.isOfSelectedKind(ctx, f.ID) {
 			uids = append(uids, f.uid)
 		}
 	}

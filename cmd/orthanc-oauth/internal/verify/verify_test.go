@@ -199,7 +199,7 @@ func testScriptedArchives(t *testing.T, plugin string) {
 			if strings.HasPrefix(name, "slow-") {
 				cfg.Orthanc.Client = withQueryTimeout(time.Second)
 			}
-			report := Run(t.Context(), cfg)
+			report := Compare(t.Context(), cfg).Report
 			encoded, _ := json.Marshal(report)
 			states := map[string]State{}
 			for _, s := range report.Studies {
@@ -254,7 +254,7 @@ func TestRun_StopsAfterThreeFailuresInARow(t *testing.T) {
 		last = l.store(proctest.SyntheticStudy(number, 1)...)[0].ParentStudy
 	}
 	must(t, l.AwaitStable(t.Context(), last))
-	report := Run(t.Context(), l.config("archive"))
+	report := Compare(t.Context(), l.config("archive")).Report
 	if report.Error != errFailuresInARow.Error() || report.Unchecked != 20 || report.HasFindings() {
 		t.Errorf("the report is %+v", report)
 	}
@@ -282,7 +282,7 @@ func TestRun_HandlesStudiesThatChangeDuringTheCheck(t *testing.T) {
 			must(t, err)
 		}
 	}
-	if r := Run(t.Context(), cfg); r.Selected != 3 || r.Unstable != 1 || r.Deleted != 1 || r.Missing != 1 || !r.IsConclusive() {
+	if r := Compare(t.Context(), cfg).Report; r.Selected != 3 || r.Unstable != 1 || r.Deleted != 1 || r.Missing != 1 || !r.IsConclusive() {
 		t.Errorf("the report is %+v", r)
 	}
 }
@@ -300,7 +300,7 @@ func TestRun_ReportsNoPartialCountOfOlderStudies(t *testing.T) {
 		}
 		return readOnly(ctx, method, strings.Replace(url, fmt.Sprint("limit=", studyPageSize), "limit=1", 1), body)
 	})
-	report := Run(t.Context(), cfg)
+	report := Compare(t.Context(), cfg).Report
 	var summary strings.Builder
 	report.WriteSummary(&summary)
 	if !strings.Contains(report.Error, "cannot list Orthanc's studies") || summary.Len() > 0 {
@@ -320,7 +320,7 @@ func TestRun_DoesNotQueryWithAnUnusableUID(t *testing.T) {
 		last = l.store(odd)[0].ParentStudy
 	}
 	must(t, l.AwaitStable(t.Context(), last))
-	if r := Run(t.Context(), l.config("archive")); len(r.Studies) != 4 || r.Unchecked != 4 || r.Error != "" || archive.queries.Load() > 0 {
+	if r := Compare(t.Context(), l.config("archive")).Report; len(r.Studies) != 4 || r.Unchecked != 4 || r.Error != "" || archive.queries.Load() > 0 {
 		t.Errorf("after %d queries, the report is %+v", archive.queries.Load(), r)
 	}
 }
