@@ -23,6 +23,14 @@ func (s *Server) SecretFiles() []string {
 	return slices.DeleteFunc(files, func(file string) bool { return file == "" })
 }
 
+// IsRotatedByPlatform reports whether a secret file belongs to short-lived credentials, which a platform such as
+// Kubernetes replaces without an operator.
+func (c *Config) IsRotatedByPlatform(path string) bool {
+	return slices.ContainsFunc(c.Servers, func(s Server) bool {
+		return s.Assertion.File.Path() == path || s.Account.AWS.SessionToken.Path() != "" && slices.Contains(s.SecretFiles(), path)
+	})
+}
+
 // usesSecretFile reports whether path is one of the server's SecretFiles, under any name.
 func (s *Server) usesSecretFile(path string) bool {
 	target, targetErr := os.Stat(path)

@@ -2,6 +2,7 @@ package node
 
 import (
 	"errors"
+	"io/fs"
 	"slices"
 
 	"orthanc-oauth/internal/app/config"
@@ -58,10 +59,13 @@ func (n *Node) releaseSecretFiles() {
 func (n *Node) causeToWithhold(path string, onDisk *config.Config, err error) string {
 	problems, _ := errors.AsType[config.Errors](err)
 	switch {
-	case slices.ContainsFunc(problems, func(p *config.Error) bool { return p.WholeFile }):
-		return "the configuration cannot be parsed, and may give it another token endpoint or client"
 	case onDisk != nil && n.currentState().conf.GivesFileAnotherClient(onDisk, path):
 		return "the configuration gives it another token endpoint or client"
+	case n.currentState().conf.IsRotatedByPlatform(path): // Waiting on a mere suspicion would stop all uploads within the hour.
+	case slices.ContainsFunc(problems, func(p *config.Error) bool { return p.WholeFile }):
+		return "the configuration cannot be parsed, and may give it another token endpoint or client"
+	case problems == nil && errors.Is(err, fs.ErrPermission):
+		return "the configuration cannot be read, and may give it another token endpoint or client"
 	}
 	return ""
 }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"io/fs"
 	"net/http"
 	"slices"
 	"strings"
@@ -85,12 +86,32 @@ func TestTestAndDoctor_FailWhileTheFileWaitsBecauseOfAnotherServer(t *testing.T)
 	}
 }
 
-func TestSecretFile_WaitsWhileTheConfigurationCannotBeParsed(t *testing.T) {
+func TestSecretFile_WaitsWhileTheConfigurationCannotBeRead(t *testing.T) {
 	t.Parallel()
 	file := secretFile(t, oldSecret)
 	n := startReloadableNode(t, newTestEnv(t).configSection(file, nil))
 	conf, err := config.Parse([]byte(`{"Servers": {"pacs": {"TokenEndpoint": "https://new.example.com/token" "Cli`), config.Options{})
 	if cause := n.causeToWithhold(file, conf, err); !strings.Contains(cause, "cannot be parsed") {
 		t.Errorf("the cause is %q", cause)
+	}
+	rootOnly := &fs.PathError{Op: "open", Path: "orthanc.json", Err: fs.ErrPermission}
+	if cause := n.causeToWithhold(file, nil, rootOnly); !strings.Contains(cause, "cannot be read") {
+		t.Errorf("without the permission to read it, the cause is %q", cause)
+	}
+}
+
+func TestAssertionFile_DoesNotWaitWhileTheConfigurationCannotBeParsed(t *testing.T) {
+	t.Parallel()
+	file := secretFile(t, "header.claims.signature")
+	n := startReloadableNode(t, newTestEnv(t).configSection(file, nil))
+	n.editConfig(func(_, servers map[string]any) {
+		withAssertion := withSetting(servers["pacs"], "AssertionFile", file)
+		delete(withAssertion, "ClientSecretFile")
+		servers["pacs"] = withAssertion
+	})
+	n.mustReload(t)
+	conf, err := config.Parse([]byte(`{"Servers": {"pacs" {`), config.Options{})
+	if cause := n.causeToWithhold(file, conf, err); cause != "" {
+		t.Errorf("the file waits, because %s", cause)
 	}
 }
