@@ -30,6 +30,8 @@ func TestAssess_GivesEachServerOneState(t *testing.T) {
 		"the token is back":       {changes{withFailedUpload(problem.SideToken, 0)}, StateLastFailed},
 		"an outage":               {changes{withFailedUpload(problem.SideArchive, 0), withArchiveDown, listed(1, 5)}, StateStopped},
 		"one study keeps failing": {changes{withStuckStudy}, StateKeepsFailing},
+		"and queries fail too":    {changes{withStuckStudy, withArchiveDown, func(s *site) { s.server.Archive.QueriesOnly = true }}, StateQueriesFail},
+		"and no token is renewed": {changes{withStuckStudy, withoutToken, func(s *site) { s.server.TokenValid = true }}, StateAtRisk},
 		"a backlog is being sent": {changes{unlisted(2, 5)}, StateCatchingUp},
 	} {
 		a := newSite(c.changes...).assess()

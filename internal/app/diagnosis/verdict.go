@@ -42,9 +42,9 @@ var rows = []row{
 	{kind: NoticeForwardProblem, level: LevelError, health: Degraded, stopsImages: true, state: StateStopped, flag: flagFault},
 	{kind: NoticeMayBeOver, level: LevelWarning, health: Degraded, stopsImages: true, state: StateMayBeOver},
 
-	{kind: NoticeKeepsFailing, level: LevelWarning, health: Degraded, onlyIfLate: true, state: StateKeepsFailing, flag: flagWaiting},
 	{kind: NoticeTokenAtRisk, level: LevelWarning, health: Degraded, state: StateAtRisk},
 	{kind: NoticeQueriesFail, level: LevelError, health: Degraded, state: StateQueriesFail},
+	{kind: NoticeKeepsFailing, level: LevelWarning, health: Degraded, onlyIfLate: true, state: StateKeepsFailing, flag: flagWaiting},
 	{kind: NoticeLastFailed, level: LevelWarning, state: StateLastFailed},
 	{kind: NoticeNoResponse, level: LevelWarning, health: Degraded, onlyIfLate: true, state: StateNoResponse, flag: flagWaiting},
 	{kind: NoticeNotShrinking, level: LevelWarning, health: Degraded, onlyIfLate: true, state: StateNotShrinking, flag: flagWaiting},
