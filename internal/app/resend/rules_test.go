@@ -273,3 +273,17 @@ func TestRules_DeletingAStableStudyIsALossOnlyIfItWasSelected(t *testing.T) {
 		m.wantBacklog("lost b.CT1 b.SR1")
 	})
 }
+
+func TestRules_DeletingAStudyThatALaterSeriesExcludesIsNoLoss(t *testing.T) {
+	withRules(t, noResearch, func(m *member) {
+		m.receive("a.SR1")
+		m.wait(time.Second)
+		m.receive("a.XA1")
+		m.wait(stableAge / 2)
+		m.forwarder.StudyStable("a")
+		m.wait(time.Millisecond)
+		m.delete("a")
+		m.wantArrivals(time.Hour)
+		m.wantBacklog()
+	})
+}
