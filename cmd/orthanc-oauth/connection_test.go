@@ -30,6 +30,7 @@ func TestCompleteCommands_AddsWhatTheUserHasGiven(t *testing.T) {
 		{sidecar, "@ resend pacs", "@ resend pacs --sidecar=s.json --orthanc http://o:1" + login},
 		{sidecar, "@ failures", "@ failures --sidecar=s.json"},
 		{sidecar, "@ verify pacs --since 7d", "@ verify pacs --since 7d" + login + " http://o:1"},
+		{"test pacs --token-file t --user al --password-file pw http://s:1", "@ failures", "@ failures --token-file t http://s:1"},
 		{"resend --orthanc http://o:1", "@ failures", "@ failures --sidecar"},
 		{remote, "@ resend", "@ resend --token-file t --orthanc-token-file k --orthanc-token-header api-key http://s:1"},
 		{remote, "@ verify pacs", "@ verify pacs --token-file k --token-header api-key"}, // Orthanc must never get the sidecar's token.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -24,6 +25,9 @@ func WatchInstances(ctx context.Context, o apiclient.Options, out io.Writer, int
 		defer closeDisplay()
 		lastResponseAt := map[string]time.Time{}
 		show = func(instances []StatusResult) error {
+			if slices.ContainsFunc(instances, StatusResult.IsSidecar) {
+				terminal.NoteSidecar(out)
+			}
 			view := watchView{out: out, now: time.Now(), interval: interval, lastResponseAt: lastResponseAt}
 			if !o.Wide {
 				view.width = max(terminal.Width(out)-1, 0) // The live display leaves the last column free.

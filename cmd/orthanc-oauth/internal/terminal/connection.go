@@ -42,7 +42,8 @@ func Connect(cmd *cobra.Command, args []string) {
 		}
 		c.addresses = append(c.addresses, strings.TrimRight(address, "/"))
 	}
-	c.isSidecar = c.value("sidecar")+c.value("orthanc")+c.value("orthanc-token-file") != ""
+	c.isSidecar = c.value("sidecar")+c.value("orthanc")+c.value("orthanc-token-file") != "" ||
+		c.value("user") != "" && c.value("token-file") != "" // Only a sidecar and its Orthanc take two logins.
 	cmd.SetOut(connectedWriter{cmd.OutOrStdout(), c})
 	cmd.SetErr(connectedWriter{cmd.ErrOrStderr(), c})
 }

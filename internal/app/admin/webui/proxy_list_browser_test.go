@@ -99,3 +99,15 @@ func TestFailures_OfASidecarShowWhatBecameOfEachStudy(t *testing.T) {
 	}
 	b.wantNoErrors(origin)
 }
+
+func TestPage_OfASidecarNamesVerifyWithoutTheFlagThatItRejects(t *testing.T) {
+	b, s := openTab(t), proxyListScene(true)
+	s.backlog.entries = []resend.Entry{{Server: "azure", State: resend.StateLost, IsGap: true, Since: time.Now(), Cause: cause.Text("the list was full")}}
+	_, at := serveScene(t, s)
+	b.loadPage(at, desktop)
+	b.awaitStudyRows(1)
+	const want = "orthanc-oauth verify azure --since 7d|orthanc-oauth unsent acknowledge --server azure --study unknown --sidecar"
+	if got := b.visible("#banner code"); got != want {
+		t.Errorf("the commands are %s", got)
+	}
+}

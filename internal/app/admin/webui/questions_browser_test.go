@@ -83,14 +83,17 @@ func TestDrop_SaysBeforehandWhichArchivesHaveTheStudyOrWillGetIt(t *testing.T) {
 	for i := range 2 {
 		s.servers[i].Forward = diagnosis.StatusOfForwarding(forward.Status{IsWorking: true})
 	}
+	s.servers[0].Rules = &diagnosis.RulesStatus{}
+	const byRules = "However, Forward sends to azure only the studies that Match and Exclude select. "
 	origin, at := serveScene(t, s)
 	b.loadPage(at, desktop)
 	b.awaitStudyRows(2)
 	for button, want := range map[string]string{
 		"li": "Forward will still send this study to teleradiology. To prevent that, delete it in Orthanc. " +
 			"Forward has already sent this study to azure, unless it was dropped or lost for that server, or arrived before Forward was turned on. " +
+			byRules +
 			"A user or a script may have sent it to second-opinion.",
-		"footer": "Forward also sends every study to azure, teleradiology, and this drop does not change that. " +
+		"footer": "Forward also sends every study to azure, teleradiology, and this drop does not change that. " + byRules +
 			"These studies are unsent for other servers too, and can still be sent there: 1 for offsite. " +
 			"A user or a script may have sent them to second-opinion.",
 	} {

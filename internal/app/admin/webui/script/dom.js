@@ -166,5 +166,9 @@ function adviceOf({do: advice, commands = []} = {}) {
   return [capitalize(advice), commands.map((command, i) => [i === 0 ? ': ' : ', then ', forThisInstance(command)]), '.'];
 }
 
-// forThisInstance returns a command for setText. Without the flag, it would call Orthanc instead of a sidecar.
-const forThisInstance = (command) => ({command: command + (isSidecar ? ' --sidecar' : '')});
+// forThisInstance returns a command for setText. Without the flag, it would call Orthanc instead of a sidecar. The
+// commands verify and send always call Orthanc, and reject the flag.
+function forThisInstance(command) {
+  const needsFlag = isSidecar && !/^orthanc-oauth (verify|send) /.test(command);
+  return {command: command + (needsFlag ? ' --sidecar' : '')};
+}

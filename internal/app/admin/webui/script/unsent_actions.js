@@ -20,11 +20,13 @@ function describeOtherArchives({server, study}, {also_unsent: alsoUnsent = {}, q
   const sent = namesOf((other) => hasPassed(other) && !queuedFor.includes(other.name));
   const forwarding = namesOf((other) => other.forward && !hasPassed(other) && !queuedFor.includes(other.name));
   const unknown = namesOf(({name, forward}) => !forward && !queuedFor.includes(name));
+  const selecting = namesOf(({name, forward, rules}) => forward && rules && !queuedFor.includes(name));
   const unsent = study ? [] : Object.entries(alsoUnsent).map(([name, count]) => formatCount(count) + ' for ' + name);
   return [
     queuing && 'Forward will still send this study to ' + queuing + '. To prevent that, delete it in Orthanc.',
     sent && 'Forward has already sent this study to ' + sent + ', unless it was dropped or lost for that server, or arrived before Forward was turned on.',
     forwarding && 'Forward also sends every study to ' + forwarding + ', and this drop does not change that.',
+    selecting && 'However, Forward sends to ' + selecting + ' only the studies that Match and Exclude select.',
     unsent.length > 0 && 'These studies are unsent for other servers too, and can still be sent there: ' + listNames(unsent) + '.',
     unknown && 'A user or a script may have sent ' + (study ? 'it' : 'them') + ' to ' + unknown + '.',
   ].filter(Boolean).join(' ');
