@@ -463,6 +463,9 @@ func TestViews_GiveOneVerdictInEveryStateAndForEveryKindThatDegrades(t *testing.
 	}
 }
 
+// trailingAge matches a text from an age in seconds on, because that age grows while the views run.
+var trailingAge = regexp.MustCompile(`\d+ s\b.*`)
+
 func checkVerdict(t *testing.T, c verdictCase) {
 	t.Helper()
 	site := &scriptedSite{
@@ -483,6 +486,8 @@ func checkVerdict(t *testing.T, c verdictCase) {
 		t.Errorf("archive_ok is %v, and sending is %+v", server.IsArchiveOK(), status.Sending)
 	}
 	isDegraded := c.kind != ""
+	reason, _, _ := strings.Cut(degrading.Text, ".")
+	reason = trailingAge.ReplaceAllString(reason, "")
 	for command, fails := range map[string]bool{
 		"status": isDegraded, "status --json": isDegraded, "doctor": isDegraded, "doctor --json": isDegraded,
 		"servers": false, "servers --fail": c.stopsImages || c.state == diagnosis.StateQueriesFail,
@@ -492,8 +497,8 @@ func checkVerdict(t *testing.T, c verdictCase) {
 			if (view.code == exitFailed) != fails {
 				t.Errorf("%s exits with %d:\n%s", command, view.code, view.out)
 			}
-			if firstSentence, _, _ := strings.Cut(degrading.Text, "."); command == "doctor" && !says(view, "", firstSentence) {
-				t.Errorf("doctor does not name the reason %q:\n%s", firstSentence, view.out)
+			if command == "doctor" && !says(view, "", reason) {
+				t.Errorf("doctor does not name the reason %q:\n%s", reason, view.out)
 			}
 			saysStopped := says(view, "", "cannot send") || says(view, "", "not sending") || says(view, "", "uploads fail (")
 			if command == "servers" && c.state != diagnosis.StateMayBeOver && saysStopped != c.stopsImages {
