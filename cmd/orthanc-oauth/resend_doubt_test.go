@@ -141,6 +141,19 @@ func TestResend_EndsAnOutageOfRealSizeAndSendsNothingThatNobodyChose(t *testing.
 	l.wantList()
 }
 
+func TestResend_GivesNoAllClearWhileADeclinedStudyIsUnsent(t *testing.T) {
+	t.Parallel()
+	l := startDoubtLab(t)
+	study := l.store(l.orthanc, studyOfSize(1, 20))
+	l.failPartly(resources(study))
+	l.forgetJobs(study)
+	got := runCommand(t, "", l.commandLine("resend")...)
+	wantTexts(t, got, exitFailed, "not confirmed by you")
+	if strings.Contains(unwrapped(got.out), "no further study") {
+		t.Errorf("resend says that nothing is left to send:\n%s", got.out)
+	}
+}
+
 func TestResend_ComparesPriorsButNoStudyThatArrivedAfterTheFailure(t *testing.T) {
 	t.Parallel()
 	l := startDoubtLab(t)
