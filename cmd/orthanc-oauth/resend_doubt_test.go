@@ -333,5 +333,5 @@ func TestResend_OfTheUnknownStudySendsNoStudyThatWasDroppedEarlier(t *testing.T)
 	l.failJob(resources(dropped))
 	l.run("unsent drop --study "+dropped, exitOK, 0)
 	l.failPartly(resources(l.store(l.orthanc, studyOfSize(1, 20)), dropped))
-	l.expectImages("resend", 0, func() { runCommand(t, "", l.commandLine("unsent resend --study unknown")...) })
+	l.run("unsent resend --study unknown", exitOK, 0, "no further study")
 }
