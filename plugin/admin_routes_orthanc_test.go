@@ -375,6 +375,11 @@ func testUnsentSnapshot(l resendLab) {
 	l.send(plainServer, study)
 	l.awaitUnsent(1)
 	l.expectGet(adminRoot+"unsent?snapshot", 200, `"snapshot":{"id":"`)
-	l.drop(admin.UnsentSelection{Study: study})
+
+	// Only a successful upload ends the outage, in which the route "test" would fail.
+	l.archive.accept(true)
+	defer l.archive.accept(false)
+	l.send(plainServer, study)
 	l.awaitUnsent(0)
+	l.archive.takeStored()
 }

@@ -36,11 +36,7 @@ func TestLibraryExceptions_DoNotEndOrthanc(t *testing.T) {
 	l.archive.accept(false)
 	failed := l.study("failed")
 	l.send("pacs", failed)
-	if l.dicomWebMinorVersion(t) >= reportsRunningJobs {
-		l.awaitUnsent(1)
-	} else {
-		failed = "" // The failure is listed without its study.
-	}
+	l.awaitUnsent(1)
 	l.awaitResolved(map[string]bool{failed: false})
 	l.stopCleanly(t)
 }
