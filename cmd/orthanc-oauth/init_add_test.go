@@ -203,7 +203,7 @@ func TestCommands_NeverPrintASecretGivenAsAName(t *testing.T) {
 	t.Parallel()
 	n := newInitEnv(t)
 	const pasted = "canary8Q~pasted.secret"
-	lines := [][]string{{"status", "--token-file", pasted, "http://127.0.0.1:1"}, {"status", "--user", "u", "--password-file", pasted}, {"keyring", "show", pasted}}
+	lines := [][]string{{"status", "--token-file", pasted, "http://127.0.0.1:1"}, {"status", "--user", "u", "--password-file", pasted, "http://127.0.0.1:1"}, {"keyring", "show", pasted}}
 	for _, flag := range []string{"--client-secret-file", "--client-secret-env", "--private-key-file", "--private-key-password-file", "--assertion-file"} {
 		lines = append(lines, append([]string{"init", "-o", n.outputPath()}, n.genericArgs(flag, pasted)...))
 	}
