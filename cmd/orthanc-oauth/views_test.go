@@ -463,8 +463,8 @@ func TestViews_GiveOneVerdictInEveryStateAndForEveryKindThatDegrades(t *testing.
 	}
 }
 
-// trailingAge matches a text from an age in seconds on, because that age grows while the views run.
-var trailingAge = regexp.MustCompile(`\d+ s\b.*`)
+// growingAge matches an age in seconds, which grows while the views run.
+var growingAge = regexp.MustCompile(`\d+ s\b`)
 
 func checkVerdict(t *testing.T, c verdictCase) {
 	t.Helper()
@@ -487,7 +487,6 @@ func checkVerdict(t *testing.T, c verdictCase) {
 	}
 	isDegraded := c.kind != ""
 	reason, _, _ := strings.Cut(degrading.Text, ".")
-	reason = trailingAge.ReplaceAllString(reason, "")
 	for command, fails := range map[string]bool{
 		"status": isDegraded, "status --json": isDegraded, "doctor": isDegraded, "doctor --json": isDegraded,
 		"servers": false, "servers --fail": c.stopsImages || c.state == diagnosis.StateQueriesFail,
@@ -497,7 +496,8 @@ func checkVerdict(t *testing.T, c verdictCase) {
 			if (view.code == exitFailed) != fails {
 				t.Errorf("%s exits with %d:\n%s", command, view.code, view.out)
 			}
-			if command == "doctor" && !says(view, "", reason) {
+			lacks := func(part string) bool { return !says(view, "", part) }
+			if command == "doctor" && slices.ContainsFunc(growingAge.Split(reason, -1), lacks) {
 				t.Errorf("doctor does not name the reason %q:\n%s", reason, view.out)
 			}
 			saysStopped := says(view, "", "cannot send") || says(view, "", "not sending") || says(view, "", "uploads fail (")
