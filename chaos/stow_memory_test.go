@@ -15,7 +15,7 @@ import (
 	"orthanc-oauth/internal/testkit/proctest"
 )
 
-// stowMiB is the size of the study. The figures in docs/figures.md use 512 MiB, but less is enough
+// stowMiB is the size of the study. The figures in chaos/figures.md use 512 MiB, but less is enough
 // to show whether memory stays flat.
 var stowMiB = flag.Int("chaos.stow", 64, "MiB of the study that is sent through the plugin")
 
