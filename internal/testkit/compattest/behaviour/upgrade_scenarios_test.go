@@ -120,12 +120,8 @@ var upgradeScenarios = []scenario{
 		name:  "an archive that rejects every token makes the instance degraded",
 		setUp: archiveResponds(http.StatusUnauthorized, ""),
 		steps: []step{query, adminCall("GET status", "status", "sending.state")},
-		want:  []string{"step 1: status 502", `field status = "degraded"`, `sending.state = "no"`},
+		want:  []string{"step 1: status 502", `field status = "degraded"`, `sending.state = "unknown"`},
 		timed: true,
-		except: &exception{
-			release: "1397ebe0", reason: "a rejected query does not show that uploads fail, and all views now have one verdict",
-			now: []string{"step 1: status 502", `field status = "degraded"`, `sending.state = "unknown"`},
-		},
 	},
 	{
 		name:  "a POST that is no upload is not repeated for a busy archive",
