@@ -144,8 +144,11 @@ func TestTransport_ResponseBeforeAConnectionResetIsRead(t *testing.T) {
 	}()
 	r := newFixture(t, respondWith(200))
 	r.setUpstream("http://"+l.Addr().String(), TransportConfig{})
+	// The upload must not fit into the socket buffers. Otherwise no write fails, and the next request
+	// may reuse the connection that the server is about to close.
+	const uploadBytes = 32 << 20
 	for range 20 {
-		resp, body := r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(newPatternReader(4<<20))))
+		resp, body := r.do(r.newRequest(http.MethodPost, "/pacs/studies", io.NopCloser(newPatternReader(uploadBytes))))
 		wantEqual(t, "status", resp.StatusCode, http.StatusBadGateway)
 		wantEqual(t, "code", parseErrorBody(t, body).ErrorCode, "AUTH-001")
 	}
