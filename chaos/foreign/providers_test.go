@@ -35,7 +35,7 @@ type foreignProvider struct {
 
 var foreignProviders = []foreignProvider{
 	{
-		name: "oidc-provider", version: "9.13.3", program: serverProgram{args: []string{"node", "@/npm/oidc-provider.js"}},
+		name: "oidc-provider", version: "9.17.0", program: serverProgram{args: []string{"node", "@/npm/oidc-provider.js"}},
 		tokenPath: "/token", introspectPath: "/introspect", authStyles: "auto basic post",
 		wantErrors: map[string]string{
 			"ClientSecret": "AUTH-001 invalid_client: client authentication failed",
@@ -43,7 +43,7 @@ var foreignProviders = []foreignProvider{
 		},
 	},
 	{
-		name: "oauth2-mock-server", version: "8.2.3", program: serverProgram{args: []string{"node", "@/npm/oauth2-mock-server.js"}},
+		name: "oauth2-mock-server", version: "9.4.0", program: serverProgram{args: []string{"node", "@/npm/oauth2-mock-server.js"}},
 		tokenPath: "/token", introspectPath: "/introspect", authStyles: "auto basic post basic_raw",
 	},
 	{
@@ -64,7 +64,7 @@ var foreignProviders = []foreignProvider{
 		},
 	},
 	{
-		name: "zitadel/oidc", version: "3.52.0", program: serverProgram{args: []string{"@/go", "zitadel"}},
+		name: "zitadel/oidc", version: "3.57.1", program: serverProgram{args: []string{"@/go", "zitadel"}},
 		tokenPath: "/oauth/token", introspectPath: "/oauth/introspect", authStyles: "auto basic post",
 		wantErrors: map[string]string{
 			"ClientSecret": "AUTH-001 invalid_client: ",
@@ -72,7 +72,7 @@ var foreignProviders = []foreignProvider{
 		},
 	},
 	{
-		name: "go-oauth2", version: "4.5.4", program: serverProgram{args: []string{"@/go", "go-oauth2"}},
+		name: "go-oauth2", version: "4.6.1", program: serverProgram{args: []string{"@/go", "go-oauth2"}},
 		tokenPath: "/token", introspectPath: "/introspect", authStyles: "auto basic_raw",
 		wantErrors: map[string]string{
 			"ClientSecret": "AUTH-001 invalid_client: Client authentication failed",
