@@ -30,7 +30,7 @@ jobs:
         # The image sets GOTOOLCHAIN=local, which would ignore the toolchain in go.mod.
         run: >-
           docker run --rm --init --privileged --env GOTOOLCHAIN=auto --volume "$PWD:/src" --workdir /src
-          --volume "$HOME/ci/cache:/root/.cache" --volume "$HOME/ci/modules:/go/pkg/mod" golang:1.26-bookworm
+          --volume "$HOME/ci/cache:/root/.cache" --volume "$HOME/ci/modules:/go/pkg/mod" golang:1.27-bookworm
           sh -c 'git config --system safe.directory "*" && .ci/run'
       - name: Make the caches readable for saving
         run: sudo chown -R "$USER" ~/ci

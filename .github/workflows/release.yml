@@ -19,7 +19,7 @@ jobs:
       - name: Run make release
         # The image sets GOTOOLCHAIN=local, which would ignore the toolchain in go.mod.
         run: >-
-          docker run --rm --init --env GOTOOLCHAIN=auto --volume "$PWD:/src" --workdir /src golang:1.26-bookworm
+          docker run --rm --init --env GOTOOLCHAIN=auto --volume "$PWD:/src" --workdir /src golang:1.27-bookworm
           sh -c 'git config --system safe.directory "*" && make release'
       - name: Create the draft
         run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." dist/*

@@ -7,7 +7,7 @@
 # team's image also reads the table in /startup, which maps environment variables to settings.
 ARG ORTHANC=orthancteam/orthanc:latest
 # BUILDER compiles the plugin. After `make build`, any image with bash will do.
-ARG BUILDER=golang:1.26-bookworm
+ARG BUILDER=golang:1.27-bookworm
 
 FROM ${BUILDER} AS build
 USER root

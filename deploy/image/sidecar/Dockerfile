@@ -7,7 +7,7 @@
 # Docker otherwise gives running transfers only 10 seconds to finish.
 
 # BUILDER compiles the program. After `make build`, any image of Debian or Ubuntu will do.
-ARG BUILDER=golang:1.26-bookworm
+ARG BUILDER=golang:1.27-bookworm
 
 FROM ${BUILDER} AS build
 USER root

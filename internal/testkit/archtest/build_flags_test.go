@@ -91,7 +91,7 @@ func TestMake_SaysThatGoIsTooOld(t *testing.T) {
 		"INSTALLED_GO=go1.19.8 make clean": false,
 	} {
 		out, err := runWithStandIns(t, makeWithAFakeGo, commands)
-		if (err != nil) != isTooOld || strings.Contains(out, "Install Go 1.26 or newer") != isTooOld {
+		if (err != nil) != isTooOld || strings.Contains(out, "Install Go 1.27 or newer") != isTooOld {
 			t.Errorf("%s: %v\n%s", commands, err, out)
 		}
 	}

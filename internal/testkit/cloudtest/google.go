@@ -72,7 +72,7 @@ func (c *Cloud) serveGoogleToken(w http.ResponseWriter, r *http.Request) {
 // verifyAssertion returns the account and the scope of the request's JWT assertion, or Google's
 // error description if it is invalid.
 func (c *Cloud) verifyAssertion(r *http.Request) (account, scope, problem string) {
-	signingInput, signature, _ := cutLast(r.PostFormValue("assertion"), ".")
+	signingInput, signature, _ := strings.CutLast(r.PostFormValue("assertion"), ".")
 	header, encodedClaims, _ := strings.Cut(signingInput, ".")
 	var h struct{ Alg, Kid string }
 	var claims struct {
@@ -100,14 +100,6 @@ func (c *Cloud) verifyAssertion(r *http.Request) (account, scope, problem string
 		return "", "", "Invalid JWT: audience or scope"
 	}
 	return claims.Iss, claims.Scope, ""
-}
-
-func cutLast(s, sep string) (before, after string, found bool) {
-	i := strings.LastIndex(s, sep)
-	if i < 0 {
-		return s, "", false
-	}
-	return s[:i], s[i+len(sep):], true
 }
 
 func decodeJWTPart(part string, into any) error {
