@@ -85,7 +85,7 @@ func TestReport_OfARealRun(t *testing.T) {
 func runGoTest(t *testing.T, source, run string, timeout time.Duration) []byte {
 	t.Helper()
 	dir := t.TempDir()
-	for name, text := range map[string]string{"go.mod": "module sample\ngo 1.26\n", "sample_test.go": source} {
+	for name, text := range map[string]string{"go.mod": "module sample\ngo 1.27\n", "sample_test.go": source} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
