@@ -14,7 +14,7 @@ import (
 var testKey = strings.Repeat("0123456789abcdef", 4)
 
 func makeEntry(gen uint64, id byte, ttl time.Duration) Entry {
-	return Entry{Stamp: Stamp{Gen: gen, ID: ID{id}}, Value: []byte{id}, TTL: ttl}
+	return Entry{Gen: gen, ID: ID{id}, Value: []byte{id}, TTL: ttl}
 }
 
 func withAge(e Entry, age time.Duration) Entry {

@@ -50,7 +50,7 @@ type relayWriter struct {
 }
 
 func newRelayWriter(c relayRequest, log *slog.Logger) *relayWriter {
-	return &relayWriter{responseRecorder: responseRecorder{header: http.Header{}}, log: log, origin: c.origin, method: c.method}
+	return &relayWriter{header: http.Header{}, log: log, origin: c.origin, method: c.method}
 }
 
 // setSink sets the destination of the response. It may be called while another goroutine writes.

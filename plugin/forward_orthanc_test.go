@@ -26,7 +26,7 @@ type forwardLab struct {
 func newForwardLab(t *testing.T, library string) *forwardLab {
 	t.Helper()
 	storage := t.TempDir()
-	l := &forwardLab{resendLab: resendLab{t: t, archive: newSwitchableArchive(t)}, library: library, settings: map[string]any{
+	l := &forwardLab{t: t, archive: newSwitchableArchive(t), library: library, settings: map[string]any{
 		"StorageDirectory": storage, "IndexDirectory": storage, "SyncStorageArea": false, "StableAge": 1,
 	}}
 	l.respond(l.storeAll)

@@ -44,7 +44,7 @@ func newForwardingLab(t *testing.T, library string) *forwardingLab {
 		"StorageDirectory": storage, "IndexDirectory": storage, "SyncStorageArea": false,
 		"ConcurrentJobs": 1, "StableAge": 1, "LuaHeartBeatPeriod": 1,
 	})
-	l := &forwardingLab{resendLab: resendLab{t: t, archive: archive}, library: library, settings: settings}
+	l := &forwardingLab{t: t, archive: archive, library: library, settings: settings}
 	l.editScript(longAgo)
 	return l
 }

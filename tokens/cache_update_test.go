@@ -314,7 +314,7 @@ func TestInvalidate_AppliesLocallyIfTheBackendFails(t *testing.T) {
 
 // fillForeignEntry returns an entry that this process cannot decrypt.
 func fillForeignEntry(_ context.Context, _ string, want backend.Want, _ backend.FillFunc) (backend.Entry, error) {
-	return backend.Entry{Stamp: backend.Stamp{Gen: want.Stale.Gen + 1, ID: backend.NewID()}, Value: make([]byte, 100), TTL: time.Hour}, nil
+	return backend.Entry{Gen: want.Stale.Gen + 1, ID: backend.NewID(), Value: make([]byte, 100), TTL: time.Hour}, nil
 }
 
 func TestInvalidate_OfATokenThatTheBackendNeverHeld(t *testing.T) {

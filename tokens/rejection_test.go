@@ -434,7 +434,7 @@ func TestIsReplacementFor_RequiresADifferentValidNewerToken(t *testing.T) {
 		rejected = grantOf(5, 5)
 		expired, foreign, older := grantOf(6, 6), grantOf(4, 4), grantOf(4, 4)
 		expired.usableUntil = 0
-		foreign.cred = &activeCredential{tokenSealer: tokenSealer{key: "another"}}
+		foreign.cred = &activeCredential{key: "another"}
 		for _, c := range []struct {
 			name string
 			held *grantedToken

@@ -71,7 +71,7 @@ func (p *scriptedProvider) fillOf(key string) backend.FillFunc {
 		call, respond := p.beginCall(key)
 		defer p.endCall(key)
 		e, err := respond(ctx, call, backend.Entry{
-			Stamp: backend.Stamp{ID: backend.NewID()},
+			ID:    backend.NewID(),
 			Value: sealedValue(call),
 			TTL:   lifetime,
 		})

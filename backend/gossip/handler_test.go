@@ -94,7 +94,7 @@ func TestPeer_GenerationsFarAheadAreNotHeld(t *testing.T) {
 func TestPeer_EntryThatFailsValidationIsNotStored(t *testing.T) {
 	inFleet(t, 3, func(t *testing.T, f *testFleet) {
 		f.nodes[1].serveKeys(fakeCredentials{fill: f.nodes[1].fill, validateErr: errors.New("does not open")}, testKey)
-		forged := backend.Entry{Stamp: backend.Stamp{Gen: 1, ID: backend.NewID()}, Value: []byte("forged"), TTL: time.Hour}
+		forged := backend.Entry{Gen: 1, ID: backend.NewID(), Value: []byte("forged"), TTL: time.Hour}
 		f.nodes[0].gossip.store.Merge(testKey, forged)
 		f.sendSigned(f.nodes[0], f.nodes[1], opPush, map[string]string{hStamp: formatStamp(forged.Stamp), hTTL: "3600000"}, nil)
 		if _, ok := f.nodes[1].gossip.store.Get(testKey); ok {

@@ -15,7 +15,7 @@ import (
 
 func TestWire_EntryAndRefusalComeBackAsSent(t *testing.T) {
 	h := http.Header{}
-	in := backend.Entry{Stamp: backend.Stamp{Gen: 7, ID: backend.NewID()}, Value: []byte("sealed"), TTL: 90*time.Second + 999*time.Microsecond, Age: time.Minute + 999*time.Microsecond}
+	in := backend.Entry{Gen: 7, ID: backend.NewID(), Value: []byte("sealed"), TTL: 90*time.Second + 999*time.Microsecond, Age: time.Minute + 999*time.Microsecond}
 	setEntry(h, in)
 	out, err := readEntry(h, in.Value)
 	if err != nil || out.Stamp != in.Stamp || !bytes.Equal(out.Value, in.Value) {
@@ -140,7 +140,7 @@ func TestWire_FloorAndCooldownComeBackAsSent(t *testing.T) {
 
 func TestWire_MissingAgeIsReadAsZero(t *testing.T) {
 	h := http.Header{}
-	setEntry(h, backend.Entry{Stamp: backend.Stamp{Gen: 7, ID: backend.NewID()}, TTL: time.Minute, Age: time.Hour})
+	setEntry(h, backend.Entry{Gen: 7, ID: backend.NewID(), TTL: time.Minute, Age: time.Hour})
 	h.Del(hAge)
 	if e, err := readEntry(h, []byte("sealed")); err != nil || e.Age != 0 {
 		t.Fatalf("%v old, %v", e.Age, err)

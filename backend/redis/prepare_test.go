@@ -64,6 +64,6 @@ func awaitPrepared(t *testing.T, s *redistest.Server, r *Redis, key string) {
 // grantToken is a backend.FillFunc that always succeeds.
 func grantToken(context.Context) (backend.Seal, error) {
 	return func(gen uint64) backend.Entry {
-		return backend.Entry{Stamp: backend.Stamp{Gen: gen, ID: backend.NewID()}, Value: []byte("token"), TTL: time.Hour}
+		return backend.Entry{Gen: gen, ID: backend.NewID(), Value: []byte("token"), TTL: time.Hour}
 	}, nil
 }

@@ -79,7 +79,7 @@ func TestHandleMessage_PassesHintsOn(t *testing.T) {
 	if len(hints) != 1 || hints[0].Stale != w.Stale || *hints[0].Refused != *w.Refused {
 		t.Errorf("reported %+v", hints)
 	}
-	r.local.Merge(testKey, backend.Entry{Stamp: backend.Stamp{Gen: 8, ID: backend.ID{2}}, Value: []byte("x"), TTL: 1e9})
+	r.local.Merge(testKey, backend.Entry{Gen: 8, ID: backend.ID{2}, Value: []byte("x"), TTL: 1e9})
 	r.handleMessage(&goredis.Message{Payload: hintFrom("another", testKey)})
 	if len(hints) != 1 {
 		t.Error("passed on a hint for a token that was already replaced")

@@ -110,7 +110,7 @@ func (l *loadGenerator) requestToken(ctx context.Context, n *orthancNode) (o cli
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	o = clientOp{kind: tokenOnly, server: archive, tried: 1, Op: history.Op{Node: n.number, Key: archive, Data: true, Proof: true, Begun: l.w.timeline.Now()}}
+	o = clientOp{kind: tokenOnly, server: archive, tried: 1, Node: n.number, Key: archive, Data: true, Proof: true, Begun: l.w.timeline.Now()}
 	err := n.directClient("8042").Post(ctx, "/dicomweb-oauth/servers/"+archive+"/token", struct{}{}, nil)
 	o.Over = l.w.timeline.Now()
 	if err != nil {
@@ -125,7 +125,7 @@ func (l *loadGenerator) runTransfer(ctx context.Context, kind string, i int, ser
 	defer cancel()
 	o := clientOp{
 		kind: kind, server: server, mark: strconv.FormatInt(l.marks.Add(1), 10),
-		Op: history.Op{Node: -1, Key: archive, Data: true, Upload: kind == stow, Begun: l.w.timeline.Now()},
+		Node: -1, Key: archive, Data: true, Upload: kind == stow, Begun: l.w.timeline.Now(),
 	}
 	sent, kept := l.sent[i%len(l.sent)], l.kept[i%len(l.kept)]
 	body := map[string]map[string]any{

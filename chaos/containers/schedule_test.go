@@ -45,7 +45,7 @@ func TestDeck_HasEveryKindOfItsBackendAndIsReplayedByItsSeed(t *testing.T) {
 func TestRules_ApplyOnlyToTheBlockedNodes(t *testing.T) {
 	w := &testWorld{redis: []*serviceContainer{{addr: "10.0.0.9"}}}
 	for i := range orthancCount {
-		w.nodes = append(w.nodes, &orthancNode{number: i, serviceContainer: serviceContainer{addr: fmt.Sprintf("10.0.0.%d", i)}})
+		w.nodes = append(w.nodes, &orthancNode{number: i, addr: fmt.Sprintf("10.0.0.%d", i)})
 	}
 	wanted := storm.Wanted{Blocked: map[[2]int]bool{{0, 1}: true, {0, redisNode}: true}, Lost: map[int]int{1: 30, 2: totalLoss}}
 	for i, want := range [][]string{

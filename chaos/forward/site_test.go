@@ -53,7 +53,7 @@ func (s *site) addOrthancArchive() {
 	must(s.T, err)
 	s.archive = &proctest.Orthanc{
 		Process: s.Fleet.Processes()[0],
-		Client:  proctest.Client{Base: "http://" + upstream.Host, User: upstream.User.Username(), Password: "password", HTTP: http.DefaultClient},
+		Base:    "http://" + upstream.Host, User: upstream.User.Username(), Password: "password", HTTP: http.DefaultClient,
 	}
 	s.gate = s.Listen(idptest.NewGate(idptest.GateConfig{State: s.Provider.State, Upstream: upstream}))
 	s.Servers[server] = &testsite.Server{URL: s.gate.URL + "/dicom-web/"}

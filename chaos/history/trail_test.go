@@ -18,7 +18,7 @@ func (tt *testTrail) Together(a, b Holder, _, _ time.Duration) bool { return !tt
 // Calm implements Reach.
 func (tt *testTrail) Calm(_, _ time.Duration) bool { return !tt.faultActive }
 
-func newTestTrail() *testTrail { return &testTrail{Trail: Trail{Tokens: map[string]Token{}}} }
+func newTestTrail() *testTrail { return &testTrail{Tokens: map[string]Token{}} }
 
 func nodeHolder(n int) Holder { return Holder{Node: n, Life: 1} }
 
@@ -51,7 +51,7 @@ func (tt *testTrail) revokeToken(name string, at time.Duration, supplanted bool)
 // addRequest records a request from node n to a server. The request fails unless its last attempt
 // was accepted.
 func (tt *testTrail) addRequest(n int, server string, at time.Duration, sent ...Send) *Request {
-	r := Request{Op: Op{Node: n, Server: server, Begun: at, Over: at}, Life: 1, Sent: sent}
+	r := Request{Node: n, Server: server, Begun: at, Over: at, Life: 1, Sent: sent}
 	if len(sent) == 0 || sent[len(sent)-1].Refused {
 		r.Failed = "refused"
 	}

@@ -120,7 +120,7 @@ func (e *externalServices) serveToken(w http.ResponseWriter, r *http.Request) {
 	e.mu.Lock()
 	e.tokenRequests++
 	e.mu.Unlock()
-	tee := &teeWriter{statusWriter: statusWriter{ResponseWriter: w}}
+	tee := &teeWriter{ResponseWriter: w}
 	defer func() { e.recordTokenResponse(g, tee) }() // The call is deferred because a scripted reset makes the handler panic.
 	idp.ServeHTTP(tee, r)
 }

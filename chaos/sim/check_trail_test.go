@@ -98,10 +98,8 @@ func (k *keyRecord) buildTrail(key int) *history.Trail {
 
 func (r finishedRequest) historyRequest() history.Request {
 	out := history.Request{
-		Op: history.Op{
-			Node: r.in.node.i, Key: fmt.Sprint(r.key), Server: r.in.node.w.servers[r.key][r.to].String(),
-			Data: true, Begun: r.startedAt, Over: r.finishedAt,
-		},
+		Node: r.in.node.i, Key: fmt.Sprint(r.key), Server: r.in.node.w.servers[r.key][r.to].String(),
+		Data: true, Begun: r.startedAt, Over: r.finishedAt,
 		Life: r.in.n, Once: r.nonReplayable, Excused: r.excused,
 	}
 	if r.err != nil {

@@ -180,9 +180,9 @@ func (o doctorOptions) diagnoseOffline(cmd *cobra.Command) (result report.Doctor
 	if len(problems) == 0 && !isSidecar {
 		problems = configfile.CheckOrthancStart(conf, []string{o.pre})
 	}
-	result = report.DoctorResult{ResultHeader: apiclient.ResultHeader{URL: o.pre}, Report: new(doctor.Report), Files: map[string][]byte{"configuration.json": terminal.IndentedJSON(conf.Redacted())}}
+	result = report.DoctorResult{URL: o.pre, Report: new(doctor.Report), Files: map[string][]byte{"configuration.json": terminal.IndentedJSON(conf.Redacted())}}
 	if conf.IdleReason != "" {
-		problems = append(problems, &config.Error{Code: "configuration", Warning: config.Warning{Message: "the plugin would do nothing with this configuration: " + conf.IdleReason}})
+		problems = append(problems, &config.Error{Code: "configuration", Message: "the plugin would do nothing with this configuration: " + conf.IdleReason})
 	}
 	if len(problems) == 0 {
 		ctx, stop := terminal.WithStopSignals(cmd.Context())

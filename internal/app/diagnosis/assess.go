@@ -9,7 +9,6 @@ import (
 	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/app/resend/upload"
 	"orthanc-oauth/internal/app/transfers"
 )
 
@@ -163,7 +162,7 @@ func (a Assessment) Outages() map[string]resend.Outage {
 		since, _ := time.Parse(time.RFC3339, s.Problem.Since) // A problem with the token has no time.
 		outages[s.Name] = resend.Outage{
 			Since: since, Cause: cause.Cause{Kind: p.CauseKind, Text: s.Problem.Cause}, Advice: p.AdviceLine(),
-			Origin: upload.Origin{Side: p.Side, Code: p.Code, RemoteStatus: p.RemoteStatus},
+			Side: p.Side, Code: p.Code, RemoteStatus: p.RemoteStatus,
 		}
 	}
 	return outages

@@ -263,7 +263,7 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 		"an outage besides that study": {changes{withStuckStudy, withArchiveDown, listed(30, 20)}, "error cannot_send!: " + down},
 		"the secret was repaired during a pause": {
 			changes{withFailedRetry(cause.Text("the secret has expired"), 1), listed(3, 10), func(s *site) {
-				s.unsent.Outage = &resend.Outage{Origin: upload.Origin{Side: problem.SideToken}}
+				s.unsent.Outage = &resend.Outage{Side: problem.SideToken}
 				s.unsent.NextAttemptAt = time.Now().Add(45 * time.Second)
 			}},
 			"warning retrying: 3 studies (9 images) are waiting for pacs, and will be sent automatically. The next attempt is in 45 s. " +

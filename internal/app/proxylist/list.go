@@ -162,7 +162,7 @@ func (l *List) addLossLocked(failure Record, reason cause.Cause) *entry {
 
 // createLocked adds an empty entry for the study of a record.
 func (l *List) createLocked(id string, r Record) *entry {
-	e := &entry{id: id, Record: Record{To: r.To, Study: r.Study}, fate: new(upload.FateUnsent)}
+	e := &entry{id: id, To: r.To, Study: r.Study, fate: new(upload.FateUnsent)}
 	l.entries[id] = e
 	l.byStudy[e.key()] = append(l.byStudy[e.key()], e)
 	return e

@@ -97,7 +97,7 @@ func ValidateWithOptions(files []config.File, opts config.Options) (*config.Conf
 	}
 	if len(problems) == 0 && opts.Sidecar {
 		if _, _, err := ReadCredentials(conf.Sidecar); err != nil {
-			problems = config.Errors{{Code: config.InvalidValue, Warning: config.Warning{Message: err.Error()}}}
+			problems = config.Errors{{Code: config.InvalidValue, Message: err.Error()}}
 		}
 	}
 	return conf, problems, nil

@@ -174,7 +174,7 @@ func (s *search) findName(ctx context.Context) (string, error) {
 	names, err := s.site.namesInOrthanc(s.doubt)
 	for _, name := range names {
 		comparison, _ := verify.CompareChosen(ctx, s.verifyConfig(name), nil) // The question below fails too.
-		sidecar := send.Sidecar{Orthanc: send.Orthanc{API: s.site.orthanc, Server: name, ServerRoute: comparison.ServerRoute()}}
+		sidecar := send.Sidecar{API: s.site.orthanc, Server: name, ServerRoute: comparison.ServerRoute()}
 		if _, err = sidecar.HeldStudies(ctx); err == nil && sidecar.ArchiveURL() != "" {
 			return name, nil
 		}

@@ -9,7 +9,6 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/action"
 	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/proxylist"
 	"orthanc-oauth/internal/app/resend"
@@ -99,8 +98,8 @@ func (r *Resend) findJobs(ctx context.Context, d *delivery, doubts []*entry) (fu
 	for _, id := range slices.Sorted(maps.Keys(d.jobImages)) {
 		if len(listed[id]) == 0 && !d.seen[id].IsDropped {
 			further = append(further, &entry{
-				UnsentStudy: diagnosis.UnsentStudy{Server: d.server, Study: id, State: resend.StateWaiting, ID: journal.Key(doubt.record.To.Hash, id)},
-				record:      proxylist.Record{To: doubt.record.To, Study: id, Host: doubt.record.Host},
+				Server: d.server, Study: id, State: resend.StateWaiting, ID: journal.Key(doubt.record.To.Hash, id),
+				record: proxylist.Record{To: doubt.record.To, Study: id, Host: doubt.record.Host},
 			})
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/internal/app/doctor"
 )
 
@@ -13,7 +12,7 @@ import (
 // an instance that lists no tokens, or "down" for one that does not respond.
 func resultsWithTokens(tokens string) (results []DoctorResult) {
 	for i, word := range strings.Fields(tokens) {
-		result := DoctorResult{ResultHeader: apiclient.ResultHeader{URL: "orthanc-" + strconv.Itoa(i)}, Report: &doctor.Report{OK: true}}
+		result := DoctorResult{URL: "orthanc-" + strconv.Itoa(i), Report: &doctor.Report{OK: true}}
 		switch key, id, hasToken := strings.Cut(word, ":"); {
 		case hasToken:
 			result.SharedTokens = []doctor.SharedToken{{Server: "pacs", KeyPrefix: key, TokenID: id}}

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
@@ -15,7 +14,7 @@ import (
 
 func statusOf(name string, situation ...diagnosis.Notice) StatusResult {
 	return StatusResult{
-		ResultHeader: apiclient.ResultHeader{URL: "http://" + name + ":8042"}, Self: peerNamed(name),
+		URL: "http://" + name + ":8042", Self: peerNamed(name),
 		Status: &diagnosis.Status{Status: diagnosis.Healthy, Instance: name, Situation: situation},
 	}
 }

@@ -3,7 +3,6 @@ package report
 import (
 	"testing"
 
-	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/internal/app/diagnosis"
 )
 
@@ -11,7 +10,7 @@ func TestStatus_ReportsNoSharingForAnIsolatedInstance(t *testing.T) {
 	t.Parallel()
 	servers := []diagnosis.ServerStatus{{Name: "pacs", Sharing: "shared with all"}}
 	at := func(url, state string) StatusResult {
-		return StatusResult{ResultHeader: apiclient.ResultHeader{URL: url}, Status: &diagnosis.Status{Backend: diagnosis.BackendStatus{Name: "gossip", State: state}}, Servers: servers}
+		return StatusResult{URL: url, Status: &diagnosis.Status{Backend: diagnosis.BackendStatus{Name: "gossip", State: state}}, Servers: servers}
 	}
 	if notes := sharingNotes([]StatusResult{at("a", "alone"), at("b", "alone")}); len(notes) != 0 {
 		t.Errorf("two that are alone: %q", notes)

@@ -40,7 +40,7 @@ func FetchTokenInfo(ctx context.Context, c *apiclient.Client, url, server string
 	all := FetchServers(ctx, c, url)
 	i := slices.IndexFunc(all.Servers, func(s diagnosis.ServerStatus) bool { return s.Name == server })
 	if i < 0 {
-		return TokenResult{ResultHeader: apiclient.ResultHeader{URL: url, Error: cmp.Or(all.Error, "no server of this name is configured; to list the servers, run: orthanc-oauth servers")}}
+		return TokenResult{URL: url, Error: cmp.Or(all.Error, "no server of this name is configured; to list the servers, run: orthanc-oauth servers")}
 	}
 	s := all.Servers[i]
 	result := TokenResult{

@@ -29,7 +29,7 @@ func TestUnsent_EachPipedCommandReachesItsInstance(t *testing.T) {
 	for _, state := range []resend.State{resend.StateWaiting, resend.StateHeld, resend.StateLost} {
 		var result UnsentResult
 		result.URL = "http://pacs-2:8042"
-		result.Studies = []unsentStudy{{UnsentStudy: diagnosis.UnsentStudy{Server: "pacs", Study: "s", State: state, Advice: "decide"}}}
+		result.Studies = []unsentStudy{{Server: "pacs", Study: "s", State: state, Advice: "decide"}}
 		var out strings.Builder
 		if err := PrintUnsent(connected(&out, 0, result.URL, "http://other"), []UnsentResult{result}, false); err != nil {
 			t.Fatal(err)

@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/internal/app/diagnosis"
 )
 
@@ -30,7 +29,7 @@ func TestMembersAndWatch_DescribeTheSendingStateInWords(t *testing.T) {
 
 func TestWatch_SaysWhyAnInstanceIsIdle(t *testing.T) {
 	t.Parallel()
-	if got := (watchView{lastResponseAt: map[string]time.Time{}}).render([]StatusResult{{ResultHeader: apiclient.ResultHeader{URL: "a"}, Status: &diagnosis.Status{Status: diagnosis.Idle, Reasons: []string{"no section"}}}}); !strings.Contains(got, "\na:\n  no section\n") {
+	if got := (watchView{lastResponseAt: map[string]time.Time{}}).render([]StatusResult{{URL: "a", Status: &diagnosis.Status{Status: diagnosis.Idle, Reasons: []string{"no section"}}}}); !strings.Contains(got, "\na:\n  no section\n") {
 		t.Errorf("watch shows of an idle instance\n%s", got)
 	}
 }
@@ -41,7 +40,7 @@ func TestWatch_ShowsTheSituationInsteadOfTheSummary(t *testing.T) {
 		Sending:   &diagnosis.SendingSummary{State: diagnosis.SendingStopped, Text: "A summary."},
 		Situation: []diagnosis.Notice{{Text: "2 studies are waiting.", Advice: "ask the operator"}, {Text: "No study is waiting for research."}},
 	}
-	got := (watchView{lastResponseAt: map[string]time.Time{}}).render([]StatusResult{{ResultHeader: apiclient.ResultHeader{URL: "a"}, Status: status}})
+	got := (watchView{lastResponseAt: map[string]time.Time{}}).render([]StatusResult{{URL: "a", Status: status}})
 	if !strings.HasSuffix(got, "\na:\n  2 studies are waiting; ask the operator\n\na:\n  No study is waiting for research\n") || strings.Contains(got, "A summary") {
 		t.Error(got)
 	}

@@ -117,8 +117,10 @@ func (o fakeOrthanc) listStudies(w http.ResponseWriter, r *http.Request) {
 // verify runs a comparison with the given values of --since and --label, which may be empty.
 func (o fakeOrthanc) verify(t *testing.T, since, label string) *Report {
 	t.Helper()
-	cfg := Config{Orthanc: orthancrest.API{Client: o, BaseURL: "http://orthanc.invalid", Timeout: waitfor.HangTimeout}, Server: "archive"}
-	cfg.Label = label
+	cfg := Config{
+		Orthanc: orthancrest.API{Client: o, BaseURL: "http://orthanc.invalid", Timeout: waitfor.HangTimeout}, Server: "archive",
+		Label: label,
+	}
 	if since != "" {
 		var err error
 		cfg.Since, err = ParseSince(since, time.Now())

@@ -29,7 +29,7 @@ func TestPrepareFileAccess_RefusesUnreachableCredentialsForDebiansService(t *tes
 	}
 	for _, flag := range []string{"assertion-file", "certificate-file", "client-secret-file"} {
 		d := &configDraft{
-			Options: Options{Server: "archive"},
+			Server:  "archive",
 			output:  OrthancFolder + "/dicomweb-oauth.json",
 			method:  setup.AuthMethod{Questions: []setup.Question{{Name: flag, Kind: setup.File}}},
 			answers: setup.Answers{"folder": OrthancFolder, flag: file},

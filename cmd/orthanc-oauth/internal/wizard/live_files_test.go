@@ -22,7 +22,7 @@ func TestPrepareCACopy_KeepsTheCopyForAnotherArchive(t *testing.T) {
 	}
 	for url, want := range map[string]string{"https://old.example.com/": "archive.ca.pem", "https://new.example.com/": "archive.ca.2.pem"} {
 		d := &configDraft{
-			Options: Options{Server: "archive"},
+			Server:  "archive",
 			output:  filepath.Join(folder, "oauth.json"),
 			method:  setup.AuthMethod{Settings: map[string]any{"Url": "{url}"}},
 			answers: setup.Answers{"folder": folder, "url": url},

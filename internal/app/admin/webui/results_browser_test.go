@@ -19,7 +19,6 @@ import (
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/app/resend/upload"
 	"orthanc-oauth/internal/app/transfers"
 )
 
@@ -323,7 +322,7 @@ func TestBanner_SaysWhenThePauseAfterARepairedSecretEnds(t *testing.T) {
 	b, s := openTab(t), forwardingOutageScene()
 	s.servers[0].Archive = transfers.ArchiveStatus{State: transfers.ArchiveOK}
 	s.backlog.changeAzure = func(azure *resend.ServerSummary) {
-		azure.Outage = &resend.Outage{Origin: upload.Origin{Side: problem.SideToken}}
+		azure.Outage = &resend.Outage{Side: problem.SideToken}
 		azure.NextAttemptAt = time.Now().Add(150 * time.Second)
 		azure.RetryCause = cause.Text("Entra ID: the client secret has expired")
 		azure.RetriedAt = time.Now()

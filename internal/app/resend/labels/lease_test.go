@@ -88,8 +88,10 @@ func TestLeases_Acquire(t *testing.T) {
 		{name: "the database fails", err: errors.New("down"), maySend: true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			record := studyRecord{Lease: orthanc.Lease{LeaseHolder: "other", LeaseUntil: time.Now().Add(c.leaseLeft)}}
-			record.To = pacs
+			record := studyRecord{
+				LeaseHolder: "other", LeaseUntil: time.Now().Add(c.leaseLeft),
+				To: pacs,
+			}
 			if c.nextAttemptIn != 0 {
 				record.Attempts = schedule.Attempts{Count: 1, LastAt: time.Now(), NextAt: time.Now().Add(c.nextAttemptIn)}
 			}
@@ -120,8 +122,10 @@ func TestLeases_AnOpenLargeJobCountsAsACrashUnlessItsOrthancHasStopped(t *testin
 		{"a crash", true, false, 1},
 		{"a slow stop", true, true, 0},
 	} {
-		record := studyRecord{Lease: orthanc.Lease{LeaseHolder: "other"}}
-		record.HasLargeJob = true
+		record := studyRecord{
+			LeaseHolder: "other",
+			HasLargeJob: true,
+		}
 		db := &database{}
 		db.metadata, _ = json.Marshal(studyRecords{waiting.Label(): record})
 		l := newSync(db, true)
