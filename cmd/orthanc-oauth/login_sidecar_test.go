@@ -3,7 +3,6 @@ package main
 import (
 	"encoding/json"
 	"net/http"
-	"net/http/httputil"
 	"net/url"
 	"os"
 	"regexp"
@@ -49,7 +48,7 @@ func TestLogin_ToASidecarsOrthancWithAnAPIKey(t *testing.T) {
 			return
 		}
 		r.SetBasicAuth("alice", "password")
-		httputil.NewSingleHostReverseProxy(orthanc).ServeHTTP(w, r)
+		newOrthancGateway(orthanc).ServeHTTP(w, r)
 	})
 	run := func(line string, login ...string) commandResult {
 		return runCommand(t, "", slices.Concat(strings.Fields(line), []string{"--sidecar=" + l.fleet.Dir() + "/sidecar.json", "--orthanc", gateway}, login)...)

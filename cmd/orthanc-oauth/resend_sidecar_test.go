@@ -93,7 +93,15 @@ func (l *sidecarLab) serve(w http.ResponseWriter, r *http.Request) {
 	l.mu.Unlock()
 	r.Body = io.NopCloser(strings.NewReader(string(body)))
 	target, _ := url.Parse(l.archive.Base)
-	httputil.NewSingleHostReverseProxy(target).ServeHTTP(w, r)
+	newOrthancGateway(target).ServeHTTP(w, r)
+}
+
+// newOrthancGateway returns a reverse proxy that reuses no connection. Orthanc closes one that has been
+// idle for a second, and a POST at that moment would get a 502.
+func newOrthancGateway(target *url.URL) http.Handler {
+	gateway := httputil.NewSingleHostReverseProxy(target)
+	gateway.Transport = &http.Transport{DisableKeepAlives: true}
+	return gateway
 }
 
 func (l *sidecarLab) failWith(fail http.HandlerFunc) {

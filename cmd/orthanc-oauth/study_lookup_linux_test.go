@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"net/http"
-	"net/http/httputil"
 	"net/url"
 	"strings"
 	"testing"
@@ -37,7 +36,7 @@ func TestUnsent_ReadsUIDsAndDetailsFromOrthanc(t *testing.T) {
 	orthancURL, err := url.Parse(orthanc.Base)
 	must(t, err)
 	routes := http.NewServeMux()
-	routes.Handle("/", httputil.NewSingleHostReverseProxy(orthancURL))
+	routes.Handle("/", newOrthancGateway(orthancURL))
 	routes.Handle("/dicomweb-oauth/", admin.New(admin.Config{Servers: func(context.Context) []diagnosis.ServerStatus { return nil }, Backlog: backlog}))
 	instance := startFakeServer(t, routes.ServeHTTP)
 
