@@ -111,7 +111,7 @@ func (l *loadGenerator) requestToken(ctx context.Context, n *orthancNode) (o cli
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	o = clientOp{kind: tokenOnly, server: archive, tried: 1, Node: n.number, Key: archive, Data: true, Proof: true, Begun: l.w.timeline.Now()}
-	err := n.directClient("8042").Post(ctx, "/dicomweb-oauth/servers/"+archive+"/token", struct{}{}, nil)
+	err := n.callForToken(ctx)
 	o.Over = l.w.timeline.Now()
 	if err != nil {
 		o.Failed = err.Error()

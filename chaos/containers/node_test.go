@@ -238,6 +238,11 @@ func (n *orthancNode) checkHasToken(ctx context.Context) error {
 	return err
 }
 
+// callForToken makes the node get a token of its current client secret, unless it has one.
+func (n *orthancNode) callForToken(ctx context.Context) error {
+	return n.directClient("8042").Post(ctx, "/dicomweb-oauth/servers/"+archive+"/token", struct{}{}, nil)
+}
+
 // pluginVersion returns the version that the node's plugin reports.
 func (n *orthancNode) pluginVersion(ctx context.Context) (string, error) {
 	raw, err := n.directClient("8042").Do(ctx, http.MethodGet, "/dicomweb-oauth/status", "", nil)
