@@ -148,7 +148,7 @@ func TestResend_GivesNoAllClearWhileADeclinedStudyIsUnsent(t *testing.T) {
 	l.failPartly(resources(study))
 	l.forgetJobs(study)
 	got := runCommand(t, "", l.commandLine("resend")...)
-	wantTexts(t, got, exitFailed, "not confirmed by you")
+	wantTexts(t, got, exitFailed, "1 study has not arrived (not confirmed by you")
 	if strings.Contains(unwrapped(got.out), "no further study") {
 		t.Errorf("resend says that nothing is left to send:\n%s", got.out)
 	}

@@ -76,7 +76,7 @@ func (r *Resend) Run(ctx context.Context, c *apiclient.Client, instance string) 
 		parts = append(parts, diagnosis.Count(r.held, "held study was", "held studies were")+" not sent (see orthanc-oauth unsent)")
 	}
 	for _, reason := range slices.Sorted(maps.Keys(r.unsent)) {
-		parts = append(parts, fmt.Sprintf("%s (%s)", diagnosis.Count(r.unsent[reason], "study has not", "studies have not"), reason))
+		parts = append(parts, fmt.Sprintf("%s arrived (%s)", diagnosis.Count(r.unsent[reason], "study has not", "studies have not"), reason))
 	}
 	if len(r.checked) > 0 && len(r.unsent) == 0 {
 		parts = append(parts, "no further study has to be sent to "+diagnosis.AbbreviateNames(r.checked))
