@@ -65,7 +65,7 @@ func ReadStudyList(path, column string) (*StudyList, error) {
 	t := parseTable(text, column)
 	switch {
 	case column != "" && t.heading < 0:
-		return nil, fmt.Errorf("no line of %s has the heading %q; check --column", path, column)
+		return nil, fmt.Errorf("no line of %s has the heading %q; check --column, and if the heading has letters other than A to Z, save the file as CSV UTF-8", path, column)
 	case column != "" && slices.ContainsFunc(t.rows[t.heading].cells[t.column+1:], isHeading(column)):
 		return nil, fmt.Errorf("%s has several columns with the heading %q; rename the wrong one", path, column)
 	case column == "" && t.hasOtherColumns():

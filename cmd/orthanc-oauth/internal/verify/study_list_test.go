@@ -71,6 +71,7 @@ func TestStudyList_RefusesADoubtfulFileWithoutQuotingIt(t *testing.T) {
 		{"1.2.3.1\n1.2.3.2,Canary\n", "", "add --column"},
 		{"1.2.3.1;\n;1.2.3.2\n", "", "add --column"},
 		{"Name,Accession\nCanary,0471\n", "UID", "no line"},
+		{"Nom;Num\xe9ro\nCanary;0471\n", "Numéro", "CSV UTF-8"}, // Excel's plain CSV is in Windows-1252.
 		{"Accession,Accession\n0471,0472\n", "Accession", "several columns with the heading"},
 		{"Canary\n0471\n", "", "line 1 of"},
 		{"471\n0472\n", "", "line 1 of"},
