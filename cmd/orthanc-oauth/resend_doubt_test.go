@@ -152,6 +152,7 @@ func TestResend_GivesNoAllClearWhileADeclinedStudyIsUnsent(t *testing.T) {
 	if strings.Contains(unwrapped(got.out), "no further study") {
 		t.Errorf("resend says that nothing is left to send:\n%s", got.out)
 	}
+	l.answer("n\n", exitFailed, 0, "1 study has not arrived (you have declined")
 }
 
 func TestResend_ComparesPriorsButNoStudyThatArrivedAfterTheFailure(t *testing.T) {
@@ -215,7 +216,7 @@ func TestResend_AsksBeforeItRepeatsImagesThatTheArchiveLists(t *testing.T) {
 	study := l.store(l.orthanc, proctest.SyntheticStudy(1, 3))
 	l.store(l.archive, proctest.SyntheticStudy(1, 3)[1:])
 	l.failJob(resources(study))
-	l.run("resend", exitFailed, 0, "ALREADY IN THE ARCHIVE", "2 images")
+	l.run("resend", exitFailed, 0, "ALREADY IN THE ARCHIVE MISSING", "2 images 1 image")
 	l.wantList(study + " 3")
 	l.answer("n\n", exitOK, 1)
 	l.wantList()

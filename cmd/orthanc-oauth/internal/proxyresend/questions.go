@@ -88,15 +88,17 @@ func (r *Resend) askAboutImagesInArchive(d *delivery, studies []*study) []*study
 	if len(undecided) == 0 {
 		return studies
 	}
-	table := terminal.NewTable(r.Text, "STUDY", "ACCESSION", "DATE", "ALREADY IN THE ARCHIVE")
+	table := terminal.NewTable(r.Text, "STUDY", "ACCESSION", "DATE", "ALREADY IN THE ARCHIVE", "MISSING")
 	for _, s := range undecided {
-		table.AddRow(s.id, s.finding.AccessionNumber, verify.FormatDate(s.finding.Date), terminal.Pluralize(s.countUndecided(), "image"))
+		table.AddRow(s.id, s.finding.AccessionNumber, verify.FormatDate(s.finding.Date),
+			terminal.Pluralize(s.countUndecided(), "image"), terminal.Pluralize(len(s.isMissing), "image"))
 	}
-	table.AddNote("The uploads of these images have failed, but the archive has images with their UIDs. " +
-		"They have probably arrived in another way. Send them only if they were changed in Orthanc; the answer no takes them off the list.")
-	isYes, isAnswered := r.askToSend(table, fmt.Sprintf("Send them to %s (%s) again?", d.server, d.url))
+	table.AddNote("The uploads of these studies have failed, but the archive has images with the same UIDs. " +
+		"Those have probably arrived before the failure, or in another way. Send them again only if they were changed in Orthanc. " +
+		"After the answer no, a study leaves the list as soon as none of its images is missing.")
+	isYes, isAnswered := r.askToSend(table, fmt.Sprintf("Send a second copy of the images that are already in %s (%s)?", d.server, d.url))
 	if !isAnswered {
-		r.unsent[reasonDeclined] += len(undecided)
+		r.unsent[reasonUnanswered] += len(undecided)
 		return slices.DeleteFunc(studies, func(s *study) bool { return !isDecided(s) })
 	}
 	for _, s := range undecided {
@@ -129,7 +131,7 @@ func (r *Resend) reasonsToAsk(s *study, hasOtherPatient bool) (reasons []string)
 
 // askAboutUnwanted shows the studies that may not be wanted, and returns the studies without those unless the operator consents.
 func (r *Resend) askAboutUnwanted(d *delivery, studies []*study, reasons map[*study][]string) (wanted []*study) {
-	table := terminal.NewTable(r.Text, "STUDY", "ACCESSION", "DATE", "MISSING", "WHY THIS ASKS")
+	table := terminal.NewTable(r.Text, "STUDY", "ACCESSION", "DATE", "TO SEND", "WHY THIS ASKS")
 	for _, s := range studies {
 		if len(reasons[s]) == 0 || len(s.isMissing) == 0 {
 			wanted = append(wanted, s)
@@ -141,10 +143,14 @@ func (r *Resend) askAboutUnwanted(d *delivery, studies []*study, reasons map[*st
 	if count == 0 {
 		return studies
 	}
-	if isYes, _ := r.askToSend(table, fmt.Sprintf("Send %s to %s (%s)?", verify.CountStudies(count), d.server, d.url)); isYes {
+	switch isYes, isAnswered := r.askToSend(table, fmt.Sprintf("Send %s to %s (%s)?", verify.CountStudies(count), d.server, d.url)); {
+	case isYes:
 		return studies
+	case isAnswered:
+		r.unsent[reasonDeclined] += count
+	default:
+		r.unsent[reasonUnanswered] += count
 	}
-	r.unsent[reasonDeclined] += count
 	return wanted
 }
 

@@ -53,10 +53,11 @@ type Resend struct {
 
 // These say why a study has not arrived.
 const (
-	reasonDeclined = "not confirmed by you; run the command at a terminal, where it asks, or see its help"
-	reasonDeleted  = "Orthanc no longer has all of the images; if another Orthanc has sent them, give its address with --orthanc; otherwise send them again from their source, or drop the study"
-	reasonDropped  = "dropped earlier; drop the study again, or select it with unsent resend --study"
-	reasonStopped  = "not sent yet; repeat this command"
+	reasonUnanswered = "not confirmed by you; run the command at a terminal, where it asks, or see its help"
+	reasonDeclined   = "you have declined; drop a study that must not be sent"
+	reasonDeleted    = "Orthanc no longer has all of the images; if another Orthanc has sent them, give its address with --orthanc; otherwise send them again from their source, or drop the study"
+	reasonDropped    = "dropped earlier; drop the study again, or select it with unsent resend --study"
+	reasonStopped    = "not sent yet; repeat this command"
 )
 
 // Run returns when all studies have arrived or failed. Its result is OK if only held studies are left.
