@@ -20,9 +20,9 @@ import (
 
 // selectionHelp explains the flags that verify and send share.
 const selectionHelp = `--from reads a text file with one study on each line, or a spreadsheet saved as
-CSV, which may have a title and a heading. With several columns, add --column;
-every row is then selected. An accession number selects all studies that have
-it, which must be those of one patient. A bad line stops the command.
+CSV UTF-8, which may have a title and a heading. With several columns, add
+--column; every row is then selected. An accession number selects all studies
+that have it, which must be those of one patient. A bad line stops the command.
 
 The server's settings Match and Exclude always apply; flags only narrow them.
 

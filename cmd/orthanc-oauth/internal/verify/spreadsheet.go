@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+	"unicode/utf8"
 
 	"orthanc-oauth/internal/util/textfile"
 )
@@ -60,13 +61,17 @@ func ReadStudyList(path, column string) (*StudyList, error) {
 	}
 	text := lineEndPattern.ReplaceAllString(string(textfile.Decode(content)), "\n")
 	if strings.ContainsRune(text, 0) {
-		return nil, fmt.Errorf("%s is not a text file; save the spreadsheet as CSV", path)
+		return nil, fmt.Errorf("%s is not a text file; save the spreadsheet as CSV UTF-8", path)
 	}
 	t := parseTable(text, column)
+	lacksColumn := column != "" && t.heading < 0
+	repeatsColumn := column != "" && !lacksColumn && slices.ContainsFunc(t.rows[t.heading].cells[t.column+1:], isHeading(column))
 	switch {
-	case column != "" && t.heading < 0:
-		return nil, fmt.Errorf("no line of %s has the heading %q; check --column, and if the heading has letters other than A to Z, save the file as CSV UTF-8", path, column)
-	case column != "" && slices.ContainsFunc(t.rows[t.heading].cells[t.column+1:], isHeading(column)):
+	case (lacksColumn || repeatsColumn) && !utf8.ValidString(text):
+		return nil, fmt.Errorf("cannot find exactly one heading %q in %s, which is not in UTF-8; save it as CSV UTF-8, and check --column", column, path)
+	case lacksColumn:
+		return nil, fmt.Errorf("no line of %s has the heading %q; check --column", path, column)
+	case repeatsColumn:
 		return nil, fmt.Errorf("%s has several columns with the heading %q; rename the wrong one", path, column)
 	case column == "" && t.hasOtherColumns():
 		return nil, fmt.Errorf("%s has several columns; add --column with the heading of the one that names the studies. "+
@@ -167,6 +172,8 @@ func (t *table) toList(path string) *StudyList {
 			list.faults[r.line] = faultExtraCells
 		case t.column >= len(r.cells) || r.cells[t.column] == "":
 			list.faults[r.line] = faultEmptyCell
+		case !utf8.ValidString(r.cells[t.column]):
+			list.faults[r.line] = faultEncoding
 		default:
 			entry := list.entry(r.cells[t.column])
 			entry.lines = append(entry.lines, r.line)

@@ -15,12 +15,13 @@ var orthancIDPattern = regexp.MustCompile(`^(?i)([0-9a-f]{8}-){4}[0-9a-f]{8}$`)
 
 // These say what is wrong with a line. None quotes it, because it can contain patient data.
 const (
-	faultUnknown = "no study of this Orthanc has that ID, UID or accession number; check whether the spreadsheet has removed leading zeros, " +
-		"and give --column NAME if the first line is a heading"
+	faultUnknown = "no study of this Orthanc has that ID, UID or accession number; check whether the spreadsheet has removed leading zeros " +
+		"or rounded a long number, and give --column NAME if the first line is a heading"
 	faultSeveralPatients = "Orthanc has that UID or accession number under several patients; write Orthanc's ID of the right study instead"
 	faultMayLackZeros    = "another patient has that accession number with leading zeros, which a spreadsheet removes; write the study's UID instead"
 	faultAboveHeading    = "a study is named above the heading"
 	faultEmptyCell       = "the column is empty"
+	faultEncoding        = "a character is not in UTF-8; save the file as CSV UTF-8"
 	faultExtraCells      = "there are more cells than in the heading; put a cell that contains the separator into quotation marks"
 	faultQuotes          = "a quotation mark is misplaced"
 )

@@ -62,6 +62,17 @@ func TestStudyList_ReadsFilesAsTheyAreSaved(t *testing.T) {
 	}
 }
 
+func TestStudyList_BlamesTheEncodingOnlyIfItCanBeTheCause(t *testing.T) {
+	for _, c := range [][2]string{
+		{"Nom;Numéro\nRoe;0471\n", "Numero"},
+		{"Nom;Nr\nR\xe9;0999\n", "Nr"},
+	} {
+		if _, err := selectFromList(t, c[0], c[1]); err == nil || strings.Contains(err.Error(), "UTF-8") {
+			t.Errorf("%q: the error is %v", c, err)
+		}
+	}
+}
+
 func TestStudyList_RefusesADoubtfulFileWithoutQuotingIt(t *testing.T) {
 	for _, c := range []struct{ content, column, want string }{
 		{"\ufeff\r\n;\r\n", "", "names no study"},
@@ -72,6 +83,10 @@ func TestStudyList_RefusesADoubtfulFileWithoutQuotingIt(t *testing.T) {
 		{"1.2.3.1;\n;1.2.3.2\n", "", "add --column"},
 		{"Name,Accession\nCanary,0471\n", "UID", "no line"},
 		{"Nom;Num\xe9ro\nCanary;0471\n", "Numéro", "CSV UTF-8"}, // Excel's plain CSV is in Windows-1252.
+		{"N\xb0;N\xe9\n0471;1970\n", "N°", "CSV UTF-8"},
+		{"0471\nR\xd6-77\n", "", "CSV UTF-8"},
+		{"0471\n0472\xa0\n", "", "CSV UTF-8"},
+		{"0471\n1.23457E+14\n", "", "rounded a long number"},
 		{"Accession,Accession\n0471,0472\n", "Accession", "several columns with the heading"},
 		{"Canary\n0471\n", "", "line 1 of"},
 		{"471\n0472\n", "", "line 1 of"},
