@@ -66,8 +66,9 @@ func ReadStudyList(path, column string) (*StudyList, error) {
 	t := parseTable(text, column)
 	lacksColumn := column != "" && t.heading < 0
 	repeatsColumn := column != "" && !lacksColumn && slices.ContainsFunc(t.rows[t.heading].cells[t.column+1:], isHeading(column))
+	needsUTF8 := strings.ContainsFunc(column, func(r rune) bool { return r > unicode.MaxASCII })
 	switch {
-	case (lacksColumn || repeatsColumn) && !utf8.ValidString(text):
+	case (lacksColumn || repeatsColumn) && needsUTF8 && !utf8.ValidString(text):
 		return nil, fmt.Errorf("cannot find exactly one heading %q in %s, which is not in UTF-8; save it as CSV UTF-8, and check --column", column, path)
 	case lacksColumn:
 		return nil, fmt.Errorf("no line of %s has the heading %q; check --column", path, column)

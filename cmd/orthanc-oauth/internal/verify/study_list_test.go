@@ -66,6 +66,8 @@ func TestStudyList_BlamesTheEncodingOnlyIfItCanBeTheCause(t *testing.T) {
 	for _, c := range [][2]string{
 		{"Nom;Numéro\nRoe;0471\n", "Numero"},
 		{"Nom;Nr\nR\xe9;0999\n", "Nr"},
+		{"Pr\xe9nom;Accession\nRoe;0471\n", "Acession"},
+		{"Pr\xe9nom;Nr;Nr\nRoe;0471;0472\n", "Nr"},
 	} {
 		if _, err := selectFromList(t, c[0], c[1]); err == nil || strings.Contains(err.Error(), "UTF-8") {
 			t.Errorf("%q: the error is %v", c, err)
