@@ -155,6 +155,38 @@ func TestResend_GivesNoAllClearWhileADeclinedStudyIsUnsent(t *testing.T) {
 	l.answer("n\n", exitFailed, 0, "1 study has not arrived (you have declined")
 }
 
+// The job has 20 of the study's 22 images, and the archive has stored the first.
+func TestResend_KeepsToTheImagesOfAJobAfterARunThatSentNothing(t *testing.T) {
+	t.Parallel()
+	for name, selectsStudy := range map[string]bool{"all studies": false, "one study": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l := startDoubtLab(t)
+			images := studyOfSize(1, 22)
+			stored, err := l.orthanc.ImportInstances(t.Context(), images)
+			l.must(err)
+			var chosen []string
+			for _, image := range stored[:20] {
+				chosen = append(chosen, image.ID)
+			}
+			l.store(l.archive, images[:1])
+			l.failPartly(resources(chosen...))
+			l.run("resend", exitFailed, 0, "ALREADY IN THE ARCHIVE")
+			command := "resend --yes"
+			if selectsStudy {
+				command = "unsent resend --yes --study " + stored[0].ParentStudy
+			}
+			if l.jobsNameImages() {
+				l.run(command, exitOK, 20, "1 study has arrived")
+			} else {
+				l.run(command, exitOK, 22, "its job may have had only a part")
+			}
+			l.run("resend", exitOK, 0)
+			l.wantList()
+		})
+	}
+}
+
 func TestResend_ComparesPriorsButNoStudyThatArrivedAfterTheFailure(t *testing.T) {
 	t.Parallel()
 	l := startDoubtLab(t)
@@ -333,6 +365,11 @@ func TestResend_OfTheUnknownStudySendsNoStudyThatWasDroppedEarlier(t *testing.T)
 	dropped := l.store(l.orthanc, proctest.SyntheticStudy(2, 1))
 	l.failJob(resources(dropped))
 	l.run("unsent drop --study "+dropped, exitOK, 0)
-	l.failPartly(resources(l.store(l.orthanc, studyOfSize(1, 20)), dropped))
+	wanted := l.store(l.orthanc, studyOfSize(1, 20))
+	l.failPartly(resources(wanted, dropped))
+	if l.jobsNameImages() { // The doubt has to outlast the study, because only it leads to the job.
+		l.run("unsent resend --study unknown", exitFailed, 0, "stays unchecked")
+	}
+	l.run("unsent resend --yes --study "+wanted, exitOK, 20)
 	l.run("unsent resend --study unknown", exitOK, 0, "no further study")
 }

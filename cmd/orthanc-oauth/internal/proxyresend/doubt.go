@@ -84,14 +84,14 @@ func (r *Resend) endDoubt(ctx context.Context, d *delivery, doubt *entry) error 
 	return r.site.confirm(ctx, doubt.ID, latest)
 }
 
-// checkJobStudies reports whether a study of a known job has neither arrived nor an entry that covers all of its images,
-// and whether somebody else has removed the entry of one.
+// checkJobStudies reports whether a study of a known job has neither arrived nor been dropped, and whether somebody else
+// has removed the entry of one. Only the doubt leads to the job, so without it the next resend would offer the whole study.
 func (d *delivery) checkJobStudies(listed map[string][]*entry) (isOpen, isTakenOut bool) {
 	for id := range d.jobImages {
 		s := d.studies[id]
 		isTakenOut = isTakenOut || s != nil && s.isTakenOut
 		isDone := s != nil && s.hasArrived || d.seen[id].IsDropped && len(listed[id]) == 0
-		isOpen = isOpen || !isDone && !slices.ContainsFunc(listed[id], func(e *entry) bool { return e.Incomplete })
+		isOpen = isOpen || !isDone
 	}
 	return isOpen, isTakenOut
 }

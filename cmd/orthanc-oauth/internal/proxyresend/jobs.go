@@ -69,6 +69,21 @@ func (h jobHistory) deliveredSince(name string, since time.Time) map[string]bool
 	return delivered
 }
 
+// findJobsForSelection is findJobs, but also reads the jobs if the selection leaves out the doubts. A selected study is
+// then limited to the images of its jobs too, and no further study is sent.
+func (r *Resend) findJobsForSelection(ctx context.Context, d *delivery, selectedDoubts []*entry) (further []*entry, err error) {
+	selectsAll := r.Selection.Study == "" && r.Selection.State == ""
+	if selectsAll || len(selectedDoubts) > 0 {
+		return r.findJobs(ctx, d, selectedDoubts)
+	}
+	unchecked, _, err := readEntries(ctx, r.site.client, r.site.instance, admin.UnsentSelection{Server: d.server, State: resend.StateUnchecked})
+	if err != nil {
+		return nil, err
+	}
+	_, err = r.findJobs(ctx, d, unchecked.doubts)
+	return nil, err
+}
+
 // findJobs tells a delivery what the failed jobs of its doubts were to send. It returns entries for those studies of the
 // jobs that the list lacks. A study that the list has is sent only if its own entry is, so its hold applies.
 func (r *Resend) findJobs(ctx context.Context, d *delivery, doubts []*entry) (further []*entry, err error) {

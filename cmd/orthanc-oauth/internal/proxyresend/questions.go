@@ -95,7 +95,7 @@ func (r *Resend) askAboutImagesInArchive(d *delivery, studies []*study) []*study
 	}
 	table.AddNote("The uploads of these studies have failed, but the archive has images with the same UIDs. " +
 		"Those have probably arrived before the failure, or in another way. Send them again only if they were changed in Orthanc. " +
-		"After the answer no, a study leaves the list as soon as none of its images is missing.")
+		"The missing images can be sent without them, and the study then leaves the list.")
 	isYes, isAnswered := r.askToSend(table, fmt.Sprintf("Send a second copy of the images that are already in %s (%s)?", d.server, d.url))
 	if !isAnswered {
 		r.unsent[reasonUnanswered] += len(undecided)

@@ -54,7 +54,7 @@ type Resend struct {
 // These say why a study has not arrived.
 const (
 	reasonUnanswered = "not confirmed by you; run the command at a terminal, where it asks, or see its help"
-	reasonDeclined   = "you have declined; drop a study that must not be sent"
+	reasonDeclined   = "you have declined; repeat this command, or withhold a study with unsent drop --study"
 	reasonDeleted    = "Orthanc no longer has all of the images; if another Orthanc has sent them, give its address with --orthanc; otherwise send them again from their source, or drop the study"
 	reasonDropped    = "dropped earlier; drop the study again, or select it with unsent resend --study"
 	reasonStopped    = "not sent yet; repeat this command"
@@ -150,7 +150,7 @@ func (r *Resend) resendTo(ctx context.Context, server string, entries, doubts []
 		return err
 	}
 	d.script = r.site.newScriptRecorder(ctx, d)
-	further, err := r.findJobs(ctx, d, doubts)
+	further, err := r.findJobsForSelection(ctx, d, doubts)
 	if err != nil {
 		return err
 	}
