@@ -187,6 +187,31 @@ func TestResend_KeepsToTheImagesOfAJobAfterARunThatSentNothing(t *testing.T) {
 	}
 }
 
+func TestResend_OfOneStudySendsNothingOfItsDroppedJob(t *testing.T) {
+	t.Parallel()
+	l := startDoubtLab(t)
+	stored, err := l.orthanc.ImportInstances(t.Context(), studyOfSize(1, 41))
+	l.must(err)
+	var ids []string
+	for _, image := range stored {
+		ids = append(ids, image.ID)
+	}
+	study := stored[0].ParentStudy
+	l.failPartly(resources(ids[:20]...))
+	l.run("unsent drop --study "+study, exitOK, 0)
+	l.failJob(resources(ids[20]))
+	l.run("unsent resend --study "+study, exitOK, 1)
+
+	l.failPartly(resources(ids[21:]...))
+	if l.jobsNameImages() {
+		l.run("unsent resend --study "+study, exitOK, 20)
+		l.run("resend --yes", exitOK, 0)
+		l.wantList()
+	} else {
+		l.run("unsent resend --study "+study, exitFailed, 0, "its job may have had only a part")
+	}
+}
+
 func TestResend_ComparesPriorsButNoStudyThatArrivedAfterTheFailure(t *testing.T) {
 	t.Parallel()
 	l := startDoubtLab(t)

@@ -69,9 +69,10 @@ func (h jobHistory) deliveredSince(name string, since time.Time) map[string]bool
 	return delivered
 }
 
-// findJobsForSelection is findJobs, but also reads the jobs if the selection leaves out the doubts. A selected study is
-// then limited to the images of its jobs too, and no further study is sent.
-func (r *Resend) findJobsForSelection(ctx context.Context, d *delivery, selectedDoubts []*entry) (further []*entry, err error) {
+// findJobsForSelection is findJobs, but also reads jobs if the selection leaves out the doubts, so that an incomplete
+// study is still limited to the images of its jobs. It then reads only the jobs of the selected entries. An earlier job
+// may have been dropped, and naming a study overrides its drop.
+func (r *Resend) findJobsForSelection(ctx context.Context, d *delivery, entries, selectedDoubts []*entry) (further []*entry, err error) {
 	selectsAll := r.Selection.Study == "" && r.Selection.State == ""
 	if selectsAll || len(selectedDoubts) > 0 {
 		return r.findJobs(ctx, d, selectedDoubts)
@@ -79,6 +80,15 @@ func (r *Resend) findJobsForSelection(ctx context.Context, d *delivery, selected
 	unchecked, _, err := readEntries(ctx, r.site.client, r.site.instance, admin.UnsentSelection{Server: d.server, State: resend.StateUnchecked})
 	if err != nil {
 		return nil, err
+	}
+	isSelected := map[uploadKey]bool{}
+	for _, e := range entries {
+		for _, upload := range e.record.PartialUploads {
+			isSelected[keyOfUpload(upload)] = true
+		}
+	}
+	for _, doubt := range unchecked.doubts {
+		doubt.record.PartialUploads = slices.DeleteFunc(doubt.record.PartialUploads, func(u proxylist.PartialUpload) bool { return !isSelected[keyOfUpload(u)] })
 	}
 	_, err = r.findJobs(ctx, d, unchecked.doubts)
 	return nil, err

@@ -150,7 +150,7 @@ func (r *Resend) resendTo(ctx context.Context, server string, entries, doubts []
 		return err
 	}
 	d.script = r.site.newScriptRecorder(ctx, d)
-	further, err := r.findJobsForSelection(ctx, d, doubts)
+	further, err := r.findJobsForSelection(ctx, d, entries, doubts)
 	if err != nil {
 		return err
 	}
