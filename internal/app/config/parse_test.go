@@ -220,26 +220,26 @@ func TestParse_DetectsTheProviderByDomainSuffix(t *testing.T) {
 }
 
 func TestParse_RedisShapes(t *testing.T) {
-	const degraded = "DicomWeb.OAuth.Redis: Redis is on another machine and is used without "
+	const unsafe = "DicomWeb.OAuth.Redis: Redis is on another machine and is used without "
 	const advice = "; protect it with SSL and Password"
 	tests := []struct {
-		name, section, network, addr, degraded string
+		name, section, network, addr, warning string
 		tls                                    bool
 	}{
 		{"default", `"CacheBackend": "redis"`, "tcp", "localhost:6379", "", false},
-		{"guide, option 1", `"CacheBackend": "redis", "Redis": {"Host": "redis.example.com", "Port": 6379, "DB": 0, "Password": "p", "Prefix": "orthanc:oauth:"}`, "tcp", "redis.example.com:6379", degraded + "TLS" + advice, false},
+		{"guide, option 1", `"CacheBackend": "redis", "Redis": {"Host": "redis.example.com", "Port": 6379, "DB": 0, "Password": "p", "Prefix": "orthanc:oauth:"}`, "tcp", "redis.example.com:6379", unsafe + "TLS" + advice, false},
 		{"guide, Azure", `"CacheBackend": "redis", "Redis": {"Host": "c.redis.cache.windows.net", "Port": 6380, "DB": 0, "Password": "p", "SSL": true}`, "tcp", "c.redis.cache.windows.net:6380", "", true},
-		{"guide, Memorystore", `"CacheBackend": "redis", "Redis": {"Host": "10.0.0.3", "Port": 6379, "DB": 0}`, "tcp", "10.0.0.3:6379", degraded + "TLS or a password" + advice, false},
+		{"guide, Memorystore", `"CacheBackend": "redis", "Redis": {"Host": "10.0.0.3", "Port": 6379, "DB": 0}`, "tcp", "10.0.0.3:6379", unsafe + "TLS or a password" + advice, false},
 		{"socket", `"CacheBackend": "redis", "Redis": {"Host": "/run/redis.sock"}`, "unix", "/run/redis.sock", "", false},
 		{"URL", `"CacheType": "redis", "RedisUrl": "rediss://u:p@r.example.com:7000/3"`, "tcp", "r.example.com:7000", "", true},
 		{"URL of a socket", `"CacheType": "redis", "RedisUrl": "unix:///run/redis.sock?db=3"`, "unix", "/run/redis.sock", "", false},
-		{"cluster, allowed", `"CacheBackend": "redis", "AllowInsecure": true, "Redis": {"Mode": "cluster", "Addrs": ["r:7000"]}`, "tcp", "r:7000", degraded + "TLS or a password" + advice, false},
-		{"cluster with a password", `"CacheBackend": "redis", "Redis": {"Mode": "cluster", "Addrs": ["r:7000"], "Password": "p"}`, "tcp", "r:7000", degraded + "TLS" + advice, false},
-		{"Sentinel with a password", `"CacheBackend": "redis", "Redis": {"Mode": "sentinel", "MasterName": "m", "Addrs": ["r:26379"], "Password": "p"}`, "tcp", "r:26379", degraded + "TLS" + advice, false},
-		{"cluster with TLS", `"CacheBackend": "redis", "Redis": {"Mode": "cluster", "Addrs": ["r:7000"], "SSL": true}`, "tcp", "r:7000", degraded + "a password" + advice, true},
-		{"newer key, allowed", `"CacheBackend": "redis", "AllowInsecure": true, "Redis": {"Host": "10.0.0.3", "ReadTimeoutMs": 500}`, "tcp", "10.0.0.3:6379", degraded + "TLS or a password" + advice, false},
+		{"cluster, allowed", `"CacheBackend": "redis", "AllowInsecure": true, "Redis": {"Mode": "cluster", "Addrs": ["r:7000"]}`, "tcp", "r:7000", unsafe + "TLS or a password" + advice, false},
+		{"cluster with a password", `"CacheBackend": "redis", "Redis": {"Mode": "cluster", "Addrs": ["r:7000"], "Password": "p"}`, "tcp", "r:7000", unsafe + "TLS" + advice, false},
+		{"Sentinel with a password", `"CacheBackend": "redis", "Redis": {"Mode": "sentinel", "MasterName": "m", "Addrs": ["r:26379"], "Password": "p"}`, "tcp", "r:26379", unsafe + "TLS" + advice, false},
+		{"cluster with TLS", `"CacheBackend": "redis", "Redis": {"Mode": "cluster", "Addrs": ["r:7000"], "SSL": true}`, "tcp", "r:7000", unsafe + "a password" + advice, true},
+		{"newer key, allowed", `"CacheBackend": "redis", "AllowInsecure": true, "Redis": {"Host": "10.0.0.3", "ReadTimeoutMs": 500}`, "tcp", "10.0.0.3:6379", unsafe + "TLS or a password" + advice, false},
 		{"newer key on loopback", `"CacheBackend": "redis", "Redis": {"Host": "127.0.0.1", "ReadTimeoutMs": 500}`, "tcp", "127.0.0.1:6379", "", false},
-		{"open URL", `"CacheType": "redis", "RedisUrl": "redis://r.example.com:6379/3"`, "tcp", "r.example.com:6379", degraded + "TLS or a password" + advice, false},
+		{"open URL", `"CacheType": "redis", "RedisUrl": "redis://r.example.com:6379/3"`, "tcp", "r.example.com:6379", unsafe + "TLS or a password" + advice, false},
 		{"IPv6", `"CacheBackend": "redis", "Redis": {"Host": "::1"}`, "tcp", "[::1]:6379", "", false},
 	}
 	for _, tt := range tests {
@@ -252,8 +252,8 @@ func TestParse_RedisShapes(t *testing.T) {
 			if r.Network != tt.network || !slices.Equal(r.Addrs, []string{tt.addr}) || r.TLS != tt.tls {
 				t.Errorf("redis %+v", r)
 			}
-			if got := strings.Join(cfg.Degraded, "\n"); got != tt.degraded {
-				t.Errorf("degraded %q, want %q", got, tt.degraded)
+			if got := toleratedRisks(t, cfg); got != tt.warning {
+				t.Errorf("warning %q, want %q", got, tt.warning)
 			}
 			if strings.Contains(tt.section, "RedisUrl") && r.DB != 3 {
 				t.Errorf("DB %d, want 3", r.DB)
@@ -288,12 +288,12 @@ func TestParse_RateLimit(t *testing.T) {
 
 func TestParse_GossipWithoutAKey(t *testing.T) {
 	loopback := mustParse(t, withServer(``, `"CacheBackend": "gossip", "Gossip": {"BindAddr": "127.0.0.1", "Peers": ["a"]}, `), Options{})
-	if loopback.Gossip.Secrets.IsSet() || len(loopback.Degraded) != 0 || loopback.Gossip.Name == "" {
-		t.Errorf("loopback: %+v, degraded %v", loopback.Gossip, loopback.Degraded)
+	if loopback.Gossip.Secrets.IsSet() || toleratedRisks(t, loopback) != "" || loopback.Gossip.Name == "" {
+		t.Errorf("loopback: %+v, warnings %v", loopback.Gossip, loopback.Warnings)
 	}
 	open := mustParse(t, withServer(``, `"CacheBackend": "gossip", "AllowInsecure": true, "Gossip": {"Peers": ["a"]}, `), Options{})
-	if len(open.Degraded) != 1 {
-		t.Errorf("degraded %v", open.Degraded)
+	if got := toleratedRisks(t, open); !strings.Contains(got, "no gossip secret is set") {
+		t.Errorf("warnings %q", got)
 	}
 }
 
@@ -520,8 +520,8 @@ func TestParse_CertificateFiles(t *testing.T) {
 		t.Errorf("files %+v %+v %+v", cfg.Servers[0].VerifySSL, cfg.Gossip.TLS, cfg.Sidecar.ListenTLS)
 	}
 	redis := mustParse(t, withServer(``, `"CacheBackend": "redis", "Redis": {"Host": "r.example.com", "SSL": true, "CAFile": "`+cert+`", `+files+`}, `), Options{})
-	if r := redis.Redis; r.CAFile != cert || r.CertFile != cert || r.KeyFile != key || len(redis.Degraded) != 0 {
-		t.Errorf("redis %+v, degraded %v", r, redis.Degraded)
+	if r := redis.Redis; r.CAFile != cert || r.CertFile != cert || r.KeyFile != key || toleratedRisks(t, redis) != "" {
+		t.Errorf("redis %+v, warnings %v", r, redis.Warnings)
 	}
 }
 
@@ -568,8 +568,8 @@ func TestParse_PeerNameIsRequiredAndMustMatchOwnCertificate(t *testing.T) {
 		mustParse(t, gossip(name, ""), Options{})
 	}
 	open := mustParse(t, gossip("", `"AllowInsecure": true, `), Options{})
-	if want := "PeerName is not set"; len(open.Degraded) != 1 || !strings.Contains(open.Degraded[0], want) {
-		t.Errorf("degraded %q, want one with %q", open.Degraded, want)
+	if got := toleratedRisks(t, open); !strings.Contains(got, "PeerName is not set") {
+		t.Errorf("warnings %q", got)
 	}
 }
 

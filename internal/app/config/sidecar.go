@@ -65,7 +65,7 @@ func checkListener(c *checker, at keyPath, addr string, tls bool) {
 		c.addInvalidValue(at, quoteTruncated(addr), "host:port")
 	case tls || netutil.IsLoopback(host):
 	case c.allowInsecure:
-		c.warnDegraded(at, "other machines can connect without TLS, so credentials are sent unencrypted; set ListenTLS")
+		c.warnUnsafe(at, "other machines can connect without TLS, so credentials are sent unencrypted; set ListenTLS")
 	default:
 		c.addError(at, InvalidValue, "other machines can reach %q, so TLS is required; set ListenTLS, or set AllowInsecure to accept the risk", addr)
 	}
