@@ -33,7 +33,7 @@ const maxRefusalBody = 64 << 10
 
 // Config describes a client of a token endpoint.
 type Config struct {
-	TokenEndpoint   string // https, or http on loopback
+	TokenEndpoint   string // https, or http on loopback or with AllowInsecure
 	ClientID        string
 	ClientSecret    Secret
 	Scope           string
@@ -44,6 +44,10 @@ type Config struct {
 	Assertion       Asserter      // for the styles that send an assertion instead of a secret; see [Asserter]
 	AssumedLifetime time.Duration // used if a response states no lifetime; DefaultAssumedLifetime if 0
 	Timeout         time.Duration // DefaultTimeout if 0
+
+	// AllowInsecure allows a TokenEndpoint with plain http on another machine, such as one behind a
+	// service mesh, unless it is a public cloud's. It does not change which programs share a token.
+	AllowInsecure bool
 
 	// FallbackAssertion, if set, makes another form of the client's assertion, such as one
 	// without a key ID. If the provider answers one form with invalid_client, the other is
@@ -90,7 +94,7 @@ type ClientCredentials struct {
 
 // NewClientCredentials validates cfg. It sends nothing.
 func NewClientCredentials(cfg Config) (*ClientCredentials, error) {
-	endpoint, err := parseEndpoint("token endpoint", cfg.TokenEndpoint)
+	endpoint, err := parseEndpoint("token endpoint", cfg.TokenEndpoint, httpPolicyFor(cfg.AllowInsecure))
 	if err != nil {
 		return nil, err
 	}

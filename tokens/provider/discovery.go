@@ -32,6 +32,8 @@ type DiscoveryConfig struct {
 	FHIRBase  string            // for SMART: the URL of the FHIR server or of its smart-configuration
 	Transport http.RoundTripper // as in [Config]
 	Log       *slog.Logger
+
+	AllowInsecure bool // as in [Config]
 }
 
 // Discovery finds a provider's token endpoint in its discovery document. Run polls the document in
@@ -56,7 +58,7 @@ type Discovery struct {
 
 // NewDiscovery validates cfg. It sends nothing; Run does.
 func NewDiscovery(cfg DiscoveryConfig) (*Discovery, error) {
-	from, err := newMetadataSource(cfg.Issuer, cfg.FHIRBase)
+	from, err := newMetadataSource(cfg.Issuer, cfg.FHIRBase, httpPolicyFor(cfg.AllowInsecure))
 	if err != nil {
 		return nil, err
 	}

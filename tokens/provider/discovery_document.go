@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"orthanc-oauth/internal/netx/netutil"
 	"orthanc-oauth/internal/util/hint"
 )
 
@@ -62,7 +63,7 @@ const (
 
 // newMetadataSource returns the source for an OpenID issuer or, if issuer is empty, for a FHIR
 // server.
-func newMetadataSource(issuer, fhirBase string) (metadataSource, error) {
+func newMetadataSource(issuer, fhirBase string, policy httpPolicy) (metadataSource, error) {
 	s, base, path := metadataSource{setting: "Issuer", issuer: issuer}, issuer, openIDPath
 	if issuer == "" {
 		s.setting, base, path = "FhirBase", fhirBase, smartPath
@@ -73,7 +74,7 @@ func newMetadataSource(issuer, fhirBase string) (metadataSource, error) {
 	if issuer != "" && fhirBase != "" {
 		return s, errors.New("both Issuer and FhirBase are set; remove one of them")
 	}
-	u, err := parseEndpoint(s.setting, strings.TrimSuffix(strings.TrimSuffix(base, path), "/")+path)
+	u, err := parseEndpoint(s.setting, strings.TrimSuffix(strings.TrimSuffix(base, path), "/")+path, policy)
 	if err == nil && u.RawQuery != "" {
 		err = errors.New(s.setting + " must not contain a query string")
 	}
@@ -107,7 +108,12 @@ func (s metadataSource) parseDocument(body []byte, mutualTLS bool) (*Metadata, e
 	if endpoint == "" {
 		return nil, hintedError{errors.New("the identity provider's discovery document contains no token_endpoint"), hintDiscoveredEndpoint}
 	}
-	u, err := parseEndpoint("the discovered token_endpoint", endpoint)
+	// A document never leads to less protection than its own address has.
+	policy := refuseHTTP
+	if s.url.Scheme == "http" && !netutil.IsLoopback(s.url.Hostname()) {
+		policy = allowHTTP
+	}
+	u, err := parseEndpoint("the discovered token_endpoint", endpoint, policy)
 	if err != nil {
 		return nil, hintedError{err, hintDiscoveredEndpoint}
 	}

@@ -230,7 +230,7 @@ func TestNewDiscovery_ChecksItsConfig(t *testing.T) {
 }
 
 func TestMetadata_ReportsSupportedMethods(t *testing.T) {
-	smart, err := newMetadataSource("", "https://ehr.example/fhir")
+	smart, err := newMetadataSource("", "https://ehr.example/fhir", offerHTTP)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -263,7 +263,7 @@ func TestMetadata_ReportsSupportedMethods(t *testing.T) {
 
 // FuzzMetadata checks that every endpoint accepted from a document is a valid https token endpoint.
 func FuzzMetadata(f *testing.F) {
-	from, err := newMetadataSource(issuer, "")
+	from, err := newMetadataSource(issuer, "", offerHTTP)
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -36,7 +36,7 @@ type Endpoint struct {
 
 // NewEndpoint validates cfg. It sends nothing.
 func NewEndpoint(cfg EndpointConfig) (*Endpoint, error) {
-	parsed, err := parseEndpoint("token endpoint", cfg.URL)
+	parsed, err := parseEndpoint("token endpoint", cfg.URL, refuseHTTP)
 	if cfg.Machine {
 		parsed, err = parseMachineURL(cfg.URL)
 	}
@@ -54,8 +54,24 @@ func newEndpoint(u *url.URL, rt http.RoundTripper, assumed time.Duration) *Endpo
 	return &Endpoint{connector: newEndpointConnector(u, rt), assumedLifetime: cmp.Or(max(0, assumed), DefaultAssumedLifetime)}
 }
 
+// httpPolicy says whether an endpoint on another machine may use plain http.
+type httpPolicy int
+
+const (
+	refuseHTTP httpPolicy = iota // no setting allows it
+	offerHTTP                    // AllowInsecure would allow it
+	allowHTTP
+)
+
+func httpPolicyFor(allowInsecure bool) httpPolicy {
+	if allowInsecure {
+		return allowHTTP
+	}
+	return offerHTTP
+}
+
 // parseEndpoint validates an endpoint URL. Its errors refer to the URL as name.
-func parseEndpoint(name, endpoint string) (*url.URL, error) {
+func parseEndpoint(name, endpoint string, policy httpPolicy) (*url.URL, error) {
 	u, err := url.Parse(endpoint)
 	switch {
 	case err != nil, u.Hostname() == "":
@@ -66,8 +82,12 @@ func parseEndpoint(name, endpoint string) (*url.URL, error) {
 		return nil, errors.New(name + " must not contain a fragment (#)")
 	case u.Scheme == "https", u.Scheme == "http" && netutil.IsLoopback(u.Hostname()):
 		return u, nil
+	case u.Scheme != "http", policy == refuseHTTP, netutil.IsCloudLogin(u.Hostname()):
+		return nil, errors.New(name + " must use https")
+	case policy == offerHTTP:
+		return nil, errors.New(name + " must use https, except on loopback; to send credentials and tokens unencrypted, set AllowInsecure")
 	}
-	return nil, errors.New(name + " must use https; plain http is allowed only for loopback addresses")
+	return u, nil
 }
 
 // parseMachineURL validates the URL of a machine service. It allows http for addresses that are not

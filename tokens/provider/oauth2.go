@@ -24,7 +24,7 @@ var authStylesOfOAuth2 = map[oauth2.AuthStyle]AuthStyle{
 //
 // FromOAuth2 fails if EndpointParams selects another grant than client_credentials. Unlike x/oauth2,
 // this package:
-//   - requires a client ID, a response in JSON, and https except on loopback;
+//   - requires a client ID, a response in JSON, and https except on loopback or with [Config.AllowInsecure];
 //   - does not try the second authentication style after status 422 or 500, or after invalid_grant, so
 //     set AuthStyle for a provider that rejects the first style in that way;
 //   - follows no redirect of the token endpoint;

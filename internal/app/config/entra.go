@@ -32,7 +32,8 @@ func readTenant(c *checker, e jsonObject, s *Server) {
 	if authority == "" {
 		warnIfAzureGovernment(c, e.path.child("AuthorityHost"), s.URL, "https://login.microsoftonline.us")
 	}
-	host, ok := parseEndpointURL(cmp.Or(authority, publicAuthority))
+	host, ok := parseHTTPURL(cmp.Or(authority, publicAuthority))
+	ok = ok && (host.Scheme == "https" || netutil.IsLoopback(host.Hostname()))
 	e.values["TokenEndpoint"] = publicAuthority // a placeholder that avoids a second error about a missing endpoint
 	s.Provider = "azure"
 	switch {
@@ -77,13 +78,6 @@ var guidPattern = regexp.MustCompile(`^(?i)[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]
 // tenants; they are for interactive sign-in.
 func isTenant(s string) bool {
 	return guidPattern.MatchString(s) || isHost(s) && strings.Contains(strings.Trim(s, "."), ".")
-}
-
-// parseEndpointURL parses a URL and reports whether secrets may be sent to it: it must be https or
-// on loopback.
-func parseEndpointURL(text string) (*url.URL, bool) {
-	u, ok := parseHTTPURL(text)
-	return u, ok && (u.Scheme == "https" || netutil.IsLoopback(u.Hostname()))
 }
 
 // fillFromWorkloadIdentity implements UseWorkloadIdentity: it fills in settings from the environment

@@ -20,3 +20,39 @@ func toleratedRisks(t *testing.T, cfg *Config) string {
 	}
 	return strings.Join(risks, "\n")
 }
+
+func TestParse_ProviderOverPlainHTTP(t *testing.T) {
+	const (
+		allow    = `"AllowInsecure": true, `
+		offer    = "set AllowInsecure"
+		onlyTLS  = "only https for a cloud's identity provider"
+		keycloak = "http://keycloak:8080/realms/hospital"
+	)
+	for _, tt := range []struct{ section, keys, wantErr, wantWarning string }{
+		{"", `"TokenEndpoint": "` + keycloak + `/token"`, "TokenEndpoint: the URL uses http", ""},
+		{"", `"Issuer": "` + keycloak + `"`, offer, ""},
+		{allow, `"TokenEndpoint": "` + keycloak + `/token"`, "", "TokenEndpoint: the URL uses http"},
+		{allow, `"TokenEndpoint": "http://my_idp/token"`, "", "TokenEndpoint: the URL uses http"},
+		{allow, `"Issuer": "` + keycloak + `"`, "", "Issuer: the URL uses http"},
+		{allow, `"FhirBase": "http://ehr/fhir"`, "", "FhirBase: the URL uses http"},
+		{allow, `"TokenEndpoint": "http://127.0.0.1/token"`, "", ""},
+		{allow, `"TokenEndpoint": "https://keycloak/token"`, "", ""},
+		{allow, `"TokenEndpoint": "http://login.microsoftonline.com/t/oauth2/token"`, onlyTLS, ""},
+		{allow, `"Issuer": "http://cognito-idp.eu-west-1.amazonaws.com/pool"`, onlyTLS, ""},
+		{allow, `"TokenEndpoint": "http://idp/token", "ProviderType": "azure"`, onlyTLS, ""},
+		{allow, `"TenantId": "hospital.example.org", "AuthorityHost": "http://idp", "Scope": "a/.default"`, "an absolute https URL", ""},
+	} {
+		text := withSection(tt.section + `"Servers": {"a": {"Url": "https://archive/", "ClientId": "c", "ClientSecret": "s", ` + tt.keys + `}}`)
+		cfg, err := Parse([]byte(text), Options{})
+		if tt.wantErr != "" || err != nil {
+			if err == nil || tt.wantErr == "" || !strings.Contains(err.Error(), tt.wantErr) {
+				t.Errorf("%s%s: got error %v, want %q", tt.section, tt.keys, err, tt.wantErr)
+			}
+			continue
+		}
+		risks, isPlain := toleratedRisks(t, cfg), tt.wantWarning != ""
+		if !strings.Contains(risks, tt.wantWarning) || (risks != "") != isPlain || cfg.Servers[0].PlainProvider != isPlain {
+			t.Errorf("%s%s: got warnings %q and PlainProvider %v, want %q", tt.section, tt.keys, risks, cfg.Servers[0].PlainProvider, tt.wantWarning)
+		}
+	}
+}

@@ -48,7 +48,7 @@ var legacyKeys = []legacyKey{
 	{scope: inBoth, key: "TokenValidation", noEffectHint: "the archive validates the tokens"},
 	{scope: inBoth, key: "RateLimiting", noEffectHint: "use RateLimitRequests"},
 	{scope: inBoth, key: "TokenLifetime", noEffectHint: "the identity provider sets the lifetime (expires_in); AssumedLifetimeSeconds applies if it does not"},
-	{scope: inBoth, key: "RequireHTTPS", noEffectHint: "TokenEndpoint must use https except on loopback, and a Url with http causes a warning"},
+	{scope: inBoth, key: "RequireHTTPS", noEffectHint: "TokenEndpoint must use https except on loopback or with AllowInsecure, and a Url with http causes a warning"},
 	{scope: inServer, key: "Pkcs11", refuseReason: "this plugin cannot read keys from smart cards; use CertificateFile and CertificateKeyFile"},
 	{scope: inBoth, key: "JWTPublicKey", refuseReason: noJWTReason},
 	{scope: inBoth, key: "JWTAudience", refuseReason: noJWTReason},

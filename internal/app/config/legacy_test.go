@@ -68,7 +68,7 @@ func TestParse_AcceptsThePythonPluginsDocumentedExamples(t *testing.T) {
 				`DicomWeb.OAuth.TokenValidation: has no effect and can be removed: the archive validates the tokens`,
 				`DicomWeb.OAuth.RateLimiting: has no effect and can be removed: use RateLimitRequests`,
 				`DicomWeb.OAuth.Servers "a": TokenLifetime: has no effect and can be removed: the identity provider sets the lifetime (expires_in); AssumedLifetimeSeconds applies if it does not`,
-				`DicomWeb.OAuth.Servers "a": RequireHTTPS: has no effect and can be removed: TokenEndpoint must use https except on loopback, and a Url with http causes a warning`,
+				`DicomWeb.OAuth.Servers "a": RequireHTTPS: has no effect and can be removed: TokenEndpoint must use https except on loopback or with AllowInsecure, and a Url with http causes a warning`,
 			},
 		},
 		{

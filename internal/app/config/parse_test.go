@@ -224,7 +224,7 @@ func TestParse_RedisShapes(t *testing.T) {
 	const advice = "; protect it with SSL and Password"
 	tests := []struct {
 		name, section, network, addr, warning string
-		tls                                    bool
+		tls                                   bool
 	}{
 		{"default", `"CacheBackend": "redis"`, "tcp", "localhost:6379", "", false},
 		{"guide, option 1", `"CacheBackend": "redis", "Redis": {"Host": "redis.example.com", "Port": 6379, "DB": 0, "Password": "p", "Prefix": "orthanc:oauth:"}`, "tcp", "redis.example.com:6379", unsafe + "TLS" + advice, false},

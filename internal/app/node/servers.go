@@ -190,7 +190,7 @@ func (s *serverState) applyCredentials(m *tokens.Manager) (*tokens.Source, error
 // provider's metadata.
 func (s *serverState) newDiscoveryFetcher(client provider.Config, secret config.Secret) (_ provider.Fetcher, err error) {
 	if s.discovery == nil {
-		discoveryConfig := provider.DiscoveryConfig{Issuer: s.conf.TokenEndpoint, Transport: client.Transport, Log: s.node.cfg.Log}
+		discoveryConfig := provider.DiscoveryConfig{Issuer: s.conf.TokenEndpoint, Transport: client.Transport, Log: s.node.cfg.Log, AllowInsecure: client.AllowInsecure}
 		if s.conf.Discovery != config.ByIssuer {
 			discoveryConfig.Issuer, discoveryConfig.FHIRBase = "", s.conf.TokenEndpoint
 		}
@@ -239,6 +239,7 @@ func (s *serverState) providerConfig(secret config.Secret) (client provider.Conf
 		Assertion:       asserter,
 		AssumedLifetime: s.node.currentState().conf.AssumedLifetime,
 		Transport:       transport,
+		AllowInsecure:   conf.PlainProvider,
 
 		FallbackAssertion: fallback,
 	}, err

@@ -4,6 +4,7 @@ import (
 	"net"
 	"net/netip"
 	"net/url"
+	"regexp"
 	"strings"
 )
 
@@ -44,6 +45,16 @@ func IsLoopback(host string) bool {
 	}
 	return strings.EqualFold(strings.TrimSuffix(host, "."), "localhost")
 }
+
+// cloudLoginHost matches the hosts of the identity providers of Microsoft, Google and AWS.
+var cloudLoginHost = regexp.MustCompile(`(?i)(^|\.)(` +
+	`microsoftonline\.(com|us|cn)|(login|sts)\.windows\.net|(b2c|ciam)login\.com|` +
+	`googleapis\.com|accounts\.google\.com|` +
+	`amazoncognito\.com|(cognito-idp|sts)(\.[a-z0-9-]+)?\.amazonaws\.com)\.?$`)
+
+// IsCloudLogin reports whether a host name belongs to a public cloud's identity provider. No private
+// network or service mesh protects the way there, so no setting allows plain HTTP to it.
+func IsCloudLogin(host string) bool { return cloudLoginHost.MatchString(host) }
 
 // IsCertNamePattern reports whether s is a DNS name in the form that certificates use, optionally
 // preceded by "*.". An IP address is not a valid pattern.
