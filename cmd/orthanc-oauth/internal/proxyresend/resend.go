@@ -250,6 +250,7 @@ func (r *Resend) sendTo(ctx context.Context, d *delivery, to route, entries []*e
 	if err == nil {
 		err = r.transfer(ctx, a)
 	}
+	var arrived []string
 	for _, s := range studies {
 		if s.finding.State == verify.Deselected {
 			r.holdLeftOut(context.WithoutCancel(ctx), s)
@@ -261,14 +262,15 @@ func (r *Resend) sendTo(ctx context.Context, d *delivery, to route, entries []*e
 			if s.isListed() || s.wasSent {
 				r.arrived++
 			}
-			if err := d.script.record(context.WithoutCancel(ctx), to.name, s.id); err != nil {
-				_, _ = fmt.Fprintf(r.Text, "Study %s has arrived, but forward.lua may send it again at Orthanc's next start: %v\n", s.id, err)
-			}
+			arrived = append(arrived, s.id)
 		case reason == reasonDropped && !s.isListed():
 			s.hasArrived = true
 		default:
 			r.unsent[reason]++
 		}
+	}
+	if err := d.script.record(context.WithoutCancel(ctx), to.name, arrived); err != nil {
+		_, _ = fmt.Fprintf(r.Text, "At Orthanc's next start, forward.lua may repeat studies that have arrived: %v\n", err)
 	}
 	return err
 }

@@ -1,6 +1,7 @@
 package proxyresend
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -42,51 +43,67 @@ func (s *site) newScriptRecorder(ctx context.Context, d *delivery) *scriptRecord
 	return r
 }
 
-// record keeps forward.lua from sending a study again, provided that the archive has all of its images. Name is
-// Orthanc's name for the server.
-func (r *scriptRecorder) record(ctx context.Context, name, study string) error {
-	uri := "/studies/" + study + "/metadata/" + deliveryMetadata
-	api := r.site.orthanc.Caller(ctx)
-	stored, err := api(orthanc.Request{Method: http.MethodGet, URI: uri})
-	if errors.Is(err, orthanc.ErrNotFound) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	var delivered map[string]string
-	_ = json.Unmarshal(stored.Body, &delivered) // A damaged record names no server.
-	if _, isAwaited := delivered[name]; !isAwaited {
-		return nil
-	}
-	if delivered[name], err = r.findDeliveredState(ctx, name, study); err != nil || delivered[name] == "" {
-		return err
-	}
-	text, _ := json.Marshal(delivered) // Strings can always be encoded.
-	_, err = api(orthanc.Request{Method: http.MethodPut, URI: uri, IfMatch: stored.ETag, Body: text})
-	return err
+// scriptRecord is the metadata of a study that forward.lua has failed to send.
+type scriptRecord struct {
+	study     string
+	delivered map[string]string
+	etag      string
 }
 
-// findDeliveredState returns the LastUpdate of a study, or "" if the archive may lack some of it. It asks the archive
-// for the images that the resend has not delivered, because the list may have had only a part of the study, and the
-// script's own job may have failed unseen.
-func (r *scriptRecorder) findDeliveredState(ctx context.Context, name, study string) (string, error) {
+// record keeps forward.lua from sending studies again, provided that the archive has all of their images. Name is
+// Orthanc's name for the server. It returns the first error, after it has tried all studies.
+//
+// It asks the archive for the images that the resend has not delivered, because the list may have had only a part of a
+// study, and the script's own job may have failed unseen.
+func (r *scriptRecorder) record(ctx context.Context, name string, studies []string) error {
+	api := r.site.orthanc.Caller(ctx)
+	awaited, readErr := readAwaited(api, name, studies)
+	if len(awaited) == 0 {
+		return readErr
+	}
 	if r.clockErr != nil {
-		return "", fmt.Errorf("read Orthanc's clock: %w", r.clockErr)
+		return fmt.Errorf("read Orthanc's clock: %w", r.clockErr)
 	}
-	choice := verify.Choice{Study: study, IgnoresDrops: true, Select: func(all []verify.Image) (unlessListed, anyway []verify.Image) {
-		return slices.DeleteFunc(slices.Clone(all), func(image verify.Image) bool { return r.delivery.isDelivered(image.ID) }), nil
-	}}
+	var choices []verify.Choice
+	for _, record := range awaited {
+		choices = append(choices, verify.Choice{Study: record.study, IgnoresDrops: true, Select: r.selectUndelivered})
+	}
 	config := verify.Config{Orthanc: r.site.orthanc, Server: name, Progress: func(string, int, int) {}}
-	comparison, err := verify.CompareChosen(ctx, config, []verify.Choice{choice})
-	if err != nil {
-		return "", err
+	comparison, err := verify.CompareChosen(ctx, config, choices)
+	for i, f := range comparison.Findings {
+		err = cmp.Or(err, f.Err)
+		if f.State != verify.Listed || !orthanc.ParseTime(f.LastUpdate()).Before(r.beganAt) {
+			continue
+		}
+		awaited[i].delivered[name] = f.LastUpdate()
+		text, _ := json.Marshal(awaited[i].delivered) // Strings can always be encoded.
+		_, writeErr := api(orthanc.Request{Method: http.MethodPut, URI: deliveryURI(f.ID), IfMatch: awaited[i].etag, Body: text})
+		err = cmp.Or(err, writeErr)
 	}
-	if finding := comparison.Findings[0]; finding.State != verify.Listed {
-		return "", finding.Err
-	}
-	var current struct{ LastUpdate string }
-	if err := r.site.orthanc.Get(ctx, "/studies/"+study, &current); err != nil || !orthanc.ParseTime(current.LastUpdate).Before(r.beganAt) {
-		return "", err
-	}
-	return current.LastUpdate, nil
+	return cmp.Or(readErr, err)
 }
+
+func (r *scriptRecorder) selectUndelivered(all []verify.Image) (unlessListed, anyway []verify.Image) {
+	return slices.DeleteFunc(slices.Clone(all), func(image verify.Image) bool { return r.delivery.isDelivered(image.ID) }), nil
+}
+
+// readAwaited returns the records that name a server, and the first error.
+func readAwaited(api orthanc.Caller, name string, studies []string) (awaited []scriptRecord, firstErr error) {
+	for _, study := range studies {
+		stored, err := api(orthanc.Request{Method: http.MethodGet, URI: deliveryURI(study)})
+		if err != nil {
+			if !errors.Is(err, orthanc.ErrNotFound) {
+				firstErr = cmp.Or(firstErr, err)
+			}
+			continue
+		}
+		record := scriptRecord{study: study, etag: stored.ETag}
+		_ = json.Unmarshal(stored.Body, &record.delivered) // A damaged record names no server.
+		if _, isAwaited := record.delivered[name]; isAwaited {
+			awaited = append(awaited, record)
+		}
+	}
+	return awaited, firstErr
+}
+
+func deliveryURI(study string) string { return "/studies/" + study + "/metadata/" + deliveryMetadata }

@@ -34,7 +34,8 @@ type snapshot struct {
 // readBatch returns the snapshots of those studies that it could read completely, by ID. It reads the studies
 // themselves last, so that a stable one has no image that has just arrived.
 func (o orthanc) readBatch(ctx context.Context, findings []*Finding, withDetails bool) map[string]*snapshot {
-	findings = slices.DeleteFunc(slices.Clone(findings), func(f *Finding) bool { return f.choice != nil || !queryableUID.MatchString(f.uid) })
+	o.readUIDs(ctx, findings)
+	findings = slices.DeleteFunc(slices.Clone(findings), func(f *Finding) bool { return !queryableUID.MatchString(f.uid) })
 	if len(findings) == 0 {
 		return nil
 	}

@@ -2,6 +2,7 @@ package verify
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -41,28 +42,17 @@ func CompareChosen(ctx context.Context, cfg Config, choices []Choice) (*Comparis
 }
 
 // checkChosenStudy replaces checkStudy for a finding that has a choice.
-func (c *Comparison) checkChosenStudy(ctx context.Context, f *Finding) error {
-	s, err := c.orthanc.study(ctx, f.ID)
-	if err != nil {
-		return c.explainReadError(ctx, f, err)
-	}
-	if isAllowed, err := c.rulesAllowChoice(ctx, f); !isAllowed {
-		return err
-	}
+func (c *Comparison) checkChosenStudy(ctx context.Context, f *Finding, s *snapshot) error {
+	f.lastUpdate = s.LastUpdate
 	f.uid = s.MainDicomTags.StudyInstanceUID
 	f.AccessionNumber = s.MainDicomTags.AccessionNumber
 	f.Date = s.date()
-	meta, err := c.orthanc.metadata(ctx, f.ID)
-	if err != nil {
-		return c.explainReadError(ctx, f, err)
-	}
-	if f.choice.SkipsKind != nil && f.choice.SkipsKind(meta.isAnonymizedCopy()) {
+	if f.choice.SkipsKind != nil && f.choice.SkipsKind(s.meta.isAnonymizedCopy()) {
 		f.State = OtherKind
 		return nil
 	}
-	if f.images, f.Modalities, err = c.orthanc.images(ctx, f.ID); err != nil {
-		return c.explainReadError(ctx, f, err)
-	}
+	f.images = s.images
+	f.Modalities = s.modalities
 	absent, anyway := f.choice.Select(f.images)
 	if len(absent) > 0 {
 		patients, count, err := c.archive.findStudy(ctx, f.uid)
@@ -79,23 +69,27 @@ func (c *Comparison) checkChosenStudy(ctx context.Context, f *Finding) error {
 	}
 	f.ComparedAt = time.Now()
 	f.DroppedImageIDs = nil
-	f.setAbsent(absent, c.droppedIn(f, meta))
+	f.setAbsent(absent, c.droppedIn(f, s.meta))
 	return nil
 }
 
-// rulesAllowChoice is stillSelects for a finding that has a choice.
-func (c *Comparison) rulesAllowChoice(ctx context.Context, f *Finding) (bool, error) {
-	if f.choice.IgnoresRules {
-		return true, nil
+// readUIDs gives chosen studies the UIDs that a batch searches for. A study that gets none is read singly.
+func (o orthanc) readUIDs(ctx context.Context, findings []*Finding) {
+	unknown := map[string]*Finding{}
+	for _, f := range findings {
+		if f.choice != nil && f.uid == "" {
+			unknown[f.ID] = f
+		}
 	}
-	verdict, err := c.server.rules.JudgeByID(f.ID, c.orthanc.getter(ctx))
-	if err != nil {
-		return false, c.explainReadError(ctx, f, err)
+	if len(unknown) == 0 {
+		return
 	}
-	if verdict.IsLeftOut() {
-		f.State = Deselected
-	}
-	return !verdict.IsLeftOut(), nil
+	request := map[string]any{"Resources": slices.Collect(maps.Keys(unknown)), "Metadata": false}
+	_ = postEach(ctx, o, "/tools/bulk-content", request, func(s study) {
+		if f := unknown[s.ID]; f != nil {
+			f.uid = s.MainDicomTags.StudyInstanceUID
+		}
+	})
 }
 
 // HasOtherPatient reports whether Orthanc has a chosen study under another patient too.
@@ -121,6 +115,9 @@ func StudiesSince(ctx context.Context, cfg Config, since time.Time) (ids []strin
 
 // StudyUID returns the study's Study Instance UID.
 func (f *Finding) StudyUID() string { return f.uid }
+
+// LastUpdate returns the LastUpdate that the study had in Orthanc when it was compared.
+func (f *Finding) LastUpdate() string { return f.lastUpdate }
 
 // SeriesUID returns the image's Series Instance UID.
 func (i Image) SeriesUID() string { return i.seriesUID }

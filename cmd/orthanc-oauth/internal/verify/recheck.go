@@ -26,15 +26,8 @@ func (c *Comparison) RecheckDrops(ctx context.Context, findings []*Finding) erro
 	return c.updateEach(ctx, findings, c.readThen(false, c.recheckChosenDrops, c.applyChanges))
 }
 
-func (c *Comparison) recheckChosenDrops(ctx context.Context, f *Finding) error {
-	if isAllowed, err := c.rulesAllowChoice(ctx, f); !isAllowed {
-		return err
-	}
-	meta, err := c.orthanc.metadata(ctx, f.ID)
-	if err != nil {
-		return c.explainReadError(ctx, f, err)
-	}
-	f.setAbsent(f.Missing, c.droppedIn(f, meta))
+func (c *Comparison) recheckChosenDrops(_ context.Context, f *Finding, s *snapshot) error {
+	f.setAbsent(f.Missing, c.droppedIn(f, s.meta))
 	return nil
 }
 

@@ -261,21 +261,23 @@ type prepareFunc func(ctx context.Context, batch []*Finding) checkFunc
 
 // readThen returns a check that gets a new snapshot of its study, if that is still selected. A finding with a choice
 // gets checkChosen instead.
-func (c *Comparison) readThen(withDetails bool, checkChosen checkFunc, check func(context.Context, *Finding, *snapshot) error) prepareFunc {
+func (c *Comparison) readThen(withDetails bool, checkChosen, check func(context.Context, *Finding, *snapshot) error) prepareFunc {
 	return func(ctx context.Context, batch []*Finding) checkFunc {
 		snapshots := c.orthanc.readBatch(ctx, batch, withDetails)
 		return func(ctx context.Context, f *Finding) (err error) {
-			if f.choice != nil {
-				return checkChosen(ctx, f)
-			}
 			s := snapshots[f.ID]
 			if s == nil {
 				if s, err = c.orthanc.readSingly(ctx, f.ID); err != nil {
 					return c.explainReadError(ctx, f, err)
 				}
 			}
-			if isSelected, err := c.stillSelects(ctx, f, s.study); !isSelected {
-				return err
+			if f.choice == nil || !f.choice.IgnoresRules {
+				if isSelected, err := c.stillSelects(ctx, f, s.study); !isSelected {
+					return err
+				}
+			}
+			if f.choice != nil {
+				return checkChosen(ctx, f, s)
 			}
 			return check(ctx, f, s)
 		}
