@@ -55,11 +55,12 @@ func matchJobs(uploads []proxylist.PartialUpload, jobs []*job, has func(*job, pr
 	return matched
 }
 
-// deliveredSince returns the IDs of the images that jobs for a server of Orthanc have delivered since a time.
+// deliveredSince returns the IDs of the images that jobs for a server of Orthanc have delivered since a time. An
+// older job does not count, because a resubmitted one skips the images that it had read, and still succeeds.
 func (h jobHistory) deliveredSince(name string, since time.Time) map[string]bool {
 	delivered := map[string]bool{}
 	for _, j := range h.named {
-		if j.server != name || j.hasFailed || j.to.Before(since) {
+		if j.server != name || j.hasFailed || j.from.Before(since) {
 			continue
 		}
 		for _, id := range j.imageIDs {
