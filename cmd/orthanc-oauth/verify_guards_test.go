@@ -75,7 +75,7 @@ func TestVerify_ReportsAStudyOnlyUnderThePatientThatWasReplaced(t *testing.T) {
 	l.must(l.orthanc.Get(t.Context(), "/patients/"+patient.ID+"/studies", &studies))
 	corrected := studies[0]
 	l.must(l.orthanc.AwaitStable(t.Context(), corrected.ID))
-	l.expect("archive", exitOK, "3 in the archive") // The source may be the version for this archive.
+	l.expect("archive", exitInconclusive, corrected.ID+" unchecked", "2 in the archive")
 
 	l.deleteStudy(wrong)
 	l.expect("archive", exitInconclusive, corrected.ID+" unchecked", "1 in the archive", "before it was corrected")
@@ -87,6 +87,28 @@ func TestVerify_ReportsAStudyOnlyUnderThePatientThatWasReplaced(t *testing.T) {
 
 	l.store(l.archive, withPatient(images, "corrected"))
 	l.expect("archive", exitOK, "2 in the archive")
+}
+
+func TestVerify_ReportsTheLaterOfTwoVersionsIfTheArchiveHasOnlyTheEarlier(t *testing.T) {
+	t.Parallel()
+	l := startVerifyLab(t)
+	kept := proctest.SyntheticStudy(1, 2)
+	replaced := proctest.SyntheticStudy(2, 2)
+	l.store(l.archive, slices.Concat(kept, withPatient(replaced, "corrected")))
+	l.store(l.orthanc, kept)
+	period := l.beginPeriod(l.store(l.orthanc, replaced))
+	later, err := l.orthanc.ImportInstances(t.Context(), withPatient(slices.Concat(kept, replaced), "corrected"))
+	l.must(err)
+	l.must(l.orthanc.AwaitStable(t.Context(), later[3].ParentStudy))
+	unchecked := later[0].ParentStudy + " unchecked"
+	l.expect("archive", exitInconclusive, unchecked, "3 in the archive", "before it was corrected")
+	l.expect("archive "+period, exitInconclusive, unchecked, "1 in the archive")
+	l.expect("archive --exclude PatientID=Can*", exitInconclusive, unchecked, "1 in the archive")
+
+	l.recordDrop("another archive", later[:2]...)
+	l.expect("archive", exitInconclusive, unchecked)
+	l.recordDrop("archive", later[:2]...)
+	l.expect("archive", exitOK, "4 in the archive")
 }
 
 func TestVerify_OffersNoOriginalIfOnlyOlderStudiesShowTheCopies(t *testing.T) {

@@ -20,8 +20,11 @@ const sampleSize = 20
 var errUnknownKind = errors.New("the archive lists no identified study that was checked, and Orthanc has anonymized copies; " +
 	"if the archive gets only such copies, add --anonymized; if it gets identified studies, add --anonymized=false")
 
-// studyRef is the part of a study that a sample needs. There can be one for each study in Orthanc.
-type studyRef struct{ id, uid, lastUpdate string }
+// studyRef is the part of a study that is kept although it is not compared. There can be one for each study in Orthanc.
+type studyRef struct {
+	id, uid, lastUpdate string
+	isExcluded          bool
+}
 
 // rejectUnknownKind fails if the archive may get only anonymized copies. The missing studies then count
 // as unchecked, so that nobody sends them.
@@ -57,7 +60,7 @@ func (c *Comparison) findIdentifiedStudy(ctx context.Context) error {
 			return fmt.Errorf("cannot read a study from Orthanc: %w", err)
 		case meta.isAnonymizedCopy():
 			hasCopy = true
-		default:
+		case !s.isExcluded:
 			identified = append(identified, s)
 		}
 	}

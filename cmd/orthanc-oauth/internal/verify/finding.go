@@ -42,6 +42,8 @@ type Finding struct {
 	otherUIDImages int
 	images         []Image // These are all images of the study.
 	choice         *Choice // It is nil for a selected study.
+	// otherVersions has the studies with the same UID under other patients.
+	otherVersions []studyRef
 }
 
 func newFinding(s study) *Finding {
@@ -135,17 +137,18 @@ func (c *Comparison) checkStudy(ctx context.Context, f *Finding, s *snapshot) er
 	}
 	f.images = s.images
 	f.Modalities = s.modalities
-	absent, patients, err := c.archive.findMissing(ctx, f.uid, f.images, s.meta["ModifiedFrom"] != "")
+	mayBeCorrected := s.meta["ModifiedFrom"] != "" || len(f.otherVersions) > 0
+	absent, patients, err := c.archive.findMissing(ctx, f.uid, f.images, mayBeCorrected)
 	f.otherUIDImages = 0
 	if others, isPartial := errors.AsType[otherUIDsError](err); isPartial && len(absent) > 0 {
 		f.otherUIDImages = others.images
 		err = nil
 	}
-	if err == nil {
-		err = c.rejectFormerPatient(ctx, f, s.meta, patients)
-	}
 	if err != nil {
 		return err
+	}
+	if c.hasOnlyFormerPatient(f, s.meta, patients) {
+		return errFormerPatient
 	}
 	f.ComparedAt = time.Now()
 	f.DroppedImageIDs = nil

@@ -1,17 +1,14 @@
 package verify
 
 import (
-	"context"
 	"crypto/sha1" //nolint:gosec // Orthanc derives its IDs with SHA-1.
 	"errors"
 	"fmt"
 	"slices"
-
-	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 )
 
 var errFormerPatient = errors.New("the archive lists the study only under the patient ID that it had before it was corrected in Orthanc; " +
-	"have the archive's operator correct or delete it there")
+	"have the archive's operator correct or delete it there, or if that patient is the right one, delete the later version in Orthanc")
 
 var errSeveralPatients = errors.New("the selection has this study under several patients, as after a correction, and the archive may keep whichever comes first; " +
 	"delete the wrong one in Orthanc, or send one at a time with --from and its Orthanc ID")
@@ -32,24 +29,47 @@ func rejectSeveralPatients(findings []*Finding) {
 	}
 }
 
-// rejectFormerPatient fails if the archive has a study only under the patient that Orthanc's /modify has
-// replaced. Any other patient ID raises no alarm, because an archive may rewrite or merge them. Neither
-// does a source that still exists, because that may be the version which is meant for this archive.
-func (c *Comparison) rejectFormerPatient(ctx context.Context, f *Finding, meta metadata, patients []string) error {
+// linkVersions tells each finding of the other studies in Orthanc that have its UID, selected or not.
+func (c *Comparison) linkVersions() {
+	byUID := map[string][]*Finding{}
+	for _, f := range c.Findings {
+		byUID[f.uid] = append(byUID[f.uid], f)
+	}
+	link := func(version studyRef) {
+		for _, f := range byUID[version.uid] {
+			if f.ID != version.id {
+				f.otherVersions = append(f.otherVersions, version)
+			}
+		}
+	}
+	for _, f := range c.Findings {
+		link(studyRef{id: f.ID, uid: f.uid, lastUpdate: f.lastUpdate})
+	}
+	for _, version := range c.notCompared {
+		link(version)
+	}
+}
+
+// hasOnlyFormerPatient reports whether the archive has a study only under the patient of a version that Orthanc
+// received earlier, or that its /modify has replaced. Any other patient ID raises no alarm, because an archive may
+// rewrite or merge them. An operator who has dropped the later of two versions has chosen the earlier one.
+func (c *Comparison) hasOnlyFormerPatient(f *Finding, meta metadata, patients []string) bool {
 	isListedAs := func(id string) bool {
-		return slices.ContainsFunc(patients, func(patient string) bool {
-			return patient != "" && orthancStudyID(patient, f.uid) == id
-		})
+		return slices.ContainsFunc(patients, func(patient string) bool { return orthancStudyID(patient, f.uid) == id })
+	}
+	if isListedAs(f.ID) {
+		return false
 	}
 	source := meta["ModifiedFrom"]
-	if !isListedAs(source) || isListedAs(f.ID) {
-		return nil
+	for _, other := range f.otherVersions {
+		// Of two versions from the same second, either can be the correction.
+		isEarlier := other.lastUpdate <= f.lastUpdate || other.id == source
+		if isEarlier && isListedAs(other.id) {
+			isDropped := c.droppedIn(f, meta)
+			return !slices.ContainsFunc(f.images, func(i Image) bool { return isDropped(i.ID) })
+		}
 	}
-	_, err := c.orthanc.study(ctx, source)
-	if orthancrest.IsNotFound(err) {
-		return errFormerPatient
-	}
-	return err
+	return isListedAs(source)
 }
 
 // orthancStudyID returns the ID that Orthanc gives a study. It identifies the patient of a deleted study.

@@ -51,6 +51,7 @@ func (c *Comparison) selectStudies(ctx context.Context) error {
 		return err
 	}
 	c.Report.Effects = t.result()
+	c.linkVersions()
 	slices.SortFunc(c.Findings, func(a, b *Finding) int { return cmp.Compare(b.lastUpdate, a.lastUpdate) })
 	switch {
 	case len(c.Findings) > 0 || !c.cfg.isNarrow():
@@ -146,9 +147,5 @@ func (c *Comparison) isOfSelectedKind(ctx context.Context, id string) bool {
 
 // leaveOut notes a study that is not compared. The archive must not even be asked for an excluded one.
 func (c *Comparison) leaveOut(s study, isExcluded bool) {
-	ref := studyRef{s.ID, s.MainDicomTags.StudyInstanceUID, s.LastUpdate}
-	if isExcluded {
-		ref.uid = ""
-	}
-	c.notCompared = append(c.notCompared, ref)
+	c.notCompared = append(c.notCompared, studyRef{s.ID, s.MainDicomTags.StudyInstanceUID, s.LastUpdate, isExcluded})
 }
