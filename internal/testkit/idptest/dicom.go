@@ -18,6 +18,8 @@ type Instance struct {
 	PatientID      string
 	Study, Series  string // instance UIDs
 	Raw            []byte // the whole file (DICOM PS3.10)
+
+	AccessionNumber string // Only Encode uses it.
 }
 
 // The transfer syntaxes that this package recognizes (DICOM PS3.5, annex A).
@@ -33,6 +35,7 @@ const (
 	tagClass          = 0x0008_0016
 	tagSOP            = 0x0008_0018
 	tagStudyDate      = 0x0008_0020
+	tagAccession      = 0x0008_0050
 	tagModality       = 0x0008_0060
 	tagPatientName    = 0x0010_0010
 	tagPatientID      = 0x0010_0020
@@ -193,6 +196,9 @@ func (i Instance) Encode(pixels int) []byte {
 	writeElement(&body, tagClass, "UI", i.Class)
 	writeElement(&body, tagSOP, "UI", i.SOP)
 	writeElement(&body, tagStudyDate, "DA", i.StudyDate)
+	if i.AccessionNumber != "" {
+		writeElement(&body, tagAccession, "SH", i.AccessionNumber)
+	}
 	writeElement(&body, tagModality, "CS", i.Modality)
 	writeElement(&body, tagPatientName, "PN", i.PatientName)
 	writeElement(&body, tagPatientID, "LO", i.PatientID)
