@@ -178,6 +178,12 @@ func (l *sidecarLab) restart(edit func(page string) string) {
 	l.t.Helper()
 	l.sidecar.Stop()
 	editStateFiles(l.t, l.fleet.Dir()+"/sidecar.state", edit)
+	l.startAgain()
+}
+
+// startAgain starts a stopped sidecar on the same ports.
+func (l *sidecarLab) startAgain() {
+	l.t.Helper()
 	port := func(address string) (number int) {
 		fmt.Sscanf(address, "http://127.0.0.1:%d", &number)
 		return number

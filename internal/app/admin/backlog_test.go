@@ -166,18 +166,18 @@ func TestUnsent_SelectsAnEntryWithoutAServerAndAdvisesVerify(t *testing.T) {
 
 func TestUnsent_IsFilteredAndPaged(t *testing.T) {
 	backlog := &fakeBacklog{entries: []resend.Entry{{Server: "other", Study: "held", State: resend.StateHeld, Hold: resend.HoldPaused}}}
-	for i := range maxUnsentPage + 1 {
+	for i := range MaxUnsentPage + 1 {
 		backlog.entries = append(backlog.entries, resend.Entry{Server: "pacs", Study: fmt.Sprint(i), State: resend.StateWaiting})
 	}
 	h := newTestHandler(t, func(c *Config) { c.Backlog = backlog })
 	for query, want := range map[string]string{
-		"":                       "500 of 502 from held",
-		"limit=9999":             "500 of 502 from held",
-		"state=held":             "1 of 1 from held",
-		"server=pacs&offset=500": "1 of 501 from 500",
-		"offset=3&limit=2":       "2 of 502 from 2",
-		"study=500":              "1 of 1 from 500",
-		"offset=9999":            "0 of 502",
+		"":                         "500 of 20002 from held",
+		"limit=99999":              "20000 of 20002 from held",
+		"state=held":               "1 of 1 from held",
+		"server=pacs&offset=20000": "1 of 20001 from 20000",
+		"offset=3&limit=2":         "2 of 20002 from 2",
+		"study=500":                "1 of 1 from 500",
+		"offset=99999":             "0 of 20002",
 	} {
 		var response struct{ Data UnsentList }
 		must(t, json.Unmarshal(serveRequest(t, h, http.MethodGet, routePrefix+"unsent?"+query, "").Body.Bytes(), &response))

@@ -25,6 +25,7 @@ type route struct {
 	public    bool          // the route needs no credentials
 	waitSlots chan struct{} // a semaphore for waiting callers; nil if the route never waits
 	remote    bool          // The route waits for a provider or an archive.
+	needsList bool          // The route reads or changes the list of unsent studies.
 	serve     http.HandlerFunc
 }
 
@@ -59,6 +60,7 @@ func (a *adminHandler) buildRoutes() map[string]route {
 	all, cfg := map[string]route{}, a.cfg
 	add := func(enabled bool, path string, r route) {
 		if enabled {
+			r.needsList = strings.HasPrefix(path, "unsent") || r.endpoint == "resend"
 			all[path] = r
 		}
 	}

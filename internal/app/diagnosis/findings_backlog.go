@@ -48,6 +48,13 @@ func hasFailedUploads(assessment Assessment) bool {
 
 // faultFinding says that a part of resending keeps failing.
 func (a Assessment) faultFinding() doctor.Finding {
+	if a.Backlog.IsLoading {
+		return doctor.Finding{
+			Name: findingResend, State: doctor.StateFailed,
+			Observed: "the list of unsent studies is still being read after the start, so its counts are incomplete",
+			Fix:      "try again in a minute; if this lasts, check the disk or database that stores the list",
+		}
+	}
 	fault := a.Backlog.Fault
 	if a.site.IsSidecar {
 		return doctor.Finding{

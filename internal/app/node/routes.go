@@ -34,6 +34,7 @@ func (n *Node) newAdminHandler(conf *config.Config, metrics *reply.Metrics) http
 		Log:        n.cfg.Log,
 	}
 	if n.cfg.Unsent != nil {
+		routes.IsListLoading = n.cfg.Unsent.IsLoading
 		routes.Entry = n.cfg.Unsent.Record
 		routes.Confirm = n.cfg.Unsent.Confirm
 		routes.Extend = n.cfg.Unsent.Extend

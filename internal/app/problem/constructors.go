@@ -3,6 +3,8 @@ package problem
 import (
 	"errors"
 	"fmt"
+	"net/http"
+	"time"
 
 	"orthanc-oauth/tokens"
 )
@@ -11,6 +13,15 @@ import (
 // archive or the identity provider.
 func CallerError(status int, code, message, advice string) *Problem {
 	return &Problem{Code: code, Side: SideCaller, Message: message, Hints: []string{advice}, Status: status}
+}
+
+// ListLoading returns the problem for a request that needs the list of unsent studies before that has been read.
+func ListLoading() *Problem {
+	p := CallerError(http.StatusServiceUnavailable, CodeRequest, "the instance is still reading its list of unsent studies",
+		"try again in a minute, or give the command a longer --timeout")
+	p.Kind = KindListLoading
+	p.RetryAfter = time.Second
+	return p
 }
 
 // statusClientGone is the status with which nginx logs a client that has disconnected. No client

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/url"
 
+	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/reply"
 	"orthanc-oauth/internal/app/resend/upload"
 )
@@ -13,6 +14,7 @@ import (
 type holdLister interface {
 	// Holds describes a server's list to a caller whose own headers have the given digest.
 	Holds(ctx context.Context, server, headers string) upload.Holds
+	IsLoading(context.Context) bool
 }
 
 // serveHolds responds to a request with upload.HoldsHeader, and reports whether it was one. The archive is not asked.
@@ -21,11 +23,16 @@ func (p *Proxy) serveHolds(w http.ResponseWriter, r *http.Request, t *transfer) 
 	if !hasList || r.Method != http.MethodGet || r.Header.Get(upload.HoldsHeader) == "" {
 		return false
 	}
+	server := t.server
+	t.server = "" // This is no transfer, so it must not count as a sign that the archive works or fails.
+	if list.IsLoading(r.Context()) {
+		reply.Fail(w, p.cfg.Version, server, problem.ListLoading())
+		return true
+	}
 	headers := p.cfg.forwardedHeader(r)
 	headers.Del(upload.HoldsHeader)
-	holds := list.Holds(r.Context(), t.server, digestOwnHeaders(headers))
+	holds := list.Holds(r.Context(), server, digestOwnHeaders(headers))
 	holds.URL = (&url.URL{Scheme: t.base.Scheme, Host: t.base.Host, Path: t.base.Path}).String()
-	t.server = "" // This is no transfer, so it must not count as a sign that the archive works.
 	reply.JSON(w, p.cfg.Version, http.StatusOK, holds)
 	return true
 }

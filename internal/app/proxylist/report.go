@@ -97,6 +97,9 @@ func (l *List) Summary() resend.Summary {
 		summary = l.cfg.Engine.Summary()
 		summary.UnrecordedDrops += int(unlocated)
 	}
+	if summary.IsLoading = l.isLoading(); summary.IsLoading {
+		summary.Fault = &resend.Fault{Activity: "load the list of unsent studies"}
+	}
 	isInUse := l.isInUse()
 	configured := l.destinations()
 	l.mu.Lock()

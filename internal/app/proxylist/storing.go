@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
 	"time"
 
 	"orthanc-oauth/internal/app/resend"
@@ -53,6 +54,25 @@ func (l *List) awaitLoading(ctx context.Context) {
 	case <-l.triedLoading:
 	case <-ctx.Done():
 	}
+}
+
+// IsLoading reports whether the stored list is still being read after AwaitLoaded has given up. Until that ends, an
+// entry that is missing proves nothing. A reading that has failed shows as a fault instead.
+func (l *List) IsLoading(ctx context.Context) bool {
+	if l.isLoading() {
+		l.AwaitLoaded(ctx)
+	}
+	return l.isLoading()
+}
+
+func (l *List) isLoading() bool {
+	if l.cfg.Engine != nil && l.cfg.Engine.IsLoading() {
+		return true
+	}
+	hasBegun := l.Capabilities().Known
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return hasBegun && !l.isLoaded && l.fault == nil
 }
 
 // flushSoon stores the list, unless that takes too long. After a failure, keepStored tries again and reports it.
@@ -124,6 +144,9 @@ func (l *List) storeOnce(ctx context.Context, mustAdopt bool) (err error) {
 	err = errors.New("internal error; please report this bug")
 	defer taskgroup.Recover(l.cfg.Log, "store unsent studies")
 	if mustAdopt {
+		// An open journal tells the next process of a crash, also of one while a long list is read and copied. The last
+		// call of this round reports any error, because a journal that cannot be opened must not hide the stored list.
+		_ = l.keepOpen()
 		if err := l.adoptJournals(); err != nil {
 			return err
 		}
@@ -136,7 +159,6 @@ func (l *List) storeOnce(ctx context.Context, mustAdopt bool) (err error) {
 	if err := l.flush(); err != nil {
 		return err
 	}
-	// An open journal tells the next process of a crash. Opening it also shows at once whether a folder is usable.
 	return l.keepOpen()
 }
 
@@ -168,6 +190,10 @@ func (l *List) adoptJournals() error {
 	if caps.ReadOnly {
 		return nil
 	}
+	// Each kill before this point leaves a journal without pages, and those could take all slots. Two of them say the same.
+	if empty := slices.DeleteFunc(slices.Clone(slots), hasPages); len(empty) > 1 && l.keepOpen() != nil && empty[1].Erase() == nil {
+		slots = slices.DeleteFunc(slots, func(slot *journal.Slot) bool { return slot == empty[1] })
+	}
 	if err := l.journal.Flush(caps.SharedDatabase); err != nil {
 		return runloop.IgnoreClosedJournal(err)
 	}
@@ -179,6 +205,8 @@ func (l *List) adoptJournals() error {
 	clear(l.adopted)
 	return nil
 }
+
+func hasPages(slot *journal.Slot) bool { return slot.Header.Pages > 0 || slot.IsDamaged }
 
 // readSlot merges the journal of another process, unless that has been done and only erasing it has failed.
 func (l *List) readSlot(slot *journal.Slot) error {

@@ -66,12 +66,17 @@ func (b *Backoff) Reset() {
 }
 
 // AskProxy returns what the plugin or the sidecar behind a server's route knows about its last failure. Without
-// either, the question reaches the archive as a query without a match, and the results are zero.
+// either, the results are zero.
 func AskProxy(ctx context.Context, api orthancrest.API, serverRoute string) (retryAfter time.Duration, isAboutImages bool) {
 	var response struct{ Data upload.Refusal }
-	_ = api.Post(ctx, serverRoute+"/get", map[string]any{
-		"Uri": "/studies", "Arguments": map[string]string{"StudyInstanceUID": "2.25.0"},
-		"HttpHeaders": map[string]string{"Accept": "application/dicom+json", upload.RefusalHeader: "1"},
-	}, &response)
+	_ = QueryProxy(ctx, api, serverRoute, upload.RefusalHeader, &response)
 	return time.Duration(response.Data.RetryAfterSeconds) * time.Second, response.Data.IsAboutImages
+}
+
+// QueryProxy asks the question that a header stands for. Without a proxy, it reaches the archive as a query without a match.
+func QueryProxy(ctx context.Context, api orthancrest.API, serverRoute, header string, into any) error {
+	return api.Post(ctx, serverRoute+"/get", map[string]any{
+		"Uri": "/studies", "Arguments": map[string]string{"StudyInstanceUID": "2.25.0"},
+		"HttpHeaders": map[string]string{"Accept": "application/dicom+json", header: "1"},
+	}, into)
 }

@@ -96,7 +96,7 @@ func (o Orthanc) RetriedStudies(ctx context.Context, failed map[string]bool) (co
 func (o Orthanc) eachUnsent(ctx context.Context, state resend.State, visit func(diagnosis.UnsentStudy)) (*diagnosis.BacklogStatus, error) {
 	for offset := 0; ; {
 		var page struct{ Data admin.UnsentList }
-		err := o.API.Get(ctx, fmt.Sprintf("/dicomweb-oauth/unsent?server=%s&state=%s&offset=%d", url.QueryEscape(o.Server), state, offset), &page)
+		err := o.API.Get(ctx, fmt.Sprintf("/dicomweb-oauth/unsent?server=%s&state=%s&offset=%d&limit=%d", url.QueryEscape(o.Server), state, offset, admin.MaxUnsentPage), &page)
 		if orthancrest.IsNotFound(err) && offset == 0 {
 			return nil, nil
 		}

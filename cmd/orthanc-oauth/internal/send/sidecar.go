@@ -5,9 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"time"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+	"orthanc-oauth/cmd/orthanc-oauth/internal/outage"
 	"orthanc-oauth/internal/app/resend/upload"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // Sidecar is the Sender for a server that is not the plugin's, and so may lead to a sidecar.
@@ -24,6 +27,12 @@ func (s *Sidecar) ArchiveURL() string { return s.last.URL }
 // sidecar now leads to another archive.
 func (s *Sidecar) HeldStudies(ctx context.Context) (map[string]bool, error) {
 	holds, err := s.ask(ctx)
+	// Orthanc hides the 503 of a sidecar that is still reading its list. Only such a sidecar fails just this question.
+	for deadline := time.Now().Add(s.API.Timeout); err != nil && s.isSidecarUp(ctx); holds, err = s.ask(ctx) {
+		if time.Now().After(deadline) || !taskgroup.Sleep(ctx, time.Second) {
+			return nil, errors.New("the sidecar is still reading its list of unsent studies, which says what is held; try again in a minute")
+		}
+	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot ask the sidecar for the held studies: %w", err)
 	}
@@ -52,17 +61,18 @@ func (s *Sidecar) RunJob(ctx context.Context, imageIDs []string) (JobResult, err
 	return result, err
 }
 
-// ask returns the zero value if no sidecar responds. The question has the form of a query without a match,
-// because it then reaches the archive, once.
+func (s *Sidecar) isSidecarUp(ctx context.Context) bool {
+	var response struct{ Data *upload.Refusal }
+	return outage.QueryProxy(ctx, s.API, s.ServerRoute, upload.RefusalHeader, &response) == nil && response.Data != nil
+}
+
+// ask returns the zero value if no sidecar responds. The question then reaches the archive, once.
 func (s *Sidecar) ask(ctx context.Context) (upload.Holds, error) {
 	if s.isAbsent {
 		return upload.Holds{}, nil
 	}
 	var response struct{ Data upload.Holds }
-	err := s.API.Post(ctx, s.ServerRoute+"/get", map[string]any{
-		"Uri": "/studies", "Arguments": map[string]string{"StudyInstanceUID": "2.25.0"},
-		"HttpHeaders": map[string]string{"Accept": "application/dicom+json", upload.HoldsHeader: "1"},
-	}, &response)
+	err := outage.QueryProxy(ctx, s.API, s.ServerRoute, upload.HoldsHeader, &response)
 	isFromArchive := err == nil && response.Data.URL == "" || errors.Is(err, orthancrest.ErrMalformed) ||
 		orthancrest.IsNotFound(err) || errors.Is(err, orthancrest.StatusError(http.StatusBadRequest))
 	if isFromArchive && s.last.URL == "" {

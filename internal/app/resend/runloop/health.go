@@ -54,5 +54,8 @@ func (r *Runtime) FaultLocked() (oldest *Fault) {
 	return oldest
 }
 
+// IsLoadingLocked reports whether the stored backlog has yet to be read, although nothing has failed.
+func (r *Runtime) IsLoadingLocked() bool { return !r.loaded && len(r.failureStreaks) == 0 }
+
 // ClearFaults forgets all failures so far.
 func (r *Runtime) ClearFaults() { r.WithLock(func() { clear(r.failureStreaks) }) }
