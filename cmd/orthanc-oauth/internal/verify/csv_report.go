@@ -14,11 +14,24 @@ import (
 // semicolon, because that is the separator in many countries.
 var formulaPattern = regexp.MustCompile(`(^|;)([ "]*[=+@-])`)
 
-// FormatCSV returns a table with one row for each selected study. It has patient data.
+// HasSelection reports whether the comparison has found out which studies belong into its CSV report.
+func (c *Comparison) HasSelection() bool {
+	return c.Report.Error == "" || c.Report.Selected > 0 || len(c.omissions) > 0
+}
+
+// FormatCSV returns a table with one row for each selected study, and for everything else that the file of the
+// selection names. It has patient data.
 func (c *Comparison) FormatCSV() string {
 	var text strings.Builder
 	text.WriteString("\ufeff") // Excel reads UTF-8 only after this mark.
-	rows := [][]string{{"Study Instance UID", "Accession number", "Study date", "Images", "Images in archive", "State", "Archive", "Checked at"}}
+	writer := csv.NewWriter(&text)
+	writeRow := func(cells ...string) {
+		for i, cell := range cells {
+			cells[i] = formulaPattern.ReplaceAllString(sanitize.Line(cell), "$1'$2")
+		}
+		_ = writer.Write(cells) // A strings.Builder never fails.
+	}
+	writeRow("Study Instance UID", "Accession number", "Study date", "Images", "Images in archive", "State", "Archive", "Checked at")
 	for _, f := range c.Findings {
 		var images, listed, checkedAt string
 		if f.imageCount > 0 {
@@ -30,13 +43,12 @@ func (c *Comparison) FormatCSV() string {
 		if !f.checkedAt.IsZero() {
 			checkedAt = f.checkedAt.UTC().Format(time.RFC3339)
 		}
-		cells := []string{f.uid, f.AccessionNumber, FormatDate(f.Date), images, listed, c.describeState(f.State), c.Report.describeArchive(), checkedAt}
-		for i, cell := range cells {
-			cells[i] = formulaPattern.ReplaceAllString(sanitize.Line(cell), "$1'$2")
-		}
-		rows = append(rows, cells)
+		writeRow(f.uid, f.AccessionNumber, FormatDate(f.Date), images, listed, c.describeState(f.State), c.Report.describeArchive(), checkedAt)
 	}
-	_ = csv.NewWriter(&text).WriteAll(rows) // A strings.Builder never fails.
+	for _, o := range c.omissions {
+		writeRow(o.uid, o.accessionNumber, FormatDate(o.date), "", "", o.state, c.Report.describeArchive(), "")
+	}
+	writer.Flush()
 	return text.String()
 }
 

@@ -40,6 +40,9 @@ type study struct {
 // date returns StudyDate without the separators that some devices put into it.
 func (s study) date() string { return rules.CleanDate(s.MainDicomTags.StudyDate) }
 
+// patient identifies the study's patient. Studies without a patient ID may belong to anybody.
+func (s study) patient() string { return cmp.Or(s.PatientMainDicomTags.PatientID, s.ID) }
+
 func (s study) index() (index rules.Index) {
 	index.MainDicomTags.StudyDate = s.MainDicomTags.StudyDate
 	index.MainDicomTags.AccessionNumber = s.MainDicomTags.AccessionNumber

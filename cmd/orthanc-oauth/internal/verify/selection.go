@@ -36,11 +36,13 @@ func (c *Comparison) selectStudies(ctx context.Context) error {
 	t := newTracker(rules.Set{Match: c.cfg.Match, Exclude: c.cfg.Exclude}, c.server.rules)
 	candidates, err := c.listCandidates(ctx, t)
 	if err != nil {
-		return fmt.Errorf("cannot list Orthanc's studies: %w", err)
-	}
-	if err := c.cfg.List.checkFound(); err != nil {
 		return err
 	}
+	canGoOn, err := c.cfg.List.checkFound(c.isForSending)
+	if !canGoOn {
+		return err
+	}
+	c.lackingLines = err
 	if err := c.judgeCandidates(ctx, candidates, t); err != nil {
 		return err
 	}
@@ -51,6 +53,7 @@ func (c *Comparison) selectStudies(ctx context.Context) error {
 		return err
 	}
 	c.Report.Effects = t.result()
+	c.omissions = c.cfg.List.omissions()
 	c.linkVersions()
 	slices.SortFunc(c.Findings, func(a, b *Finding) int { return cmp.Compare(b.lastUpdate, a.lastUpdate) })
 	switch {
@@ -58,6 +61,8 @@ func (c *Comparison) selectStudies(ctx context.Context) error {
 		return nil
 	case c.Report.LeftOutByRules > 0:
 		return fmt.Errorf("no study meets all conditions, because the rules of the server %q leave out %s; flags and --from cannot override them", c.cfg.Server, CountStudies(c.Report.LeftOutByRules))
+	case c.lackingLines != nil:
+		return nil
 	case c.cfg.List == nil && len(c.cfg.Match)+len(c.cfg.Exclude) == 0:
 		return fmt.Errorf("the label %q selects no study; check its spelling, and --since", c.cfg.Label)
 	}
@@ -68,17 +73,18 @@ func (c *Comparison) selectStudies(ctx context.Context) error {
 func (c *Comparison) listCandidates(ctx context.Context, t *tracker) (candidates []study, err error) {
 	now, err := c.orthanc.now(ctx)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("cannot read Orthanc's time: %w", err)
 	}
 	c.Report.Since = c.cfg.Since.resolve(now)
 	since := c.Report.Since.Format(orthancTimeLayout)
 	older := 0
-	err = c.orthanc.eachStudy(ctx, func(s study) {
+	classify := func(s study) {
 		c.Report.Total++
 		known := rules.NewStudy(s.ID, s.index(), nil)
 		t.noteStudy(known)
 		isRecent := s.LastUpdate >= since || s.LastUpdate == ""
-		isWanted := c.cfg.List.find(s) && c.cfg.hasLabel(s) && !c.conditions()[byMatchFlags].JudgeKnown(known).IsLeftOut()
+		isNamed := c.cfg.List.find(s)
+		isWanted := isNamed && c.cfg.hasLabel(s) && !c.conditions()[byMatchFlags].JudgeKnown(known).IsLeftOut()
 		if isWanted && isRecent {
 			s.Labels = nil
 			candidates = append(candidates, s)
@@ -88,12 +94,31 @@ func (c *Comparison) listCandidates(ctx context.Context, t *tracker) (candidates
 		if isWanted && !isExcluded {
 			older++
 		}
+		if isNamed {
+			c.cfg.List.noteLeftOut(s)
+		}
 		c.leaveOut(s, isExcluded)
-	}, func(done, total int) { c.cfg.Progress("Reading studies", done, total) })
-	if err == nil {
-		c.Report.older = older
 	}
-	return candidates, err
+	var unnumbered []study
+	err = c.orthanc.eachStudy(ctx, func(s study) {
+		if c.cfg.List.mayNameBySeries(s) {
+			c.cfg.List.find(s) // A line with its UID or ID is matched already.
+			unnumbered = append(unnumbered, s)
+		} else {
+			classify(s)
+		}
+	}, func(done, total int) { c.cfg.Progress("Reading studies", done, total) })
+	if err != nil {
+		return nil, fmt.Errorf("cannot list Orthanc's studies: %w", err)
+	}
+	if err := c.addListedNumbers(ctx, unnumbered); err != nil {
+		return nil, err
+	}
+	for _, s := range unnumbered {
+		classify(s)
+	}
+	c.Report.older = older
+	return candidates, nil
 }
 
 // judgeCandidates selects the candidates that meet all conditions, and those that cannot be judged.
@@ -125,6 +150,7 @@ func (c *Comparison) addIfSelected(ctx context.Context, j *judgement, t *tracker
 		if j.by != byExcludeFlags || c.isOfSelectedKind(ctx, j.ID) {
 			t.noteLeftOut(j.ID, j.values, j.verdict, j.by == byRules)
 		}
+		c.cfg.List.noteLeftOut(j.study)
 		c.leaveOut(j.study, c.isKnownToBeExcluded(j.values))
 		return
 	}

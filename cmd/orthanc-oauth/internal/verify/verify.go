@@ -61,6 +61,10 @@ type Comparison struct {
 	// notCompared has the studies that are not selected or still arriving. They can show which kind of
 	// study the archive gets.
 	notCompared []studyRef
+	// omissions has what the file of the selection names, apart from the findings.
+	omissions []omission
+	// lackingLines names the lines of that file whose studies Orthanc lacks. The other lines are still compared.
+	lackingLines error
 
 	mu      sync.Mutex // It guards Report, breaker and the calls of Progress while studies are checked.
 	breaker circuitBreaker
@@ -85,7 +89,8 @@ func compare(ctx context.Context, cfg Config, isForSending bool) *Comparison {
 		Report: &Report{Server: cfg.Server, Label: cfg.Label, OnlyAnonymized: cfg.Anonymized, Studies: []StudyResult{}},
 		cfg:    cfg, isForSending: isForSending, orthanc: orthanc{cfg.Orthanc},
 	}
-	if err := c.run(ctx); err != nil {
+	err := c.run(ctx)
+	if err = errors.Join(c.lackingLines, err); err != nil {
 		c.Report.Error = err.Error()
 		c.Report.err = err
 	}
