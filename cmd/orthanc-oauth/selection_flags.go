@@ -20,9 +20,10 @@ import (
 
 // selectionHelp explains the flags that verify and send share.
 const selectionHelp = `--from reads a text file with one study on each line, or a spreadsheet saved as
-CSV UTF-8, which may have a title and a heading. With several columns, add
---column; every row is then selected. An accession number selects all studies
-that have it, which must be those of one patient. A bad line stops the command.
+CSV, which may have a title and a heading. With several columns, add --column;
+every row is then selected. An accession number selects all studies that have
+it, which must be those of one patient. A bad line stops the command, except
+that verify goes on if Orthanc only lacks a study.
 
 The server's settings Match and Exclude always apply; flags only narrow them.
 
