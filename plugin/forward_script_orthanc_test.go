@@ -253,14 +253,16 @@ func (l *forwardingLab) testFailureThatNoPluginLists() {
 	l.archive.accept(false)
 	l.study("failed")
 	dropped, resent, changed := l.study("dropped"), l.study("resent"), l.study("changed")
-	l.awaitJobs(4, failure)
+	givenUp := l.study("given-up")
+	l.awaitJobs(5, failure)
+	l.mustCall(l.t, http.MethodPut, "/studies/"+givenUp+"/metadata/"+droprecord.Metadata, `{"archive": ["11111111-aaaaaaaa"], "archive/given_up": ["11111111-aaaaaaaa"]}`)
 	l.mustCall(l.t, http.MethodPut, "/studies/"+dropped+"/metadata/"+droprecord.Metadata, `{"archive": ["11111111-aaaaaaaa"]}`)
 	l.recordDelivery(resent, l.mustCall(l.t, http.MethodGet, "/studies/"+resent+"/metadata/LastUpdate", ""))
 	l.recordDelivery(changed, longAgo)
 	l.archive.accept(true)
-	l.restartAndSweep(4, 2)
-	l.awaitStored("changed", "failed")
-	l.restartAndSweep(4, 0)
+	l.restartAndSweep(5, 3)
+	l.awaitStored("changed", "failed", "given-up")
+	l.restartAndSweep(5, 0)
 }
 
 // recordDelivery does what the command resend does after the script has asked for it.
