@@ -5,11 +5,15 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/testkit/waitfor"
 )
 
 func TestDrop_AtASidecarNeedsARecordOrForce(t *testing.T) {
@@ -43,6 +47,76 @@ func TestDrop_AtASidecarNeedsARecordOrForce(t *testing.T) {
 	l.run("unsent drop --study "+withheld, exitFailed, 0, "no unsent study matches")
 	l.run("unsent drop --all --force", exitOK, 0, "dropped 1 study", "not recorded in Orthanc")
 	l.run("unsent drop --all", exitOK, 0, "nothing to do")
+}
+
+func TestDrop_AtASidecarAdvisesOnOrthancsAddressInsteadOfForce(t *testing.T) {
+	t.Parallel()
+	l := startSidecarLab(t)
+	study := l.store(l.orthanc, proctest.SyntheticStudy(1, 1))
+	l.failJob(resources(study))
+	l.wantList(study + " 1")
+	notOrthanc := startFakeServer(t, http.NotFound)
+	got := runCommand(t, "", "unsent", "drop", "--all", "--sidecar="+l.fleet.Dir()+"/sidecar.json", "--orthanc", notOrthanc)
+	wantTexts(t, got, exitFailed, "nothing was dropped", "unsent drop --orthanc URL --all --sidecar=")
+	if strings.Contains(got.out, "--force") {
+		t.Errorf("the output is:\n%s", got.out)
+	}
+	l.wantList(study + " 1")
+}
+
+func TestDrop_AtASidecarKeepsTheScriptFromSendingDroppedImages(t *testing.T) {
+	t.Parallel()
+	l := startSidecarLabWith(t, map[string]any{"LuaScripts": []string{writeScriptFor(t, "cloud")}, "LimitFindResults": 1, "LimitFindInstances": 1})
+	l.sidecar.Stop() // The list misses the script's jobs, and then gets one image of each study.
+	var failed []proctest.StoredInstance
+	for number := 1; number <= 3; number++ {
+		images, err := l.orthanc.ImportInstances(t.Context(), proctest.SyntheticStudy(number, 4))
+		l.must(err)
+		failed = append(failed, images[0])
+	}
+	l.awaitJobs("Failure", 3)
+	l.restart(func(page string) string { return page })
+	withheld, givenUp, droppedTwice := failed[0].ParentStudy, failed[1].ParentStudy, failed[2].ParentStudy
+	l.failJob(resources(failed[0].ID))
+	l.failWith(rejectImages)
+	if l.orthanc.Post(t.Context(), "/dicom-web/servers/cloud/stow", resources(failed[1].ID, failed[2].ID), nil) == nil {
+		t.Fatal("the job has succeeded")
+	}
+	l.failWith(nil)
+	l.wantList(withheld+" 1", givenUp+" 1 refused", droppedTwice+" 1 refused")
+	l.run("unsent drop --all", exitOK, 0, "dropped 3 studies", "6 other images of the same studies")
+	l.run("unsent drop --server pacs --study "+droppedTwice, exitOK, 0, "withheld the whole study (4 images) from cloud")
+
+	l.expectImages("the script", 3+3, func() {
+		for number := 1; number <= 3; number++ {
+			l.store(l.orthanc, proctest.SyntheticStudy(number, 5)[4:])
+		}
+		l.awaitJobs("Success", 3)
+	})
+	l.expect("cloud --dropped", exitOK, givenUp+" dropped 0 of 5, and 1 dropped", withheld+" dropped 0 of 5, and 4 dropped")
+}
+
+// awaitJobs waits until Orthanc has a number of jobs in a state.
+func (l *sidecarLab) awaitJobs(state string, count int) {
+	l.t.Helper()
+	waitfor.Success(l.t, waitfor.HangTimeout, func() error {
+		var jobs []struct{ State string }
+		l.must(l.orthanc.Get(l.t.Context(), "/jobs?expand", &jobs))
+		if jobs = slices.DeleteFunc(jobs, func(job struct{ State string }) bool { return job.State != state }); len(jobs) != count {
+			return fmt.Errorf("%d jobs have the state %s, want %d", len(jobs), state, count)
+		}
+		return nil
+	})
+}
+
+// writeScriptFor returns the path of a copy of forward.lua that sends to a server.
+func writeScriptFor(t *testing.T, server string) string {
+	t.Helper()
+	source, err := os.ReadFile("../../deploy/lua/forward.lua")
+	must(t, err)
+	script := filepath.Join(t.TempDir(), "forward.lua")
+	writePrivateFile(t, script, strings.Replace(string(source), "SERVER = 'archive'", "SERVER = '"+server+"'", 1))
+	return script
 }
 
 func TestDrop_AtASidecarDividesALongList(t *testing.T) {

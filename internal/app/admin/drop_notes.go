@@ -12,6 +12,25 @@ import (
 
 // This file tells the operator in which ways a dropped study can still reach an archive.
 
+// DescribeOtherImages says that a drop has not withheld the studies of rejected images. The text is empty if they have no others.
+func DescribeOtherImages(givenUp []resend.StudyName, count int) (text, advice string) {
+	if count == 0 {
+		return "", ""
+	}
+	images := "any other images"
+	if count != resend.Uncounted {
+		images = diagnosis.Count(count, "other image", "other images")
+	}
+	studies := "the same studies"
+	study := "STUDY"
+	if len(givenUp) == 1 {
+		studies = "the study"
+		study = givenUp[0].Study
+	}
+	return "only the rejected images were given up, so " + images + " of " + studies + " can still be sent",
+		"to withhold them, drop the study a second time: orthanc-oauth unsent drop --study " + study
+}
+
 // noteWhatGetsThrough names the images that may reach an archive although their study has been dropped.
 func (r *UnsentResult) noteWhatGetsThrough(selected resend.Selected) {
 	if names := selected.Uploading; len(names) > 0 {

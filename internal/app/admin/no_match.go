@@ -10,6 +10,9 @@ import (
 
 var orthancIDPattern = regexp.MustCompile(`^([0-9a-f]{8}-){4}[0-9a-f]{8}$`)
 
+// IsOrthancID reports whether a text has the form of an ID of Orthanc.
+func IsOrthancID(text string) bool { return orthancIDPattern.MatchString(text) }
+
 // adviseOnNoMatch explains why an action has not found its study. Often the list has changed since the operator read it.
 func (a *adminHandler) adviseOnNoMatch(r *http.Request, s resend.Selection) string {
 	const rule = "only lost and unchecked studies can be acknowledged, and lost ones cannot be resent or dropped"

@@ -2,15 +2,18 @@
 // the study's metadata. The plugin and the commands share it, so that an image that an operator has
 // withheld from a server is not called missing later, or offered for sending.
 //
-// An entry is never removed, because it only excuses an image that the archive lacks.
+// A dropped image withholds its whole study, unless the image was only given up, because the archive had rejected it.
+// An image never leaves the record, because it only excuses an image that the archive lacks.
 package droprecord
 
 import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
+	"strings"
 
 	"orthanc-oauth/internal/app/orthanc"
 )
@@ -25,7 +28,10 @@ const (
 	// etagOfMissing matches no stored record. Orthanc ignores If-Match while the metadata is missing, so
 	// a write with this ETag succeeds only if no other writer has created the record in the meantime.
 	etagOfMissing = `"0-missing"`
-	// maxWrites bounds the attempts of one Add. Each conflict means that another writer has succeeded.
+	// givenUpSuffix follows a server's name in the key of its second list, which repeats the images that were only given
+	// up. No server's name has a slash. Version 1.11.0 keeps this list, and takes all dropped images for withheld.
+	givenUpSuffix = "/given_up"
+	// maxWrites bounds the attempts of one change. Each conflict means that another writer has succeeded.
 	maxWrites = 10
 )
 
@@ -61,19 +67,82 @@ func Read(api API, study string) (Record, error) {
 	return Parse(string(stored.Body)), nil
 }
 
-// Has reports whether the image with this Orthanc ID was dropped for a server.
+// Has reports whether the image with this Orthanc ID was dropped for a server, whether withheld or given up.
 func (r Record) Has(server, imageID string) bool {
 	_, isFound := slices.BinarySearch(r.ids[server], shorten(imageID))
 	return isFound
 }
 
-// Add records that images of a study were dropped for a server, and keeps all other entries, including
-// those of a concurrent writer. The study and the images are Orthanc's IDs. A deleted study needs no
-// record, so it is no error.
-//
-// Add reads the record back after a write, because If-Match does not stop two transactions that
-// overlap in PostgreSQL.
+// IsGivenUp reports whether an image was dropped for a server without withholding its study.
+func (r Record) IsGivenUp(server, imageID string) bool { return r.Has(server+givenUpSuffix, imageID) }
+
+// ServersWithGivenUp returns the sorted names of the servers for which images were given up.
+func (r Record) ServersWithGivenUp() (servers []string) {
+	for _, key := range slices.Sorted(maps.Keys(r.ids)) {
+		if server, isSecondList := strings.CutSuffix(key, givenUpSuffix); isSecondList {
+			servers = append(servers, server)
+		}
+	}
+	return servers
+}
+
+// Add records that images of a study were withheld from a server. So are those that had been given up. The study and
+// the images are Orthanc's IDs.
 func Add(api API, study, server string, imageIDs []string) error {
+	return update(api, study, func(r *Record) bool {
+		_, hadGivenUp := r.ids[server+givenUpSuffix]
+		delete(r.ids, server+givenUpSuffix)
+		return len(r.add(server, imageIDs)) > 0 || hadGivenUp
+	})
+}
+
+// GiveUp is like Add, but leaves the study's other images free to be sent. An image that is withheld stays so.
+func GiveUp(api API, study, server string, imageIDs []string) error {
+	return update(api, study, func(r *Record) bool {
+		return len(r.add(server+givenUpSuffix, r.add(server, imageIDs))) > 0
+	})
+}
+
+// Withhold adds all images that a study has now, and returns their number.
+func Withhold(api API, study, server string) (int, error) {
+	images, err := readImages(api, study)
+	if err != nil {
+		return 0, err
+	}
+	return len(images), Add(api, study, server, images)
+}
+
+// CountOthers counts the images of a study that were not dropped for a server. It returns 0 for a withheld study.
+func CountOthers(api API, study, server string) (int, error) {
+	record, err := Read(api, study)
+	if err != nil || len(record.ids[server]) > len(record.ids[server+givenUpSuffix]) {
+		return 0, err
+	}
+	images, err := readImages(api, study)
+	return len(slices.DeleteFunc(images, func(id string) bool { return record.Has(server, id) })), err
+}
+
+// readImages returns no images for a deleted study.
+func readImages(api API, study string) (images []string, err error) {
+	response, err := api.Do(orthanc.Request{Method: http.MethodGet, URI: "/studies/" + study + "/series"})
+	var all []struct{ Instances []string }
+	if err == nil && json.Unmarshal(response.Body, &all) != nil { // The decoder's error can quote patient data.
+		err = errors.New("the response is not in the expected format")
+	}
+	if err != nil && !errors.Is(err, orthanc.ErrNotFound) {
+		return nil, fmt.Errorf("read the images of study %s: %w", study, err)
+	}
+	for _, series := range all {
+		images = append(images, series.Instances...)
+	}
+	return images, nil
+}
+
+// update applies a change until that finds nothing left to do, and so keeps the entries of a concurrent writer. A deleted
+// study needs no record, so it is no error.
+//
+// It reads the record back after a write, because If-Match does not stop two transactions that overlap in PostgreSQL.
+func update(api API, study string, change func(*Record) (hasChanged bool)) error {
 	uri := "/studies/" + study + "/metadata/" + Metadata
 	for writes := 0; ; writes++ {
 		stored, err := api.Do(orthanc.Request{Method: http.MethodGet, URI: uri})
@@ -83,7 +152,7 @@ func Add(api API, study, server string, imageIDs []string) error {
 			return fmt.Errorf("read the dropped images of study %s: %w", study, err)
 		}
 		record := Parse(string(stored.Body))
-		if !record.add(server, imageIDs) {
+		if !change(&record) {
 			return nil
 		}
 		if writes == maxWrites {
@@ -100,24 +169,23 @@ func Add(api API, study, server string, imageIDs []string) error {
 	}
 }
 
-// add reports whether any of the images was new to the record.
-func (r *Record) add(server string, imageIDs []string) bool {
-	var added []string
+// add returns the images that were new to a list.
+func (r *Record) add(key string, imageIDs []string) (added []string) {
 	for _, id := range imageIDs {
-		if !r.Has(server, id) {
+		if !r.Has(key, id) {
 			added = append(added, shorten(id))
 		}
 	}
 	if len(added) == 0 {
-		return false
+		return nil
 	}
 	if r.ids == nil {
 		r.ids = map[string][]string{}
 	}
-	ids := slices.Concat(r.ids[server], added)
+	ids := slices.Concat(r.ids[key], added)
 	slices.Sort(ids)
-	r.ids[server] = slices.Compact(ids)
-	return true
+	r.ids[key] = slices.Compact(ids)
+	return added
 }
 
 func shorten(imageID string) string { return imageID[:min(len(imageID), idLength)] }

@@ -3,6 +3,7 @@ package droprecord
 import (
 	"errors"
 	"net/http"
+	"slices"
 	"strconv"
 	"testing"
 
@@ -120,5 +121,31 @@ func TestAdd_FailsUnlessTheImagesAreRecordedOrTheStudyIsGone(t *testing.T) {
 		if err := Add(&c.study, "study", "archive", []string{first}); !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)
 		}
+	}
+}
+
+func TestGiveUp_NamesItsImagesInASecondListUntilTheStudyIsWithheld(t *testing.T) {
+	study := &fakeStudy{}
+	giveUp := func(server string, imageIDs ...string) {
+		t.Helper()
+		if err := GiveUp(study, "study", server, imageIDs); err != nil {
+			t.Fatal(err)
+		}
+	}
+	mustAdd(t, study, "archive", first)
+	giveUp("archive", first, second)
+	giveUp("offsite", first)
+	giveUp("offsite", first)
+	// Version 1.11.0 takes the record for empty unless each value is a list.
+	const want = `{"archive":["11111111-aaaaaaaa","22222222-bbbbbbbb"],"archive/given_up":["22222222-bbbbbbbb"],` +
+		`"offsite":["11111111-aaaaaaaa"],"offsite/given_up":["11111111-aaaaaaaa"]}`
+	if study.text != want || study.writes != 3 {
+		t.Errorf("after %d writes, the record is %s", study.writes, study.text)
+	}
+
+	mustAdd(t, study, "archive", second)
+	record := Parse(study.text)
+	if record.IsGivenUp("archive", second) || !record.Has("archive", second) || !slices.Equal(record.ServersWithGivenUp(), []string{"offsite"}) {
+		t.Errorf("after the study was withheld, the record is %s", study.text)
 	}
 }

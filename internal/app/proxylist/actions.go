@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"orthanc-oauth/internal/app/droprecord"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/runloop"
 	"orthanc-oauth/internal/app/resend/upload"
@@ -30,6 +31,14 @@ func (l *List) Resend(ctx context.Context, selection resend.Selection) (resend.S
 
 // Drop removes the selected entries that have a study.
 func (l *List) Drop(ctx context.Context, selection resend.Selection) (resend.Selected, error) {
+	selected, err := l.drop(ctx, selection)
+	if l.cfg.Engine != nil { // For a sidecar, the command counts.
+		selected.OtherImages = CountOtherImages(l.cfg.Orthanc, selected.GivenUp)
+	}
+	return selected, err
+}
+
+func (l *List) drop(ctx context.Context, selection resend.Selection) (resend.Selected, error) {
 	entries := l.selectEntries(ctx, selection, isDroppable)
 	if len(entries) == 0 && l.cfg.Engine != nil {
 		return l.cfg.Engine.Drop(ctx, selection)
@@ -50,6 +59,7 @@ func (l *List) Drop(ctx context.Context, selection resend.Selection) (resend.Sel
 	case l.Capabilities().ReadOnly:
 		selected.IsReadOnly = true
 		selected.Unrecorded = selected.Studies
+		selected.GivenUp = nil
 	case l.cfg.Engine != nil: // For a sidecar, the command records the drop.
 		selected.Unrecorded = l.recordDrops(ctx, dropped)
 	}
@@ -58,7 +68,7 @@ func (l *List) Drop(ctx context.Context, selection resend.Selection) (resend.Sel
 
 // recordDrops has the engine record the dropped images in Orthanc. It waits only for a moment, and returns the number
 // of studies that are left for later.
-func (l *List) recordDrops(ctx context.Context, dropped []Record) int {
+func (l *List) recordDrops(ctx context.Context, dropped []removal) int {
 	var located atomic.Int64
 	l.unlocatedDrops.Add(int64(len(dropped)))
 	locating, cancel := context.WithTimeout(ctx, storeTimeout)
@@ -66,20 +76,50 @@ func (l *List) recordDrops(ctx context.Context, dropped []Record) int {
 	_ = l.await(locating, func() error {
 		locator := Locator{API: l.cfg.Orthanc.Do}
 		for _, r := range dropped {
-			found, err := locator.Locate(r)
+			study, images, err := locator.LocateDrop(r.Record, r.isGivenUp)
 			for err != nil && taskgroup.Sleep(l.tasks.Context(), runloop.ErrorPause) {
-				found, err = locator.Locate(r)
+				study, images, err = locator.LocateDrop(r.Record, r.isGivenUp)
 			}
 			if l.tasks.Closed() {
 				break
 			}
-			l.cfg.Engine.RecordDrop(r.To, found.Study, slices.Concat(found.Listed, found.Others))
+			l.cfg.Engine.RecordDrop(r.To, study, images, r.isGivenUp)
 			located.Add(1)
 			l.unlocatedDrops.Add(-1)
 		}
 		return nil
 	})
 	return len(dropped) - int(located.Load()) + l.cfg.Engine.AwaitDropRecords(ctx)
+}
+
+// LocateDrop returns Orthanc's ids of the images that the drop of a record has to record. A study that is withheld needs
+// all of its images there, because forward.lua sends the others. There are none if Orthanc lacks those of the record.
+func (l *Locator) LocateDrop(r Record, isGivenUp bool) (study string, images []string, err error) {
+	wasIncomplete := r.IsIncomplete
+	r.IsIncomplete = !isGivenUp
+	found, err := l.Locate(r)
+	if len(found.Listed) == 0 && !wasIncomplete {
+		return found.Study, nil, err
+	}
+	return found.Study, slices.Concat(found.Listed, found.Others), err
+}
+
+// maxCountedStudies bounds the requests with which a drop counts images.
+const maxCountedStudies = 20
+
+// CountOtherImages returns the value of resend.Selected.OtherImages, once the drop is recorded.
+func CountOtherImages(api droprecord.API, givenUp []resend.StudyName) (total int) {
+	if len(givenUp) > maxCountedStudies {
+		return resend.Uncounted
+	}
+	for _, name := range givenUp {
+		count, err := droprecord.CountOthers(api, name.Study, name.Server)
+		if err != nil {
+			return resend.Uncounted
+		}
+		total += count
+	}
+	return total
 }
 
 // Acknowledge removes the selected lost and unchecked entries.
@@ -134,9 +174,16 @@ func (l *List) selectEntries(ctx context.Context, selection resend.Selection, ap
 	return entries
 }
 
+// removal is the record of an entry that has left the list.
+type removal struct {
+	Record
+	isGivenUp bool // See resend.Hold.DropGivesUp.
+}
+
 // remove removes those of the entries that are still listed, and returns their counts and records.
-func (l *List) remove(ctx context.Context, entries []*entry, fate upload.Fate) (selected resend.Selected, removed []Record) {
+func (l *List) remove(ctx context.Context, entries []*entry, fate upload.Fate) (selected resend.Selected, removed []removal) {
 	defer l.flushSoon(ctx) // A crash must not bring the studies back.
+	configured := l.destinations()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	seen := map[resend.StudyName]bool{}
@@ -146,12 +193,16 @@ func (l *List) remove(ctx context.Context, entries []*entry, fate upload.Fate) (
 			continue
 		}
 		l.removeLocked(e, fate)
-		removed = append(removed, e.Record)
+		name := resend.StudyName{Server: e.To.Server, Study: e.shownStudy()}
+		isGivenUp := configured.describe(e).Hold.DropGivesUp()
+		removed = append(removed, removal{e.Record, isGivenUp})
 		selected.Instances += e.Images.Len()
-		if fate == upload.FateDropped {
+		if isGivenUp {
+			selected.GivenUp = append(selected.GivenUp, name)
+		} else if fate == upload.FateDropped {
 			dropped[e.To.Hash] = append(dropped[e.To.Hash], SeenStudy{Study: e.Study, StudyUID: e.StudyUID, IsDropped: true})
 		}
-		if name := (resend.StudyName{Server: e.To.Server, Study: e.shownStudy()}); !seen[name] {
+		if !seen[name] {
 			seen[name] = true
 			selected.Names = append(selected.Names, name)
 			if e.Study == "" {

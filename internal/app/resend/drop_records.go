@@ -22,8 +22,9 @@ type dropRecorder struct {
 
 // pendingDrop is the value of a record in the journal. It never changes, so the worker can read it without the mutex.
 type pendingDrop struct {
-	To     archives.Destination `json:"to"`
-	Images []string             `json:"images"`
+	To        archives.Destination `json:"to"`
+	Images    []string             `json:"images"`
+	IsGivenUp bool                 `json:"given_up,omitempty"` // See droprecord.GiveUp.
 }
 
 func newDropRecorder(rt *runloop.Runtime) *dropRecorder {
@@ -31,15 +32,16 @@ func newDropRecorder(rt *runloop.Runtime) *dropRecorder {
 }
 
 // addLocked queues dropped images. A record names its server, so there is none for an unknown one.
-func (d *dropRecorder) addLocked(to archives.Destination, study string, images []string) {
+func (d *dropRecorder) addLocked(to archives.Destination, study string, images []string, isGivenUp bool) {
 	if to.Server == "" || study == "" || len(images) == 0 {
 		return
 	}
 	key := studyKey{Destination: to.Hash, ID: study}
 	if earlier := d.pending[key]; earlier != nil {
 		images = slices.Concat(earlier.Images, images)
+		isGivenUp = isGivenUp && earlier.IsGivenUp
 	}
-	d.pending[key] = &pendingDrop{To: to, Images: images}
+	d.pending[key] = &pendingDrop{To: to, Images: images, IsGivenUp: isGivenUp}
 	d.rt.Journal.Put(pendingDropKey(key), d.pending[key])
 }
 
@@ -49,7 +51,7 @@ func (d *dropRecorder) restoreLocked(key []string, value json.RawMessage) (isRea
 	if len(key) != 4 || key[0] != journal.GroupRecord || key[2] != journal.DroppedHold || json.Unmarshal(value, &drop) != nil {
 		return false
 	}
-	d.addLocked(drop.To, key[3], drop.Images)
+	d.addLocked(drop.To, key[3], drop.Images, drop.IsGivenUp)
 	return true
 }
 
@@ -64,7 +66,11 @@ func (d *dropRecorder) writeRecords(ctx context.Context) (lastErr error) {
 		if ctx.Err() != nil {
 			break
 		}
-		if err := droprecord.Add(d.rt.Client, key.ID, drop.To.Server, drop.Images); err != nil {
+		write := droprecord.Add
+		if drop.IsGivenUp {
+			write = droprecord.GiveUp
+		}
+		if err := write(d.rt.Client, key.ID, drop.To.Server, drop.Images); err != nil {
 			lastErr = err
 			continue
 		}

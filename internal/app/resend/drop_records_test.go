@@ -155,3 +155,18 @@ func TestDrop_RecordsTheQueuedImagesAndNamesAServerThatOnlyQueuesTheStudy(t *tes
 		m.wantRecorded("other")
 	})
 }
+
+func TestDrop_GivesUpOnlyRejectedImagesDespiteARestart(t *testing.T) {
+	withOrthanc(t, orthancOptions{manual: true}, func(m *member) {
+		m.fail("waiting.1", "both.1")
+		m.respondWith(map[string]upload.Outcome{"rejected.1": upload.OutcomeRefused, "both.2": upload.OutcomeRefused})
+		m.submit("pacs", nil, "rejected.1", "both.2")
+		m.wait(2 * time.Second)
+		m.locked(func() { m.orthanc.throwsBelow = "/studies/rejected/metadata/" })
+		m.mustDrop(Selection{})
+		m = m.restartAfter((*member).kill)
+		m.wait(time.Minute)
+		m.wantRecorded("pacs", "both.1", "both.2", "rejected.1", "waiting.1")
+		m.wantRecorded("pacs/given_up", "rejected.1")
+	})
+}

@@ -26,8 +26,8 @@ func (e *Engine) Import(entries []ProxyEntry) error {
 }
 
 // RecordDrop queues the record of images that were dropped from the proxy's list; see dropRecorder.
-func (e *Engine) RecordDrop(to archives.Destination, study string, images []string) {
-	e.rt.WithLock(func() { e.drops.addLocked(to, study, images) })
+func (e *Engine) RecordDrop(to archives.Destination, study string, images []string, isGivenUp bool) {
+	e.rt.WithLock(func() { e.drops.addLocked(to, study, images, isGivenUp) })
 }
 
 // AwaitDropRecords gives the queued records a moment to be written, and counts those that are left.

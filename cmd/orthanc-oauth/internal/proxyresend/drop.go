@@ -10,9 +10,11 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/action"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
+	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/droprecord"
+	"orthanc-oauth/internal/app/proxylist"
 	"orthanc-oauth/internal/app/resend"
 )
 
@@ -25,12 +27,72 @@ const entriesPerDrop = 250
 type Drop struct {
 	Selection admin.UnsentSelection
 	IsForced  bool
-	// ForcedCommand returns the command line that repeats the drop at an instance with --force.
-	ForcedCommand func(instance string) string
+	// Repeat returns the command line that repeats the drop at an instance, with a flag and its values in front.
+	Repeat func(instance, flag string, values ...string) string
 }
 
-// Run is an apiclient.Request.
-func (d Drop) Run(ctx context.Context, c *apiclient.Client, instance string) action.Result {
+// Run drops the studies at each instance.
+//
+// A second drop of a study whose rejected images were given up withholds the rest of it. No instance can decide that,
+// because the first drop may just have run on another Orthanc with the same database.
+func (d Drop) Run(ctx context.Context, c *apiclient.Client, instances []string) []action.Result {
+	results := apiclient.RequestEach(ctx, c, instances, action.LabelStudies(d.dropAt, "done"))
+	hasGivenUp := slices.ContainsFunc(results, func(result action.Result) bool { return result.HasGivenUp })
+	if hasGivenUp || !admin.IsOrthancID(d.Selection.Study) || d.Selection.State != "" {
+		return results
+	}
+	for i, result := range results {
+		if result.OK || result.IsUnlisted {
+			results[i] = d.withholdRest(ctx, c, result)
+		}
+	}
+	return results
+}
+
+// withholdRest withholds the selected study from the servers for which images of it were given up, and adds that to a result.
+func (d Drop) withholdRest(ctx context.Context, c *apiclient.Client, result action.Result) action.Result {
+	api, names, err := d.findGivenUp(ctx, c, result.URL)
+	if err != nil && result.IsUnlisted { // A drop that has succeeded needs no further access to Orthanc.
+		return withFailure(result, "earlier drops of the study cannot be read: "+err.Error())
+	}
+	for _, name := range names {
+		images, err := droprecord.Withhold(api, d.Selection.Study, name)
+		if result.IsUnlisted {
+			result = action.Result{URL: result.URL, OK: true}
+		}
+		if err != nil {
+			return withFailure(result, "the study was not withheld: "+err.Error())
+		}
+		result.Studies = max(result.Studies, 1)
+		result.Summary = joinClauses(result.Summary, fmt.Sprintf("withheld the whole study (%s) from %s", diagnosis.Count(images, "image", "images"), name))
+	}
+	return result
+}
+
+// findGivenUp returns Orthanc's names of the selected servers for which images of the selected study were given up.
+func (d Drop) findGivenUp(ctx context.Context, c *apiclient.Client, instance string) (api droprecord.API, names []string, err error) {
+	s := &site{client: c, instance: instance}
+	if c.MayBeForSidecar() {
+		if s, _, err = readEntries(ctx, c, instance, d.Selection); err != nil {
+			return nil, nil, err
+		}
+	}
+	if s.orthanc, err = orthancrest.Of(c, instance, s.isSidecar); err != nil {
+		return nil, nil, err
+	}
+	api = s.orthanc.Caller(ctx)
+	record, err := droprecord.Read(api, d.Selection.Study)
+	if names = record.ServersWithGivenUp(); len(names) == 0 || d.Selection.Server == "" {
+		return api, names, err
+	}
+	if err := s.connect(ctx); err != nil {
+		return nil, nil, err
+	}
+	selected, err := s.namesInOrthanc(&entry{Server: d.Selection.Server})
+	return api, slices.DeleteFunc(names, func(name string) bool { return !slices.Contains(selected, name) }), err
+}
+
+func (d Drop) dropAt(ctx context.Context, c *apiclient.Client, instance string) action.Result {
 	request := admin.SidecarDrop{UnsentSelection: d.Selection}
 	if !c.MayBeForSidecar() {
 		return postDrop(ctx, c, instance, request)
@@ -48,30 +110,27 @@ func (d Drop) Run(ctx context.Context, c *apiclient.Client, instance string) act
 	}
 	if d.IsForced {
 		request.Force = true
-		result := postDrop(ctx, c, instance, request)
+		result := records.noteGivenUp(postDrop(ctx, c, instance, request))
 		if cause := cmp.Or(err, records.whyAbsent); cause != nil && result.OK && result.Studies > 0 {
 			result.Summary += fmt.Sprintf("; the drop is not recorded in Orthanc, so verify calls these images missing, and send offers them (%v)", cause)
 		}
 		return result
 	}
-	if err != nil {
-		return d.refuse(action.Result{URL: instance}, fmt.Sprintf("nothing was dropped, because the drop cannot be recorded in Orthanc: %v", err))
-	}
 	result := action.Result{URL: instance}
+	if err != nil {
+		if records.isUnreachable {
+			result.Advice = []string{"start Orthanc, or give its address and login: " + d.Repeat(instance, "orthanc", "URL")}
+		}
+		return withFailure(result, fmt.Sprintf("nothing was dropped, because the drop cannot be recorded in Orthanc: %v", err))
+	}
 	if len(records.recorded) > 0 || len(records.absent) == 0 { // Without any entry, the instance says why there is none.
-		result = d.dropRecorded(ctx, s, records.recorded)
+		result = records.noteGivenUp(d.dropRecorded(ctx, s, records.recorded))
 	}
 	if len(records.absent) == 0 {
 		return result
 	}
-	return d.refuse(result, fmt.Sprintf("%s not dropped, because %v", diagnosis.Count(countStudies(records.absent), "study was", "studies were"), records.whyAbsent))
-}
-
-// refuse adds to a result that studies stay listed.
-func (d Drop) refuse(result action.Result, reason string) action.Result {
-	result = withFailure(result, reason)
-	result.Advice = append(result.Advice, "to drop without a record, so that send and forward.lua can still deliver what an Orthanc has, run: "+d.ForcedCommand(result.URL))
-	return result
+	result.Advice = append(result.Advice, "if no Orthanc has these images any more, drop them without a record: "+d.Repeat(instance, "force"))
+	return withFailure(result, fmt.Sprintf("%s not dropped, because %v", diagnosis.Count(countStudies(records.absent), "study was", "studies were"), records.whyAbsent))
 }
 
 // dropRecorded drops these entries and no others.
@@ -87,6 +146,7 @@ func (d Drop) dropRecorded(ctx context.Context, s *site, entries []*entry) actio
 		result := postDrop(ctx, s.client, s.instance, request)
 		if !result.OK {
 			total.Advice = result.Advice
+			total.IsUnlisted = result.IsUnlisted && len(entries) == 0
 			return withFailure(total, result.Error)
 		}
 		total.Studies += result.Studies
@@ -127,6 +187,18 @@ func countStudies(entries []*entry) int {
 type dropRecords struct {
 	recorded, absent []*entry
 	whyAbsent        error
+	givenUp          []resend.StudyName // These are Orthanc's names.
+	otherImages      int                // See resend.Selected.
+	isUnreachable    bool
+}
+
+// noteGivenUp adds what a sidecar cannot count by itself.
+func (r dropRecords) noteGivenUp(result action.Result) action.Result {
+	result.HasGivenUp = result.HasGivenUp || len(r.givenUp) > 0
+	if text, advice := admin.DescribeOtherImages(r.givenUp, r.otherImages); result.OK && text != "" {
+		result.Summary += "; " + text + " (" + advice + ")"
+	}
+	return result
 }
 
 func (s *site) recordDrops(ctx context.Context, entries []*entry) (records dropRecords, err error) {
@@ -134,10 +206,10 @@ func (s *site) recordDrops(ctx context.Context, entries []*entry) (records dropR
 		return records, nil
 	}
 	if err := s.connect(ctx); err != nil {
-		return records, err
+		return dropRecords{isUnreachable: true}, err
 	}
 	for _, e := range entries {
-		whyAbsent, err := s.recordDrop(e)
+		whyAbsent, err := s.recordDrop(e, &records)
 		switch {
 		case err != nil:
 			return records, err
@@ -148,25 +220,31 @@ func (s *site) recordDrops(ctx context.Context, entries []*entry) (records dropR
 			records.recorded = append(records.recorded, e)
 		}
 	}
+	records.otherImages = proxylist.CountOtherImages(s.locator.API, records.givenUp)
 	return records, nil
 }
 
 // recordDrop returns whyAbsent if this Orthanc lacks the images or the server of an entry.
-func (s *site) recordDrop(e *entry) (whyAbsent, err error) {
+func (s *site) recordDrop(e *entry, records *dropRecords) (whyAbsent, err error) {
 	names, whyAbsent := s.namesInOrthanc(e)
 	if whyAbsent != nil {
 		return whyAbsent, nil
 	}
-	found, err := s.locator.Locate(e.record)
+	isGivenUp := e.Hold.DropGivesUp()
+	study, images, err := s.locator.LocateDrop(e.record, isGivenUp)
 	if err != nil {
 		return nil, err
 	}
-	images := slices.Concat(found.Listed, found.Others)
 	if len(images) == 0 {
 		return fmt.Errorf("the Orthanc at %s does not have the images; if another Orthanc has sent them, give its address with --orthanc", s.orthanc.BaseURL), nil
 	}
+	write := droprecord.Add
+	if isGivenUp {
+		write = droprecord.GiveUp
+		records.givenUp = append(records.givenUp, resend.StudyName{Server: names[0], Study: study})
+	}
 	for _, name := range names {
-		if err := droprecord.Add(s.locator.API, found.Study, name, images); err != nil {
+		if err := write(s.locator.API, study, name, images); err != nil {
 			return nil, err
 		}
 	}

@@ -66,7 +66,7 @@ func (r *scriptRecorder) record(ctx context.Context, name string, studies []stri
 	}
 	var choices []verify.Choice
 	for _, record := range awaited {
-		choices = append(choices, verify.Choice{Study: record.study, IgnoresDrops: true, Select: r.selectUndelivered})
+		choices = append(choices, verify.Choice{Study: record.study, Select: r.selectUndelivered})
 	}
 	config := verify.Config{Orthanc: r.site.orthanc, Server: name, Progress: func(string, int, int) {}}
 	comparison, err := verify.CompareChosen(ctx, config, choices)

@@ -67,9 +67,7 @@ func (c *Comparison) checkChosenStudy(ctx context.Context, f *Finding, s *snapsh
 	if f.choice.OnCompared != nil {
 		f.choice.OnCompared(absent)
 	}
-	f.ComparedAt = time.Now()
-	f.DroppedImageIDs = nil
-	f.setAbsent(absent, c.droppedIn(f, s.meta))
+	f.setCompared(absent, c.droppedIn(f, s.meta))
 	return nil
 }
 
@@ -128,7 +126,7 @@ func (i Image) UID() string { return i.uid }
 // RemoveArrived takes images out of Missing whose arrival the caller has learned in another way.
 func (f *Finding) RemoveArrived(hasArrived func(Image) bool) {
 	if slices.ContainsFunc(f.Missing, hasArrived) {
-		f.setAbsent(slices.DeleteFunc(f.Missing, hasArrived), func(string) bool { return false })
+		f.setAbsent(slices.DeleteFunc(f.Missing, hasArrived), drops{})
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
@@ -26,8 +27,10 @@ type Finding struct {
 	// MissingImages and MissingBytes describe Missing at the last comparison, even after ForgetImages.
 	MissingImages int
 	MissingBytes  int64
-	// DroppedImageIDs has the images that the archive lacks, and that were dropped.
+	// DroppedImageIDs has the images that the archive lacks, and whose drop withholds the study.
 	DroppedImageIDs []string
+	// givenUpImageIDs has the other dropped images that the archive lacks.
+	givenUpImageIDs []string
 	// ComparedAt is the time of the last comparison. It is zero if Missing is not known.
 	ComparedAt time.Time
 
@@ -63,7 +66,7 @@ func (f *Finding) isCompared() bool {
 }
 
 func (f *Finding) countListed() int {
-	return f.imageCount - f.MissingImages - len(f.DroppedImageIDs) - f.otherUIDImages
+	return f.imageCount - f.MissingImages - len(f.DroppedImageIDs) - len(f.givenUpImageIDs) - f.otherUIDImages
 }
 
 // ForgetImages frees the memory for the study's images. Recheck reads them again.
@@ -73,23 +76,38 @@ func (f *Finding) ForgetImages() {
 	f.ComparedAt = time.Time{}
 }
 
+// setCompared replaces the result of an earlier comparison.
+func (f *Finding) setCompared(absent []Image, dropped drops) {
+	f.ComparedAt = time.Now()
+	f.DroppedImageIDs = nil
+	f.givenUpImageIDs = nil
+	f.setAbsent(absent, dropped)
+}
+
 // setAbsent notes which images the archive lacks, and derives the state.
-func (f *Finding) setAbsent(absent []Image, isDropped func(imageID string) bool) {
+func (f *Finding) setAbsent(absent []Image, dropped drops) {
 	f.Missing = nil
 	f.MissingBytes = 0
 	for _, i := range absent {
-		if isDropped(i.ID) {
+		switch {
+		case dropped.IsGivenUp(dropped.server, i.ID):
+			f.givenUpImageIDs = append(f.givenUpImageIDs, i.ID)
+		case dropped.Has(dropped.server, i.ID):
 			f.DroppedImageIDs = append(f.DroppedImageIDs, i.ID)
-		} else {
+		default:
 			f.Missing = append(f.Missing, i)
 			f.MissingBytes += i.Size
 		}
 	}
 	f.MissingImages = len(f.Missing)
+	if len(f.givenUpImageIDs) == len(f.images) { // Nothing of such a study has arrived, and nothing is left to send.
+		f.DroppedImageIDs = append(f.DroppedImageIDs, f.givenUpImageIDs...)
+		f.givenUpImageIDs = nil
+	}
 	switch {
 	case len(f.DroppedImageIDs) > 0: // Its other images may have been meant to be withheld too.
 		f.State = Dropped
-	case len(f.Missing) == len(f.images):
+	case len(f.Missing)+len(f.givenUpImageIDs) == len(f.images):
 		f.State = Missing
 	case len(f.Missing) > 0:
 		f.State = Incomplete
@@ -110,11 +128,11 @@ func (f *Finding) result(namesDropped bool) StudyResult {
 		result.Error = f.Err.Error()
 		return result
 	}
-	result.Images = len(f.images)
+	result.Images = f.imageCount
 	result.MissingImages = f.MissingImages
-	result.DroppedImages = len(f.DroppedImageIDs)
+	result.DroppedImages = len(f.DroppedImageIDs) + len(f.givenUpImageIDs)
 	if namesDropped {
-		result.DroppedImageIDs = f.DroppedImageIDs
+		result.DroppedImageIDs = slices.Concat(f.DroppedImageIDs, f.givenUpImageIDs)
 	}
 	if f.State == Incomplete {
 		for _, i := range f.Missing {
@@ -150,19 +168,24 @@ func (c *Comparison) checkStudy(ctx context.Context, f *Finding, s *snapshot) er
 	if c.hasOnlyFormerPatient(f, s.meta, patients) {
 		return errFormerPatient
 	}
-	f.ComparedAt = time.Now()
-	f.DroppedImageIDs = nil
-	f.setAbsent(absent, c.droppedIn(f, s.meta))
+	f.setCompared(absent, c.droppedIn(f, s.meta))
+	if f.State == Listed && len(f.givenUpImageIDs) > 0 && !c.isForSending { // An audit must not call the study complete.
+		f.State = Dropped
+	}
 	return nil
 }
 
-// droppedIn returns the test for the images that a study's metadata names as dropped for the archive.
-func (c *Comparison) droppedIn(f *Finding, meta metadata) func(imageID string) bool {
+// drops has the images of a study that were dropped for the archive. The zero value has none.
+type drops struct {
+	droprecord.Record
+	server string
+}
+
+func (c *Comparison) droppedIn(f *Finding, meta metadata) drops {
 	if f.choice != nil && f.choice.IgnoresDrops {
-		return func(string) bool { return false }
+		return drops{}
 	}
-	record := droprecord.Parse(meta[droprecord.Metadata])
-	return func(imageID string) bool { return record.Has(c.server.name, imageID) }
+	return drops{droprecord.Parse(meta[droprecord.Metadata]), c.server.name}
 }
 
 // explainReadError tells a study that was deleted meanwhile from a failure of Orthanc.

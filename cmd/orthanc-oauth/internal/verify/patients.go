@@ -65,8 +65,8 @@ func (c *Comparison) hasOnlyFormerPatient(f *Finding, meta metadata, patients []
 		// Of two versions from the same second, either can be the correction.
 		isEarlier := other.lastUpdate <= f.lastUpdate || other.id == source
 		if isEarlier && isListedAs(other.id) {
-			isDropped := c.droppedIn(f, meta)
-			return !slices.ContainsFunc(f.images, func(i Image) bool { return isDropped(i.ID) })
+			dropped := c.droppedIn(f, meta)
+			return !slices.ContainsFunc(f.images, func(i Image) bool { return dropped.Has(dropped.server, i.ID) })
 		}
 	}
 	return isListedAs(source)

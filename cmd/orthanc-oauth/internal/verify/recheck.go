@@ -61,7 +61,7 @@ func (c *Comparison) RecheckSent(ctx context.Context, findings []*Finding) error
 			isUnlisted[i.ID] = true
 		}
 		absent := slices.DeleteFunc(f.Missing, func(i Image) bool { return i.IsSent && !isUnlisted[i.ID] })
-		f.setAbsent(absent, func(string) bool { return false })
+		f.setAbsent(absent, drops{})
 		return nil
 	}
 	return c.updateEach(ctx, findings, func(context.Context, []*Finding) checkFunc { return check })

@@ -33,11 +33,10 @@ func (r *Report) WriteText(out io.Writer) error {
 	return nil
 }
 
-// WriteIDs writes the IDs of the missing and incomplete studies, one on each line. It leaves out a
-// study that lacks a dropped image, because whoever sends that study sends the dropped image too.
+// WriteIDs writes the IDs of the missing and incomplete studies, one on each line.
 func (r *Report) WriteIDs(out io.Writer) error {
 	for _, s := range r.Studies {
-		if s.State == Unchecked || s.DroppedImages > 0 {
+		if s.State == Unchecked || s.State == Dropped {
 			continue
 		}
 		if _, err := fmt.Fprintln(out, sanitize.Line(s.ID)); err != nil {
@@ -63,7 +62,7 @@ func (r *Report) WriteSummary(out io.Writer) {
 	terminal.PrintWrapped(out, "Images:   ", fmt.Sprintf("%d of %d in the archive, in the studies that were compared", r.ListedImages, r.Images))
 	terminal.PrintWrapped(out, "Skipped:  ", r.describeSkipped())
 	if r.DroppedImages > 0 {
-		terminal.PrintWrapped(out, "Dropped:  ", r.describeDropped()+", not counted as missing. Their studies are shown only with --dropped, and never with --ids.")
+		terminal.PrintWrapped(out, "Dropped:  ", r.describeDropped()+", not counted as missing. To see all of their studies, add --dropped.")
 	}
 	if r.Unstable > 0 {
 		terminal.PrintWrapped(out, "Recent:   ", CountStudies(r.Unstable)+" not checked, because more images may arrive. "+

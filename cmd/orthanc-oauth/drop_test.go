@@ -1,0 +1,61 @@
+package main
+
+import (
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	"orthanc-oauth/internal/testkit/proctest"
+)
+
+func rejectImages(w http.ResponseWriter, r *http.Request) {
+	io.Copy(io.Discard, r.Body)
+	w.WriteHeader(http.StatusBadRequest)
+}
+
+// Depending on the DICOMweb plugin, either the engine or the proxy's list has the rejected image.
+func TestDrop_GivesUpARejectedImageAndWithholdsTheStudyOnlyTheSecondTime(t *testing.T) {
+	t.Parallel()
+	l := startSendLab(t, true)
+	l.setIntercept(func(w http.ResponseWriter, r *http.Request, _ string) bool {
+		if r.Method == http.MethodPost {
+			rejectImages(w, r)
+		}
+		return r.Method == http.MethodPost
+	})
+	rejectFirstImage := func(number, size int) string {
+		images, err := l.orthanc.ImportInstances(t.Context(), proctest.SyntheticStudy(number, size))
+		l.must(err)
+		study := images[0].ParentStudy
+		l.must(l.orthanc.AwaitStable(t.Context(), study))
+		l.must(l.orthanc.Post(t.Context(), "/dicom-web/servers/archive/stow", map[string]any{"Resources": []string{images[0].ID}, "Synchronous": false}, nil))
+		l.awaitUnsent(map[string]string{study: "held refused"})
+		return study
+	}
+	givenUp := rejectFirstImage(1, 4)
+	// Two Orthancs on one database get the first drop at the same time.
+	sameOrthanc := strings.Replace(l.orthanc.Base, "127.0.0.1", "localhost", 1)
+	if got := l.operate("unsent drop --study " + givenUp + " " + sameOrthanc); strings.Contains(got.out, "withheld the") {
+		t.Errorf("the first drop says:\n%s", got.out)
+	}
+	wantTexts(t, l.operate("unsent drop --state held --study "+givenUp), exitFailed, "no unsent study matches")
+	wantTexts(t, l.operate("unsent drop --server other --study "+givenUp), exitFailed)
+	withheld := rejectFirstImage(2, 3)
+	wantTexts(t, l.operate("unsent drop --all"), exitOK, "2 other images of the study can still be sent", "unsent drop --study "+withheld)
+	wantTexts(t, l.operate("unsent drop --server archive --study "+withheld), exitOK, "withheld the whole study (3 images) from archive")
+	wantTexts(t, l.operate("unsent drop --study "+withheld), exitFailed, "no unsent study matches")
+	rejectFirstImage(3, 1)
+	if got := l.operate("unsent drop --all"); got.code != exitOK || strings.Contains(got.out, "other image") {
+		t.Errorf("the drop of a study without other images says:\n%s", got.out)
+	}
+
+	l.intercept.Store(nil)
+	l.expect("archive --all", exitFailed, givenUp+" missing 3 of 4, and 1 dropped", "2 dropped")
+	if got := l.expect("archive --all --ids", exitFailed); got.out != givenUp+"\n" {
+		t.Errorf("the missing studies are %q", got.out)
+	}
+	l.uploadedImages.Store(0)
+	l.expectSend("--all --yes", exitOK, 3)
+	l.expect("archive --all --dropped", exitOK, givenUp+" dropped 0 of 4, and 1 dropped", "0 in the archive", "Images: 3 of 8", "3 dropped")
+}
