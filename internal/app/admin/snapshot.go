@@ -25,6 +25,9 @@ type Snapshot struct {
 	AlsoUnsent map[string]int `json:"also_unsent,omitempty"`
 	// QueuedFor names the servers for which Forward has queued the selected study without listing it.
 	QueuedFor []string `json:"queued_for,omitempty"`
+	// LeftOut counts the held studies that the rules keep back. MoreMayBeLeftOut says that not all could be judged.
+	LeftOut          int  `json:"left_out,omitempty"`
+	MoreMayBeLeftOut bool `json:"more_may_be_left_out,omitempty"`
 }
 
 // takeSnapshot describes the oldest of the selected entries, or returns nil if there is none.
@@ -47,6 +50,9 @@ func (a *adminHandler) takeSnapshot(selected, all []resend.Entry, study string) 
 			snapshot.AlsoUnsent[e.Server]++
 		}
 	}
+	leftOut, isComplete := a.findLeftOut(selected)
+	snapshot.LeftOut = len(leftOut)
+	snapshot.MoreMayBeLeftOut = !isComplete
 	if study != "" {
 		snapshot.QueuedFor = a.cfg.Backlog.ServersQueuing(study)
 	}

@@ -43,6 +43,7 @@ func (n *Node) newAdminHandler(conf *config.Config, metrics *reply.Metrics) http
 		routes.Hold = n.cfg.Unsent.HoldLeftOut
 	}
 	if n.cfg.Resend != nil {
+		routes.IsLeftOut = n.cfg.Resend.IsLeftOut
 		// Only in the plugin do admin requests and transfers use the same pool of threads.
 		routes.MaxWaiters = n.cfg.WaitLimits.MaxWaiters
 	}

@@ -11,8 +11,8 @@ import (
 // causeToBeJudged is shown only until the turn of the listed study has come.
 var causeToBeJudged = cause.Text("the server's Match or Exclude no longer select the study, so it is about to be held")
 
-// isLeftOut reports whether a server's rules leave a study out. It calls Orthanc only if the server has rules.
-func (s *state) isLeftOut(server, study string) (bool, error) {
+// IsLeftOut reports whether a server's rules leave a study out. It calls Orthanc only if the server has rules.
+func (s *state) IsLeftOut(server, study string) (bool, error) {
 	verdict, err := s.cfg.Rules.Of(server).JudgeByID(study, s.rt.Client.Get)
 	return verdict.IsLeftOut(), err
 }
@@ -24,7 +24,7 @@ func (s *sender) endUnlessSelected(b *batch) (hasEnded bool) {
 		return false
 	}
 	g := b.content.Group()
-	isLeftOut, err := s.isLeftOut(g.To().Server, g.Key().Study)
+	isLeftOut, err := s.IsLeftOut(g.To().Server, g.Key().Study)
 	switch {
 	case err != nil:
 		s.rt.Log.Warn("cannot compare a study with the server's rules; it stays in the list of unsent studies", "server", g.To().Server, "study", g.Key().Study, "error", err,
@@ -40,7 +40,7 @@ func (s *sender) endUnlessSelected(b *batch) (hasEnded bool) {
 // it has. The list then holds the study or tries it again.
 func (r *orderRunner) listUnlessSelected(o *orders.Order) (isListed bool, err error) {
 	reason := causeToBeJudged
-	if isLeftOut, err := r.isLeftOut(o.To().Server, o.Study()); err != nil {
+	if isLeftOut, err := r.IsLeftOut(o.To().Server, o.Study()); err != nil {
 		reason = cause.Text(err.Error())
 	} else if !isLeftOut {
 		return false, nil
@@ -62,6 +62,6 @@ func (s *sender) violatesRules(id string) bool {
 			study = o.Study()
 		}
 	})
-	isLeftOut, err := s.isLeftOut(server, study)
+	isLeftOut, err := s.IsLeftOut(server, study)
 	return isLeftOut || err != nil
 }

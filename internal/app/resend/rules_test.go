@@ -235,6 +235,17 @@ func TestRules_WithSeveralServersOnlyNamingTheServerOverridesThem(t *testing.T) 
 	})
 }
 
+func TestRules_ASelectionWithASnapshotNeverOverridesThem(t *testing.T) {
+	withOrthanc(t, orthancOptions{rules: putRules(t, new(rules.Registry), noResearch)}, func(m *member) {
+		m.fail("res1")
+		m.wantArrivals(time.Hour)
+		counted := map[Fingerprint]bool{m.engine.List(m.Context())[0].Fingerprint(): true}
+		m.resend(Selection{Server: "pacs", Study: "res1", State: StateHeld, Counted: counted}, 1)
+		m.wantArrivals(time.Hour)
+		m.wantBacklog("left_out res1.1")
+	})
+}
+
 func TestRules_AUsersJobIsSentButNotRepeated(t *testing.T) {
 	withOrthanc(t, orthancOptions{rules: putRules(t, new(rules.Registry), noResearch)}, func(m *member) {
 		m.send("res1")

@@ -75,7 +75,7 @@ func TestQuestion_IsNotAskedAboutStudiesThatHaveLeft(t *testing.T) {
 	wantActions(t, s)
 }
 
-func TestDrop_SaysBeforehandWhichArchivesHaveTheStudyOrWillGetIt(t *testing.T) {
+func TestDrop_SaysOnlyWhatTheInstanceKnowsOfOtherArchives(t *testing.T) {
 	b, s := openTab(t), undeliveredScene()
 	s.backlog.entries = s.backlog.entries[1:2]
 	s.backlog.add(resend.Entry{Server: "offsite", Study: heldStudy, State: resend.StateWaiting, Since: time.Now()})
@@ -83,19 +83,15 @@ func TestDrop_SaysBeforehandWhichArchivesHaveTheStudyOrWillGetIt(t *testing.T) {
 	for i := range 2 {
 		s.servers[i].Forward = diagnosis.StatusOfForwarding(forward.Status{IsWorking: true})
 	}
-	s.servers[0].Rules = &diagnosis.RulesStatus{}
-	const byRules = "However, Forward sends to azure only the studies that Match and Exclude select. "
 	origin, at := serveScene(t, s)
 	b.loadPage(at, desktop)
 	b.awaitStudyRows(2)
 	for button, want := range map[string]string{
-		"li": "Forward will still send this study to teleradiology. To prevent that, delete it in Orthanc. " +
-			"Forward has already sent this study to azure, unless it was dropped or lost for that server, or arrived before Forward was turned on. " +
-			byRules +
-			"A user or a script may have sent it to second-opinion.",
-		"footer": "Forward also sends every study to azure, teleradiology, and this drop does not change that. " + byRules +
+		"li": "Forward has queued this study for teleradiology. To keep it from being sent there, delete it in Orthanc. " +
+			"This instance does not know whether the study has reached azure, second-opinion.",
+		"footer": "This drop does not stop Forward for azure, teleradiology. " +
 			"These studies are unsent for other servers too, and can still be sent there: 1 for offsite. " +
-			"A user or a script may have sent them to second-opinion.",
+			"This instance does not know whether the studies have reached azure, teleradiology, second-opinion.",
 	} {
 		b.click(panel(1, button+" [data-act=drop]"))
 		b.waitUntil("byId('confirm').open")

@@ -38,6 +38,8 @@ type nodeScene struct {
 	renewErr error  // the result of the renew route
 	version  string // the version in the header; empty for an invented one
 
+	leftOut map[string]bool // The rules leave out these studies.
+
 	degrade func(*diagnosis.Status) // It adds the problems that no server has.
 
 	tested, renewed atomic.Pointer[string]
@@ -71,6 +73,8 @@ func (s *nodeScene) config() admin.Config {
 		Failures: func(string) (admin.Failures, error) {
 			return admin.Failures{Failures: append([]transfers.Failure{}, s.failures...)}, nil
 		},
+		IsLeftOut: func(_, study string) (bool, error) { return s.leftOut[study], nil },
+
 		Backlog: &s.backlog,
 		Doctor:  func(context.Context) (doctor.Report, error) { return s.report, nil },
 		Test:    act(&s.tested, nil),

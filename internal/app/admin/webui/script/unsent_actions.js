@@ -11,25 +11,29 @@ function describeSelection(selection, {studies, total, snapshot}) {
   return 'study ' + shortID(selection.study) + (accession ? ' (accession ' + accession + ')' : '') + destination;
 }
 
-// describeOtherArchives says where else the studies of a drop are, or will go. It leaves out the servers that are choices of the dialog.
+// describeOtherArchives says what this instance knows of the other archives. It leaves out the servers that are choices of the dialog.
 function describeOtherArchives({server, study}, {also_unsent: alsoUnsent = {}, queued_for: queuedFor = []}) {
   const others = (shownData?.servers || []).filter(({name}) => name !== server && !(study && Object.hasOwn(alsoUnsent, name)));
   const namesOf = (isWanted) => listNames(others.filter(isWanted).map(({name}) => name));
-  const queuing = namesOf(({name}) => queuedFor.includes(name));
+  const isQueuing = ({name}) => queuedFor.includes(name);
   const hasPassed = ({forward}) => study && forward?.working && !forward.more; // Only then would queuedFor name the server.
-  const sent = namesOf((other) => hasPassed(other) && !queuedFor.includes(other.name));
-  const forwarding = namesOf((other) => other.forward && !hasPassed(other) && !queuedFor.includes(other.name));
-  const unknown = namesOf(({name, forward}) => !forward && !queuedFor.includes(name));
-  const selecting = namesOf(({name, forward, rules}) => forward && rules && !queuedFor.includes(name));
+  const queuing = namesOf(isQueuing);
+  const forwarding = namesOf((other) => other.forward && !hasPassed(other) && !isQueuing(other));
+  const unknown = namesOf((other) => !isQueuing(other));
   const unsent = study ? [] : Object.entries(alsoUnsent).map(([name, count]) => formatCount(count) + ' for ' + name);
   return [
-    queuing && 'Forward will still send this study to ' + queuing + '. To prevent that, delete it in Orthanc.',
-    sent && 'Forward has already sent this study to ' + sent + ', unless it was dropped or lost for that server, or arrived before Forward was turned on.',
-    forwarding && 'Forward also sends every study to ' + forwarding + ', and this drop does not change that.',
-    selecting && 'However, Forward sends to ' + selecting + ' only the studies that Match and Exclude select.',
+    queuing && 'Forward has queued this study for ' + queuing + '. To keep it from being sent there, delete it in Orthanc.',
+    forwarding && 'This drop does not stop Forward for ' + forwarding + '.',
     unsent.length > 0 && 'These studies are unsent for other servers too, and can still be sent there: ' + listNames(unsent) + '.',
-    unknown && 'A user or a script may have sent ' + (study ? 'it' : 'them') + ' to ' + unknown + '.',
+    unknown && 'This instance does not know whether ' + (study ? 'the study has' : 'the studies have') + ' reached ' + unknown + '.',
   ].filter(Boolean).join(' ');
+}
+
+// describeLeftOut says how many studies of a resend the rules keep back.
+function describeLeftOut({study}, {left_out: leftOut = 0, more_may_be_left_out: mayBeMore}) {
+  if (leftOut === 0) return mayBeMore ? 'The server\'s rules may keep some of these images back.' : '';
+  const studies = study ? 'this study' : (mayBeMore ? 'at least ' : '') + countStudies(leftOut);
+  return ['The server\'s rules keep back ' + studies + '. To override them, run ', forThisInstance('orthanc-oauth unsent resend --server SERVER --study STUDY'), '.'];
 }
 
 // explainDrop says what a drop does. An upload can begin while the dialog is open, so it never promises that nothing arrives.
@@ -38,6 +42,7 @@ function explainDrop(selection, studies) {
   return [
     studies.some((entry) => entry.sending) && 'Some of these images are being sent now, and may still arrive. ',
     'No further upload of the missing images will begin, and this list will no longer show them. ',
+    studies.some((entry) => entry.hold === 'refused') && 'Rejected images are only given up, so the other images of their study can still be sent. ',
     takesQueued && 'That includes any further images of the study that are due. ',
     'A drop cannot stop an upload that has begun. Nothing is deleted from Orthanc.',
   ];
@@ -57,7 +62,7 @@ function confirmUnsentAction(action, selection, list) {
     caution: describeOtherArchives(selection, list.snapshot),
     title: 'The study is unsent for other servers too. Also drop it for:',
     choices: selection.study ? Object.keys(list.snapshot.also_unsent || {}).sort() : [],
-  } : {};
+  } : {caution: action === 'resend' && describeLeftOut(selection, list.snapshot)};
   return askToConfirm(capitalize(action) + ' ' + describeSelection(selection, list) + '?', explanation, capitalize(action), details);
 }
 
@@ -91,11 +96,11 @@ const adviceIfTooLate = 'Studies that have left the list have probably been sent
 
 // describeUnsentResult describes the result of an action on the studies with the given name. The notes of
 // a drop come first, because they say which images can still be sent.
-function describeUnsentResult({status, summary, outcome, studies, progress, left_queued: leftQueued, notes = [], notes_do: advice = []}, name) {
+function describeUnsentResult({status, summary, outcome, studies, progress, left_held: leftHeld, left_queued: leftQueued, notes = [], notes_do: advice = []}, name) {
   if (status === 'acknowledged') return summary;
   if (status === 'resent') {
-    const hasBegun = studies > 0 || isResendRunning(progress);
-    return [hasBegun ? 'the resend of ' + name + ' has begun' : 'no study to resend', ...notes].map(asSentence).join(' ');
+    const hasBegun = studies > 0 || !leftHeld && isResendRunning(progress);
+    return [hasBegun ? 'the resend of ' + (leftHeld ? formatCount(studies) + ' of ' : '') + name + ' has begun' : 'no study to resend', ...notes].map(asSentence).join(' ');
   }
   const text = [...notes.flatMap((note, i) => [note, advice[i]]), outcome].map(asSentence).join(' ');
   if (studies === 0 && !leftQueued) throw new RouteError(text + ' ' + adviceIfTooLate);
