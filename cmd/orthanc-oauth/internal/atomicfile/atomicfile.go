@@ -2,6 +2,7 @@ package atomicfile
 
 import (
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -19,6 +20,18 @@ const (
 	SettingsMode fs.FileMode = 0o640
 	PublicMode   fs.FileMode = 0o644
 )
+
+// Write is Stream for a content that is in memory.
+func Write(name, content string, mode fs.FileMode, replace bool) error {
+	return Stream(name, fromString(content), mode, replace)
+}
+
+func fromString(content string) func(io.Writer) error {
+	return func(w io.Writer) error {
+		_, err := io.WriteString(w, content)
+		return err
+	}
+}
 
 // rejectReadOnlyFile fails for a file with the read-only attribute of Windows, which cannot be
 // replaced. Other systems replace a file whatever its mode is.

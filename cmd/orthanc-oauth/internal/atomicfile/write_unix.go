@@ -5,6 +5,7 @@ package atomicfile
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -22,11 +23,11 @@ func CreatePrivateFolder(name string) error { return os.MkdirAll(name, 0o700) }
 // backUpWithAccess gives a file a second name. A hard link also keeps the owner and the mode.
 func backUpWithAccess(name, backup string) error { return os.Link(name, backup) }
 
-// Write writes and syncs a file, and removes it again on failure. If replace is false,
+// Stream writes and syncs a file, and removes it again on failure. If replace is false,
 // an existing file is an error. If replace is true, an existing file is replaced atomically and
 // keeps its owner and group. The new content is synced before the rename, because otherwise a power
 // loss could destroy both the old and the new content.
-func Write(name, content string, mode fs.FileMode, replace bool) error {
+func Stream(name string, content func(io.Writer) error, mode fs.FileMode, replace bool) error {
 	return writeFileWithAccess(name, content, replace, func(f *os.File) error {
 		if old, err := os.Stat(name); err == nil && replace {
 			return inheritOwnerAndMode(f, old, mode)
@@ -46,14 +47,14 @@ func Rewrite(name, content string) error {
 	if err != nil {
 		return err
 	}
-	return writeFileWithAccess(target, content, true, func(f *os.File) error {
+	return writeFileWithAccess(target, fromString(content), true, func(f *os.File) error {
 		return errors.Join(InheritOwner(f, old), f.Chmod(old.Mode().Perm()), inheritACL(f, target))
 	})
 }
 
-// writeFileWithAccess implements Write and Rewrite. It calls setAccess to set
+// writeFileWithAccess implements Stream and Rewrite. It calls setAccess to set
 // the owner and mode of the new file before that file replaces the old one.
-func writeFileWithAccess(name, content string, replace bool, setAccess func(*os.File) error) error {
+func writeFileWithAccess(name string, content func(io.Writer) error, replace bool, setAccess func(*os.File) error) error {
 	var f *os.File
 	var err error
 	if replace {
@@ -64,7 +65,7 @@ func writeFileWithAccess(name, content string, replace bool, setAccess func(*os.
 	if err != nil {
 		return err
 	}
-	_, err = f.WriteString(content)
+	err = content(f)
 	err = errors.Join(err, setAccess(f), f.Sync(), f.Close())
 	if err == nil && replace {
 		err = os.Rename(f.Name(), name)

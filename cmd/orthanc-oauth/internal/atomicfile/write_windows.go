@@ -3,6 +3,7 @@ package atomicfile
 import (
 	"crypto/rand"
 	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -56,13 +57,13 @@ func backUpWithAccess(name, backup string) error {
 	if err != nil {
 		return err
 	}
-	return writeNewFile(backup, string(content), access)
+	return writeNewFile(backup, fromString(string(content)), access)
 }
 
-// Write writes and syncs a file, and removes it again on failure. The file is private
+// Stream writes and syncs a file, and removes it again on failure. The file is private
 // unless mode is PublicMode. If replace is false, an existing file is an error. If replace is true,
 // an existing file is replaced atomically; winacl.ReplacementAccess says who keeps access to it.
-func Write(name, content string, mode fs.FileMode, replace bool) error {
+func Stream(name string, content func(io.Writer) error, mode fs.FileMode, replace bool) error {
 	if !replace {
 		access, err := accessForNewFile(mode)
 		if err != nil {
@@ -93,7 +94,7 @@ func Rewrite(name, content string) error {
 	if err != nil {
 		return err
 	}
-	return replaceFile(target, content, access)
+	return replaceFile(target, fromString(content), access)
 }
 
 // InheritOwner does nothing, because the service's access does not depend on who owns a file.
@@ -119,19 +120,19 @@ func accessForReplacing(name string, mode fs.FileMode) (winacl.Access, error) {
 	return winacl.ReplacementAccess(old)
 }
 
-func writeNewFile(name, content string, access winacl.Access) error {
+func writeNewFile(name string, content func(io.Writer) error, access winacl.Access) error {
 	f, err := winacl.CreateFile(name, access)
 	if err != nil {
 		return err
 	}
-	_, err = f.WriteString(content)
+	err = content(f)
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return errors.Join(err, os.Remove(name))
 	}
 	return nil
 }
 
-func replaceFile(name, content string, access winacl.Access) error {
+func replaceFile(name string, content func(io.Writer) error, access winacl.Access) error {
 	if err := rejectReadOnlyFile(name); err != nil {
 		return err
 	}

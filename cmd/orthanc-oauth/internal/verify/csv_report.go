@@ -2,9 +2,9 @@ package verify
 
 import (
 	"encoding/csv"
+	"io"
 	"regexp"
 	"strconv"
-	"strings"
 	"time"
 
 	"orthanc-oauth/internal/util/sanitize"
@@ -19,19 +19,18 @@ func (c *Comparison) HasSelection() bool {
 	return c.Report.Error == "" || c.Report.Selected > 0 || len(c.omissions) > 0
 }
 
-// FormatCSV returns a table with one row for each selected study, and for everything else that the file of the
+// WriteCSV writes a table with one row for each selected study, and for everything else that the file of the
 // selection names. It has patient data.
-func (c *Comparison) FormatCSV() string {
-	var text strings.Builder
-	text.WriteString("\ufeff") // Excel reads UTF-8 only after this mark.
-	writer := csv.NewWriter(&text)
+func (c *Comparison) WriteCSV(out io.Writer) error {
+	writer := csv.NewWriter(out)
 	writeRow := func(cells ...string) {
 		for i, cell := range cells {
 			cells[i] = formulaPattern.ReplaceAllString(sanitize.Line(cell), "$1'$2")
 		}
-		_ = writer.Write(cells) // A strings.Builder never fails.
+		_ = writer.Write(cells) // The writer keeps its error for the end.
 	}
-	writeRow("Study Instance UID", "Accession number", "Study date", "Images", "Images in archive", "State", "Archive", "Checked at")
+	// Excel reads UTF-8 only after a byte order mark.
+	_ = writer.Write([]string{"\ufeffStudy Instance UID", "Accession number", "Study date", "Images", "Images in archive", "State", "Archive", "Checked at"})
 	for _, f := range c.Findings {
 		var images, listed, checkedAt string
 		if f.imageCount > 0 {
@@ -49,7 +48,7 @@ func (c *Comparison) FormatCSV() string {
 		writeRow(o.uid, o.accessionNumber, FormatDate(o.date), "", "", o.state, c.Report.describeArchive(), "")
 	}
 	writer.Flush()
-	return text.String()
+	return writer.Error()
 }
 
 func (c *Comparison) describeState(state State) string {

@@ -39,7 +39,7 @@ func (l lab) configWithList(content string) Config {
 // describeRows returns the UID, the accession number and the state in each row of the CSV report.
 func describeRows(t *testing.T, c *Comparison) string {
 	t.Helper()
-	rows, err := csv.NewReader(strings.NewReader(c.FormatCSV())).ReadAll()
+	rows, err := csv.NewReader(strings.NewReader(formatCSV(t, c))).ReadAll()
 	must(t, err)
 	var texts []string
 	for _, row := range rows[1:] {
