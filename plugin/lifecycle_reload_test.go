@@ -104,3 +104,19 @@ func TestReload_AnIdlePluginNeedsARestart(t *testing.T) {
 		t.Errorf("%d %s", a.status, a.body)
 	}
 }
+
+func TestLoad_RefusesARuleThatIsNotUTF8InItsFile(t *testing.T) {
+	withRule := func(name string) string {
+		return strings.Replace(nodeConfig("https://pacs.example", ""), `"ClientId"`, `"Exclude": ["PatientName=`+name+`"], "ClientId"`, 1)
+	}
+	file := filepath.Join(t.TempDir(), "orthanc.json")
+	if err := os.WriteFile(file, []byte(withRule("Fant\xf4me")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	o := newFakeOrthanc()
+	o.conf = withRule("Fant\U0010d940") // Orthanc joins the invalid byte with the next ones.
+	o.args = []string{file}
+	if _, err := loadPlugin(o, newNode); err == nil || !strings.Contains(err.Error(), "not valid UTF-8") {
+		t.Errorf("the error is %v", err)
+	}
+}

@@ -33,9 +33,10 @@ or for --match, CallingAET or CalledAET. A pattern can have the wildcards * and
 ?. A date can be a range, such as 20250101-20251231 or 20250101-. A study must
 match each tag of --match, in any of the patterns for that tag, and no pattern
 of --exclude. Case matters only if --match has a PatientID or an
-AccessionNumber; --exclude also ignores accents. A pattern on StudyDate leaves
-out the studies without a valid date. --since is about a study's last change in
-Orthanc, and not about its StudyDate.
+AccessionNumber; --exclude also ignores accents. A PatientName in several
+scripts matches in any of them. A pattern on StudyDate leaves out the studies
+without a valid date. --since is about a study's last change in Orthanc, and not
+about its StudyDate.
 
 The copies that this Orthanc has anonymized are skipped. If the archive gets
 only such copies, add --anonymized. If it is unclear which kind the archive
@@ -135,8 +136,12 @@ func (s *selectionFlags) parsePeriodOrFile(cmd *cobra.Command) (err error) {
 }
 
 func parsePatterns(flag string, values []string, parse func(string) (rules.Pattern, error)) (patterns []rules.Pattern, err error) {
+	var count int
 	for _, value := range values {
 		pattern, err := parse(value)
+		if count += pattern.Len(); count > rules.MaxValues || errors.Is(err, rules.ErrTooManyValues) {
+			return nil, fmt.Errorf("%s: %w", flag, rules.ErrTooManyValues)
+		}
 		if err != nil {
 			return nil, fmt.Errorf("%s %s: %w", flag, terminal.ShellArg(value, "pattern"), err)
 		}

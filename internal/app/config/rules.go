@@ -1,6 +1,12 @@
 package config
 
-import "orthanc-oauth/internal/app/rules"
+import (
+	"errors"
+	"slices"
+	"strings"
+
+	"orthanc-oauth/internal/app/rules"
+)
 
 // readRules reads the settings Match and Exclude of a server.
 func readRules(c *checker, e jsonObject) rules.Set {
@@ -16,11 +22,33 @@ func readPatterns(c *checker, e jsonObject, key string, parse func(string) (rule
 		return nil
 	}
 	for i, text := range texts {
-		if pattern, err := parse(text); err != nil {
+		if c.ruleValues > rules.MaxValues { // One error has said so.
+			break
+		}
+		pattern, err := parse(text)
+		if c.ruleValues += pattern.Len(); c.ruleValues > rules.MaxValues {
+			err = rules.ErrTooManyValues
+		}
+		if err != nil {
 			c.addError(e.path.child(key), InvalidValue, "pattern %d: %v", i+1, err)
 		} else {
 			patterns = append(patterns, pattern)
 		}
 	}
 	return patterns
+}
+
+// CheckRuleEncoding returns an error if a rule is not valid UTF-8 in the files from which Orthanc has read the
+// configuration. Orthanc passes such a rule on with other letters. A file that cannot be read is no error.
+func (c *Config) CheckRuleEncoding(paths []string) error {
+	if len(paths) == 0 || !slices.ContainsFunc(c.Servers, func(s Server) bool { return !s.Rules.IsEmpty() }) {
+		return nil
+	}
+	files, _ := ReadAgain(paths...)
+	_, err := ParseFiles(files, Options{Expand: true, SourcePaths: paths})
+	all, _ := errors.AsType[Errors](err)
+	if i := slices.IndexFunc(all, func(e *Error) bool { return strings.HasSuffix(e.Message, rules.ErrNotUTF8.Error()) }); i >= 0 {
+		return all[i : i+1]
+	}
+	return nil
 }

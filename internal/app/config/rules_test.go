@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"orthanc-oauth/internal/app/rules"
 )
 
 func TestRules_AreAChangeOfTheServerAndOfTheFingerprint(t *testing.T) {
@@ -29,6 +31,37 @@ func TestRules_AWrongOneIsAnErrorThatDoesNotRepeatIt(t *testing.T) {
 		_, err := Parse([]byte(withServer(keys+", ", "")), Options{})
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "canary") {
 			t.Errorf("%s: the error is %v", keys, err)
+		}
+	}
+}
+
+func TestRules_HaveOneLimitForAllValues(t *testing.T) {
+	dates := `"StudyDate=` + strings.Repeat("20250131,", rules.MaxValues/2) + `"`
+	keys := `"Match": [` + dates + `], "Exclude": [` + dates
+	mustParse(t, withServer(keys+`], `, ""), Options{})
+	_, err := Parse([]byte(withServer(keys+`, "PatientID=A", "PatientID=B"], `, "")), Options{})
+	if err == nil || strings.Count(err.Error(), "more than 20000 values") != 1 {
+		t.Errorf("the error is %v", err)
+	}
+}
+
+func TestRules_MustBeUTF8InTheirFile(t *testing.T) {
+	fromOrthanc := mustParse(t, withServer(`"Exclude": ["PatientName=*Fant?me*"], `, ""), Options{})
+	for keys, isValid := range map[string]bool{
+		"\"Exclude\": [\"PatientName=*Fant\xf4me*\"], ":                     false,
+		"\"Match\": [\"PatientName=*Fant\xf4me*\"], ":                       false,
+		"/* Fant\xf4me */ \"Exclude\": [\"PatientName=*Fantôme*\"], ":       true,
+		"\"Audience\": \"f\xfcr\", \"Exclude\": [\"PatientName=*Test*\"], ": true,
+	} {
+		_, err := Parse([]byte(withServer(keys, "")), Options{})
+		startErr := fromOrthanc.CheckRuleEncoding([]string{writeFile(t, "orthanc.json", withServer(keys, ""))})
+		if (err == nil) != isValid || (startErr == nil) != isValid || !isValid && !strings.Contains(startErr.Error(), "save its file as UTF-8") {
+			t.Errorf("%q: the errors are %v and %v", keys, err, startErr)
+		}
+	}
+	for _, paths := range [][]string{nil, {t.TempDir() + "/missing.json"}, {writeFile(t, "other.json", "{")}} {
+		if err := fromOrthanc.CheckRuleEncoding(paths); err != nil {
+			t.Errorf("%q: %v", paths, err)
 		}
 	}
 }

@@ -20,8 +20,10 @@ const shortIDLength = 13
 // leftOut is the part of a mark that lets images follow when a later series makes their study match. Their changes
 // are marked too, so neither other rules nor version 1.10.0 ever send them.
 type leftOut struct {
-	Rules  string   `json:"rules"`  // See rules.Set.Digest.
-	Images []string `json:"images"` // They are shortened and sorted.
+	Rules string `json:"rules"` // See rules.Set.Digest. It is all that version 1.11.0 reads and writes of the rules.
+	// Tags has the digest of the patterns for each tag that has left out any of the images.
+	Tags   map[string]string `json:"tags,omitempty"`
+	Images []string          `json:"images"` // They are shortened and sorted.
 }
 
 func shortID(image string) string { return image[:min(len(image), shortIDLength)] }
@@ -31,13 +33,27 @@ func (l leftOut) has(image string) bool {
 	return isFound
 }
 
-// isOf reports whether these rules have left out any images.
-func (l leftOut) isOf(set rules.Set) bool { return len(l.Images) > 0 && l.Rules == set.Digest() }
+// isOf reports whether there are images, and a set still has the very patterns that have left them out. Otherwise the
+// removal of an exclusion would send old studies with their next image.
+func (l leftOut) isOf(set rules.Set) bool {
+	for tag, digest := range l.Tags {
+		if set.DigestOfTag(tag) != digest {
+			return false
+		}
+	}
+	return len(l.Images) > 0 && (len(l.Tags) > 0 || l.Rules == set.Digest())
+}
 
-// add forgets the images that other rules have left out.
-func (l *leftOut) add(set rules.Set, changes []*change) {
+// add forgets the images that other patterns have left out.
+func (l *leftOut) add(set rules.Set, verdict rules.Verdict, changes []*change) {
 	if !l.isOf(set) {
-		*l = leftOut{Rules: set.Digest()}
+		*l = leftOut{Tags: map[string]string{}}
+	}
+	l.Rules = set.Digest()
+	for _, p := range verdict.LeftOutBy {
+		if l.Tags != nil && l.Tags[p.Tag()] == "" { // Without Tags, nothing says what has left out the earlier images.
+			l.Tags[p.Tag()] = set.DigestOfTag(p.Tag())
+		}
 	}
 	for _, c := range changes {
 		l.Images = append(l.Images, shortID(c.image))
@@ -61,7 +77,10 @@ func (f *follower) currentRules() rules.Set { return f.rules.Of(f.server.Name) }
 // preview judges a study that has new changes. A script may delete it as soon as it is stable, and nothing could
 // tell then that this is no loss.
 func (f *follower) preview(s *study) {
-	verdict, _ := f.currentRules().JudgeByID(s.id, f.client.Get) // After an error, a deletion counts as a loss.
+	if s.previewed == nil {
+		s.previewed = rules.Cache{}
+	}
+	verdict, _ := f.currentRules().JudgeCached(s.id, f.client.Get, s.previewed) // After an error, a deletion counts as a loss.
 	s.seemsLeftOut = verdict.IsLeftOut()
 }
 
@@ -71,6 +90,7 @@ func (f *follower) leaveOutReady(s *study) error {
 	if set.IsEmpty() || !s.has((*change).isReady) {
 		return nil
 	}
+	s.previewed = nil // A study can wait for days, and what decides about sending is never cached.
 	verdict, err := set.JudgeByID(s.id, f.client.Get)
 	if err == nil {
 		f.rules.Record(f.server.Name, s.id, verdict)
@@ -83,7 +103,7 @@ func (f *follower) leaveOutReady(s *study) error {
 	err = f.marks.update(s.id, func(m *mark) {
 		// Another Orthanc may have sent some of the images meanwhile.
 		if added := s.filter(func(c *change) bool { return c.isReady() && !c.isRecalled && !m.Changes.contains(c.seq) }); len(added) > 0 {
-			m.LeftOut.add(set, added)
+			m.LeftOut.add(set, verdict, added)
 		}
 		m.Changes = m.Changes.union(done)
 	})
@@ -93,7 +113,7 @@ func (f *follower) leaveOutReady(s *study) error {
 	return err
 }
 
-// recall queues the images that the current rules have left out earlier, if later images have made the study match.
+// recall queues the images that patterns of the current rules have left out earlier, if later images have made the study match.
 // It adds them to studyOf.
 //
 // Such an image borrows the lowest Seq of the study's queue, which keeps the position below the later images. If

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"orthanc-oauth/internal/app/rules"
 )
 
 const (
@@ -41,6 +43,8 @@ func (c *change) isArriving() bool { return !c.isDue() && c.order == nil && c.mi
 type study struct {
 	id      string
 	changes []*change // They are sorted by their Seq.
+
+	previewed rules.Cache // See follower.preview.
 
 	seemsLeftOut bool      // The rules left the study out when it was last judged.
 	blockedUntil time.Time // A call has failed.

@@ -66,7 +66,7 @@ type Client struct{ API }
 // NewClient returns a client that repeats writes which the database has aborted.
 func NewClient(api API) Client { return Client{retryingAPI{api}} }
 
-// Call sends and receives JSON. Both body and result may be nil.
+// Call sends and receives JSON. Both body and result may be nil. A result of type *[]byte gets the response as it is.
 func (c Client) Call(method, uri string, body, result any) error {
 	return c.exchange(Request{Method: method, URI: uri}, body, result)
 }
@@ -76,7 +76,9 @@ func (c Client) exchange(request Request, body, result any) error {
 		request.Body, _ = json.Marshal(body) // The bodies consist of strings, numbers and times.
 	}
 	response, err := c.Do(request)
-	if err == nil && result != nil {
+	if content, isRaw := result.(*[]byte); isRaw {
+		*content = response.Body
+	} else if err == nil && result != nil {
 		err = json.Unmarshal(response.Body, result)
 	}
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 	"unicode"
+	"unicode/utf8"
 
 	"golang.org/x/text/unicode/norm"
 )
@@ -21,6 +22,16 @@ const (
 	calledTag     = "CalledAET"
 	dateLayout    = "20060102"
 	quotes        = `'"‘’“”„«»`
+)
+
+// MaxValues limits the values in the patterns of a configuration or a command line, because each takes about 5 KB.
+const MaxValues = 20_000
+
+var (
+	// ErrTooManyValues is the error for more than MaxValues.
+	ErrTooManyValues = fmt.Errorf("the patterns have more than %d values in all; use wildcards, or give verify and send a list with --from", MaxValues)
+	// ErrNotUTF8 is the error for a pattern whose intended letters are lost.
+	ErrNotUTF8 = errors.New("the pattern is not valid UTF-8; save its file as UTF-8, or write ? for each special character")
 )
 
 // tag is an attribute by which studies can be selected.
@@ -37,13 +48,13 @@ type tag struct {
 }
 
 // tags is read-only. Orthanc derives the ID of a study from its PatientID, so all files have that of the index.
-var tags = []tag{
+var tags = [...]tag{
 	{name: dateTag, source: fromFiles, number: "0008,0020", parse: parseDates, separators: `\,;`},
 	{name: modalitiesTag, source: fromSeries, parse: parseModality, separators: `\,;|/ `, ignoresCase: true},
-	{name: "PatientID", source: fromIndex, parse: parseIdentifier, separators: `\`, isFreeText: true, isIdentifier: true},
+	{name: "PatientID", source: fromIndex, number: "0010,0020", parse: parseIdentifier, separators: `\`, isFreeText: true, isIdentifier: true},
 	{name: nameTag, source: fromFiles, number: "0010,0010", parse: parseName, separators: `\`, ignoresCase: true, isFreeText: true},
 	{name: "AccessionNumber", source: fromFiles, number: "0008,0050", parse: parseIdentifier, separators: `\`, isFreeText: true, isIdentifier: true},
-	{name: "StudyDescription", source: fromFiles, number: "0008,1030", parse: parseWildcards, separators: `\`, ignoresCase: true, isFreeText: true},
+	{name: "StudyDescription", source: fromFiles, number: "0008,1030", parse: parseText, separators: `\`, ignoresCase: true, isFreeText: true},
 	{name: callingTag, source: fromMetadata, parse: parseIdentifier, separators: `\`, ignoresCase: true},
 	{name: calledTag, source: fromMetadata, parse: parseIdentifier, separators: `\`, ignoresCase: true},
 }
@@ -53,6 +64,8 @@ var (
 	dateRangePattern    = regexp.MustCompile(`^(\d{8}|\d{4}-\d\d-\d\d)?(-?)(\d{8}|\d{4}-\d\d-\d\d)?$`)
 	dateWildcardPattern = regexp.MustCompile(`^([\d?]{8}|[\d?]{0,8}(\*[\d?]{0,8})+)$`)
 	modalityPattern     = regexp.MustCompile(`^[A-Za-z0-9_*?]+$`)
+	// foreignPattern matches what can only be a list, a regular expression or SQL. *Head, neck* and *50% dose* are none of these.
+	foreignPattern = regexp.MustCompile(`\*\s*[|,;]+\s*\*|^\|\*|^\^?\.\*|^%.*%$`)
 )
 
 // Pattern is one value of Match or Exclude, or of their flags.
@@ -60,6 +73,7 @@ type Pattern struct {
 	tag          *tag
 	text         string
 	isExclusion  bool
+	source       source // The pattern can be said not to match once this has been read; see sourceFor.
 	alternatives []alternative
 }
 
@@ -80,21 +94,33 @@ func ParseExclusion(text string) (Pattern, error) { return parsePattern(text, tr
 func parsePattern(text string, isExclusion bool) (Pattern, error) {
 	name, value, _ := strings.Cut(text, "=")
 	name = strings.TrimSpace(name)
-	i := slices.IndexFunc(tags, func(t tag) bool { return strings.EqualFold(t.name, name) })
+	i := slices.IndexFunc(tags[:], func(t tag) bool { return strings.EqualFold(t.name, name) })
 	if i < 0 {
 		return Pattern{}, errors.New("expected TAG=PATTERN, where TAG is StudyDate, ModalitiesInStudy, PatientID, PatientName, AccessionNumber, StudyDescription, CallingAET or CalledAET")
 	}
-	p := Pattern{tag: &tags[i], text: strings.TrimSpace(value), isExclusion: isExclusion}
+	p := Pattern{tag: &tags[i], text: strings.TrimSpace(value), isExclusion: isExclusion, source: tags[i].source}
+	if isExclusion && p.tag.isFreeText && strings.ContainsFunc(p.text, func(r rune) bool { return r > unicode.MaxASCII }) {
+		p.source = fromBytes + source(i)
+	}
+	if strings.ContainsRune(p.text, utf8.RuneError) {
+		return Pattern{}, ErrNotUTF8
+	}
+	if strings.ContainsFunc(p.text, unicode.IsControl) {
+		return Pattern{}, errors.New(`the pattern contains a control character, such as a tab; give each value a pattern of its own, or in JSON, separate them with \\`)
+	}
 	if isExclusion && p.tag.source == fromMetadata {
 		return Pattern{}, fmt.Errorf("%s cannot exclude studies, because Orthanc forgets it when a study is modified; match the titles that belong in the archive instead", p.tag.name)
 	}
 	if strings.Trim(p.text, quotes+"=") != p.text {
 		return Pattern{}, errors.New("the pattern begins or ends with a quotation mark or an equals sign; remove it, or write ? in its place")
 	}
-	if slices.ContainsFunc(tags, func(t tag) bool { return t.isAssignedIn(p.text) }) {
+	if slices.ContainsFunc(tags[:], func(t tag) bool { return t.isAssignedIn(p.text) }) {
 		return Pattern{}, errors.New("the pattern contains a second TAG=PATTERN; give each one a string or a flag of its own")
 	}
 	for text := range strings.FieldsFuncSeq(p.text, func(r rune) bool { return strings.ContainsRune(p.tag.separators, r) }) {
+		if len(p.alternatives) == MaxValues {
+			return Pattern{}, ErrTooManyValues
+		}
 		text = strings.TrimSpace(text)
 		test, err := p.parseAlternative(text)
 		if err != nil {
@@ -131,13 +157,19 @@ func (p Pattern) Equal(other Pattern) bool {
 	return p.tag == other.tag && p.text == other.text && p.isExclusion == other.isExclusion
 }
 
+// Tag returns the name of the pattern's tag.
+func (p Pattern) Tag() string { return p.tag.name }
+
+// Len counts the values that the pattern lists.
+func (p Pattern) Len() int { return len(p.alternatives) }
+
 // IsExclusion reports whether the pattern comes from ParseExclusion.
 func (p Pattern) IsExclusion() bool { return p.isExclusion }
 
 // Split returns a pattern for each of the values that the pattern lists.
 func (p Pattern) Split() (parts []Pattern) {
 	for _, a := range p.alternatives {
-		parts = append(parts, Pattern{tag: p.tag, text: a.text, isExclusion: p.isExclusion, alternatives: []alternative{a}})
+		parts = append(parts, Pattern{tag: p.tag, text: a.text, isExclusion: p.isExclusion, source: p.source, alternatives: []alternative{a}})
 	}
 	return parts
 }
@@ -166,13 +198,17 @@ func (p Pattern) sourceFor(study *Study) source {
 	if !p.isExclusion && len(study.values[fromIndex][p.tag.name]) > 0 {
 		return fromIndex
 	}
-	return p.tag.source
+	return p.source
 }
 
 func (p Pattern) valuesOf(study *Study) []string {
 	values := study.values[fromIndex][p.tag.name]
-	if from := p.sourceFor(study); from != fromIndex {
+	from := p.sourceFor(study)
+	if from != fromIndex {
 		values = slices.Concat(values, study.values[from][p.tag.name])
+	}
+	if from >= fromBytes {
+		values = append(values, study.values[fromFiles][p.tag.name]...)
 	}
 	if len(values) == 0 && p.tag.name != dateTag {
 		return []string{""} // The pattern * also matches a study without the tag.
@@ -210,15 +246,40 @@ func parseWildcards(text string, ignoresCase bool) (func(string) bool, error) {
 	}
 	expression, err := regexp.Compile(flags + "^" + strings.NewReplacer(`\*`, ".*", `\?`, ".").Replace(regexp.QuoteMeta(text)) + "$")
 	if err != nil {
-		return nil, errors.New("the pattern is not valid UTF-8; write ? for each special character")
+		return nil, errors.New("the pattern is too long") // The compiler's error would quote it.
 	}
 	return expression.MatchString, nil
 }
 
-// parseName ignores the empty components that some devices write at the end of a name, as in DOE^JANE^^^.
+// parseText refuses a pattern in another syntax, which would match nothing.
+func parseText(text string, ignoresCase bool) (func(string) bool, error) {
+	if foreignPattern.MatchString(text) {
+		return nil, errors.New("the only wildcards are * and ?, as in *PHANTOM*; give each further value a pattern of its own")
+	}
+	return parseWildcards(text, ignoresCase)
+}
+
+// parseName tests the whole name, and each of its groups. DICOM adds a group for each further script, as in Yamada^Tarou=山田^太郎.
 func parseName(text string, ignoresCase bool) (func(string) bool, error) {
-	test, err := parseWildcards(strings.TrimRight(text, "^"), ignoresCase)
-	return func(name string) bool { return test(name) || test(strings.TrimRight(name, "^")) }, err
+	test, err := parseText(cleanName(text), ignoresCase)
+	isMatch := func(name string) bool { return name != "" && test(name) }
+	return func(name string) bool {
+		clean := cleanName(name)
+		return test(name) || test(clean) || slices.ContainsFunc(strings.Split(name+"="+clean, "="), isMatch)
+	}, err
+}
+
+// cleanName removes the spaces around components, and the empty components and groups at the end, as in DOE^JANE^^^==.
+func cleanName(name string) string {
+	groups := strings.Split(name, "=")
+	for i, group := range groups {
+		components := strings.Split(group, "^")
+		for j, component := range components {
+			components[j] = strings.TrimSpace(component)
+		}
+		groups[i] = strings.TrimRight(strings.Join(components, "^"), "^")
+	}
+	return strings.TrimRight(strings.Join(groups, "="), "=")
 }
 
 // parseIdentifier refuses the syntax of lists, SQL and regular expressions, which would match nothing.

@@ -21,6 +21,7 @@ func TestParseExclusion_MatchesAsUsersWriteIt(t *testing.T) {
 		"PatientID=RES-*": true, " patientid = res-?? ": true, "PatientID=RES-?": false, "PatientID=RES": false, `PatientID=X\RES-12`: true,
 		"AccessionNumber=a1.5": true, "AccessionNumber=A.*": false,
 		"StudyDescription=SCHÄDEL, NATIV*": true, "StudyDescription=*(trial ?)": true, "StudyDescription=Trial": false,
+		"StudyDescription=*del, nativ*": true, "StudyDescription=*50% dose*": false, "StudyDescription=%*": false, "StudyDescription=*a|b*": false,
 		"PatientName=doe^jane": true, "PatientName=*JANE^^^": true, "PatientName=doe": false,
 	} {
 		if p, err := ParseExclusion(text); err != nil || judge(t, Set{Exclude: []Pattern{p}}, example).IsLeftOut() != want {
@@ -36,6 +37,9 @@ func TestParseExclusion_RefusesWhatWouldMatchNothing(t *testing.T) {
 		"StudyDate=2025", "StudyDate=31.01.2025", "StudyDate=01/02/2025", "StudyDate=2025-01", "StudyDate=2025-01-*", "StudyDate=20250231",
 		"StudyDate=20251231-20250101", "StudyDate=-", "StudyDate=2025010120251231", "StudyDate=20250101–20251231", "StudyDate=2025?",
 		"ModalitiesInStudy=CT+MR", "ModalitiesInStudy=,", "PatientID=RES-* PatientName=*PHANTOM*", "PatientName=X OR patientid = 1",
+		"PatientName=*PHANTOM*|*TEST*", `PatientName=*PHANTOM*\|*TEST*`, "PatientName=*A*, *B*", "StudyDescription=*A* ; *B*", "StudyDescription=*A*||*B*",
+		"PatientName=.*PHANTOM.*", "PatientName=^.*PHANTOM", `StudyDescription=A\%trial%`, "PatientName=*PHANTOM*\test*", "PatientID=A\nB",
+		"PatientName=*Fant\xf4me*", "PatientName=*Fant\ufffdme*", "PatientID=" + strings.Repeat(`1\`, MaxValues+1),
 	} {
 		if _, err := ParseExclusion(text); err == nil {
 			t.Errorf("%q was accepted", text)
@@ -50,6 +54,35 @@ func TestParseExclusion_IgnoresCaseAndAccents(t *testing.T) {
 		series := []fakeSeries{{description: value}}
 		if !judge(t, parse(t, Texts{Exclude: []string{"StudyDescription=" + pattern}}), series).IsLeftOut() {
 			t.Errorf("%q does not exclude %q", pattern, value)
+		}
+	}
+}
+
+func TestPatientName_MatchesTheWholeNameAndEachGroup(t *testing.T) {
+	for _, c := range []struct {
+		pattern, name string
+		want          bool
+	}{
+		{"Test^Patient", "Test^Patient=試験^患者", true},
+		{"試験^患者", "Test^Patient^^=試験^患者^^=しけん^かんじゃ", true},
+		{"試験^患者", "=試験^患者", true},
+		{"Test^Patient", "Test^Patient==", true},
+		{"Test^Patient", "Test ^ Patient^ ^", true},
+		{"Test ^ Patient^", "Test^Patient", true},
+		{"Test^Patient=試験^患者", "Test^Patient^=試験^患者=", true},
+		{"Test^*", "Test^", true},
+		{"試験^*", "Test=試験^", true},
+		{"Test^Patient", "Test^Patient^Middle=試験", false},
+		{"Test^Patient", "Test^^Patient", false},
+		{"Test^Patient", "Test=Patient", false},
+		{"^", "Test==試験", false},
+	} {
+		text := []string{"PatientName=" + c.pattern}
+		study := []fakeSeries{{name: c.name}}
+		isExcluded := judge(t, parse(t, Texts{Exclude: text}), study).IsLeftOut()
+		isMatched := !judge(t, parse(t, Texts{Match: text}), study).IsLeftOut()
+		if isExcluded != c.want || isMatched != c.want {
+			t.Errorf("%q with %q: Exclude gives %t, and Match %t", c.pattern, c.name, isExcluded, isMatched)
 		}
 	}
 }

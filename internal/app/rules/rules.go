@@ -78,8 +78,17 @@ func (s Set) Digest() string {
 	return hex.EncodeToString(sum[:8])
 }
 
+// DigestOfTag is the Digest of the patterns for one tag.
+func (s Set) DigestOfTag(name string) string {
+	isOther := func(p Pattern) bool { return p.Tag() != name }
+	return Set{slices.DeleteFunc(slices.Clone(s.Match), isOther), slices.DeleteFunc(slices.Clone(s.Exclude), isOther)}.Digest()
+}
+
 // JudgeByID is Judge for a study of which only Orthanc's ID is known. An empty set makes no request.
-func (s Set) JudgeByID(id string, get Getter) (Verdict, error) {
+func (s Set) JudgeByID(id string, get Getter) (Verdict, error) { return s.JudgeCached(id, get, nil) }
+
+// JudgeCached is like JudgeByID, but reads no file that the cache has, and adds the others to it.
+func (s Set) JudgeCached(id string, get Getter, cache Cache) (Verdict, error) {
 	if s.IsEmpty() {
 		return Verdict{}, nil
 	}
@@ -87,7 +96,9 @@ func (s Set) JudgeByID(id string, get Getter) (Verdict, error) {
 	if err := get("/studies/"+id, &index); err != nil {
 		return Verdict{}, explainUnreadable(err)
 	}
-	return s.Judge(NewStudy(id, index, get))
+	study := NewStudy(id, index, get)
+	study.cache = cache
+	return s.Judge(study)
 }
 
 // Judge reads as much of a study as the verdict needs. It fails only if what it could read does not decide.

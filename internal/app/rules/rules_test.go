@@ -12,6 +12,8 @@ import (
 // fakeSeries has one file. The first series of a study supplies the index.
 type fakeSeries struct {
 	modality, date, accession, description, name, calledAET string
+	// Orthanc shows description, whereas the file has content in the character set.
+	characterSet, content string
 
 	isMissing bool
 }
@@ -37,11 +39,14 @@ func serve(study []fakeSeries, requests *int) Getter {
 			result = all
 		case "metadata?expand":
 			result = map[string]string{"CalledAET": s.calledAET}
-		case "tags?short":
+		case "content":
+			*into.(*[]byte) = []byte(s.content)
+			return nil
+		case "tags?short&ignore-length=0008-0050,0008-1030,0010-0010":
 			if s.isMissing {
 				return errors.New("the file is missing")
 			}
-			result = map[string]any{"0008,0020": s.date, "0008,0050": s.accession, "0008,1030": s.description, "0010,0010": s.name, "7fe0,0010": nil}
+			result = map[string]any{"0008,0005": s.characterSet, "0008,0020": s.date, "0008,0050": s.accession, "0008,1030": s.description, "0010,0010": s.name, "7fe0,0010": nil}
 		}
 		text, err := json.Marshal(result)
 		return errors.Join(err, json.Unmarshal(text, into))
@@ -72,6 +77,8 @@ func TestJudge_ReadsOnlyWhatDecides(t *testing.T) {
 	reportFirst := []fakeSeries{{modality: "SR", date: "00000000"}, {modality: "CT", date: "20250131", description: "research", calledAET: "LAB"}}
 	corrected := []fakeSeries{{description: "head"}, {description: "research"}}
 	damaged := []fakeSeries{{}, {isMissing: true}, {description: "research"}}
+	latin9 := []fakeSeries{{characterSet: "ISO_IR 100"}, {characterSet: "ISO_IR 203", description: "tude", content: "\xc9tude"}}
+	undecodable := []fakeSeries{{characterSet: `ISO 2022 IR 6\ISO 2022 IR 87`, content: "\x8e\xa1"}, {description: "étude"}}
 	for _, c := range []struct {
 		texts    Texts
 		study    []fakeSeries
@@ -99,6 +106,14 @@ func TestJudge_ReadsOnlyWhatDecides(t *testing.T) {
 		{exclude("StudyDate=-20191231"), reportFirst[:1], "undated", 3},
 		{match("StudyDate=*"), reportFirst[:1], "undated", 3},
 		{exclude("StudyDate=-20191231"), damaged, "unreadable", 5},
+		{exclude("StudyDescription=étude"), latin9, "left out", 5},
+		{exclude("StudyDescription=été"), latin9, "selected", 5},
+		{exclude("StudyDescription=research"), latin9, "selected", 4},
+		{exclude("PatientID=É*"), latin9, "selected", 4}, // The file lacks the tag.
+		{exclude("StudyDescription=été"), damaged, "unreadable", 5},
+		{exclude("StudyDescription=été"), undecodable, "unreadable", 5},
+		{exclude("StudyDescription=étude"), undecodable, "left out", 5},
+		{exclude("StudyDescription=research"), undecodable, "selected", 4},
 	} {
 		requests := 0
 		got := "selected"
@@ -116,12 +131,34 @@ func TestJudge_ReadsOnlyWhatDecides(t *testing.T) {
 	}
 }
 
+func TestJudgeCached_ReadsOnlyNewAndOverwrittenFiles(t *testing.T) {
+	set := parse(t, Texts{Exclude: []string{"PatientName=*PHANTOM*"}})
+	cache := Cache{}
+	want := func(study []fakeSeries, isLeftOut bool, files int) {
+		t.Helper()
+		var requests int
+		if verdict, _ := set.JudgeCached("0", serve(study, &requests), cache); verdict.IsLeftOut() != isLeftOut || requests != 2+files {
+			t.Errorf("%+v: the verdict is %+v after %d files, want %d", study, verdict, requests-2, files)
+		}
+	}
+	want([]fakeSeries{{}, {}}, false, 2)
+	want([]fakeSeries{{}, {}, {isMissing: true}}, false, 1)
+	want([]fakeSeries{{}, {}, {name: "PHANTOM"}}, true, 1)
+	want([]fakeSeries{{}, {}}, false, 0)
+	cache.Forget("2")
+	want([]fakeSeries{{}, {}, {name: "corrected"}}, false, 1)
+}
+
 // Marks hold the digest, so a new one would keep the images that were left out before an upgrade from following.
 func TestDigest_IsStable(t *testing.T) {
 	for _, match := range [][]string{{"PatientID=A", "PatientID=B"}, {"patientid = B", "PatientID=A"}} {
 		if digest := parse(t, Texts{Match: match}).Digest(); digest != "4828e0ddc9f8ef8a" {
 			t.Errorf("the digest of %q is %s", match, digest)
 		}
+	}
+	mixed := parse(t, Texts{Match: []string{"PatientID=A", "StudyDate=2025*", "PatientID=B"}, Exclude: []string{"PatientName=C"}})
+	if digest := mixed.DigestOfTag("PatientID"); digest != "4828e0ddc9f8ef8a" {
+		t.Errorf("the digest of the tag is %s", digest)
 	}
 	if parse(t, Texts{Exclude: []string{"PatientID=A", "PatientID=B"}}).Digest() == "4828e0ddc9f8ef8a" {
 		t.Error("Match and Exclude have the same digest")

@@ -111,7 +111,7 @@ func (a API) exchange(ctx context.Context, method, path string, body any, read f
 	return err
 }
 
-// Get decodes the JSON response to a GET request.
+// Get decodes the JSON response to a GET request, or copies any response into a *[]byte.
 func (a API) Get(ctx context.Context, path string, into any) error {
 	return a.Call(ctx, http.MethodGet, path, nil, decodeInto(into))
 }
@@ -122,7 +122,11 @@ func (a API) Post(ctx context.Context, path string, body, into any) error {
 }
 
 func decodeInto(into any) func(io.Reader) error {
-	return func(body io.Reader) error {
+	return func(body io.Reader) (err error) {
+		if content, isRaw := into.(*[]byte); isRaw {
+			*content, err = io.ReadAll(body)
+			return err
+		}
 		if json.NewDecoder(body).Decode(into) != nil {
 			return ErrMalformed
 		}
