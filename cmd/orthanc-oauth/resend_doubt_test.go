@@ -1,12 +1,14 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -17,6 +19,7 @@ import (
 	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/proctest"
+	"orthanc-oauth/internal/testkit/waitfor"
 )
 
 // This file tests the resend after uploads that the sidecar has read only in part.
@@ -392,9 +395,151 @@ func TestResend_OfTheUnknownStudySendsNoStudyThatWasDroppedEarlier(t *testing.T)
 	l.run("unsent drop --study "+dropped, exitOK, 0)
 	wanted := l.store(l.orthanc, studyOfSize(1, 20))
 	l.failPartly(resources(wanted, dropped))
-	if l.jobsNameImages() { // The doubt has to outlast the study, because only it leads to the job.
+	if l.jobsNameImages() { // The unchecked entry has to outlast the studies of its job.
 		l.run("unsent resend --study unknown", exitFailed, 0, "stays unchecked")
 	}
 	l.run("unsent resend --yes --study "+wanted, exitOK, 20)
 	l.run("unsent resend --study unknown", exitOK, 0, "no further study")
+}
+
+// failJobOfThreeStudies returns the studies of a job of which the list has only the first. The others have 3 and 2 images.
+func (l *doubtLab) failJobOfThreeStudies() (listed, second, third string) {
+	l.t.Helper()
+	listed = l.store(l.orthanc, studyOfSize(1, 20))
+	second = l.store(l.orthanc, proctest.SyntheticStudy(2, 3))
+	third = l.store(l.orthanc, proctest.SyntheticStudy(3, 2))
+	l.failPartly(resources(listed, second, third))
+	return listed, second, third
+}
+
+func TestResend_HoldsTheRestOfADroppedJobWithoutAYes(t *testing.T) {
+	t.Parallel()
+	l := startDoubtLab(t)
+	_, second, third := l.failJobOfThreeStudies()
+	l.run("unsent drop --all", exitOK, 0, "dropped 1 study")
+	if !l.jobsNameImages() {
+		l.run("resend --yes", exitFailed, 0, "it lacks 2 studies")
+		return
+	}
+	l.run("resend", exitFailed, 0, "another study of its job was dropped", "2 studies have not arrived (held")
+	l.wantList("0", second+" 0 cancelled", third+" 0 cancelled")
+	l.run("resend --yes", exitFailed, 0, "2 held studies were not sent")
+	l.run("unsent resend --study "+second, exitOK, 3)
+	l.run("unsent drop --study "+third, exitOK, 0)
+	l.run("resend", exitOK, 0, "no further study")
+	l.wantList()
+}
+
+func TestResend_SendsTheRestOfADroppedJobAfterAYes(t *testing.T) {
+	t.Parallel()
+	l := startDoubtLab(t)
+	l.failJobOfThreeStudies()
+	l.run("unsent drop --all", exitOK, 0)
+	if l.jobsNameImages() {
+		l.answer("y\n", exitOK, 5, "another study of its job was dropped", "2 studies have arrived")
+	} else {
+		l.answer("y\n", exitOK, 0, "2 missing studies stay out")
+	}
+	l.wantList()
+}
+
+func TestResend_AsksAboutTheRestOfAJobWhoseDroppedStudyHasFailedAgain(t *testing.T) {
+	t.Parallel()
+	l := startDoubtLab(t)
+	dropped, _, _ := l.failJobOfThreeStudies()
+	l.run("unsent drop --all", exitOK, 0)
+	l.failPartly(resources(dropped))
+	l.run("resend", exitFailed, 0, "dropped earlier")
+}
+
+func TestResend_AsksNothingAboutAJobWithoutADroppedStudy(t *testing.T) {
+	t.Parallel()
+	l := startDoubtLab(t)
+	dropped := l.store(l.orthanc, studyOfSize(4, 20))
+	l.failPartly(resources(dropped))
+	l.failJobOfThreeStudies()
+	l.run("unsent drop --study "+dropped, exitOK, 0)
+	if l.jobsNameImages() {
+		l.run("resend", exitOK, 25, "3 studies have arrived")
+		l.wantList()
+	} else {
+		l.run("resend", exitFailed, 0, "its job may have had only a part")
+	}
+}
+
+func TestResend_KeepsToTheImagesOfAJobAfterItsUncheckedEntryIsAcknowledged(t *testing.T) {
+	t.Parallel()
+	l := startDoubtLab(t)
+	stored, err := l.orthanc.ImportInstances(t.Context(), studyOfSize(1, 22))
+	l.must(err)
+	var chosen []string
+	for _, image := range stored[:20] {
+		chosen = append(chosen, image.ID)
+	}
+	l.failPartly(resources(append(chosen, l.store(l.orthanc, proctest.SyntheticStudy(2, 1)))...))
+	l.run("unsent acknowledge --state unchecked", exitOK, 0)
+	if l.jobsNameImages() {
+		l.run("resend", exitOK, 20, "1 study has arrived")
+		l.wantList()
+	} else {
+		l.run("resend", exitFailed, 0, "its job may have had only a part")
+	}
+}
+
+// failWhileKilled runs a job between a kill of the sidecar and its next start.
+func (l *sidecarLab) failWhileKilled(request map[string]any) {
+	l.t.Helper()
+	l.sidecar.Kill()
+	l.failJob(request)
+	l.restart(func(page string) string { return page })
+}
+
+func TestResend_OffersAJobThatHasFailedWhileTheSidecarWasDown(t *testing.T) {
+	t.Parallel()
+	for name, consents := range map[string]bool{"yes": true, "no answer": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l := &doubtLab{sidecarLab: startSidecarLab(t)}
+			images, err := l.orthanc.ImportInstances(t.Context(), proctest.SyntheticStudy(1, 3))
+			l.must(err)
+			study := images[0].ParentStudy
+			unchosen := l.store(l.orthanc, proctest.SyntheticStudy(2, 1))
+			l.failWhileKilled(resources(images[0].ID, images[1].ID))
+			switch {
+			case !l.jobsNameImages():
+				l.run("resend --yes", exitFailed, 0, "it lacks 2 studies")
+			case consents:
+				l.run("resend --yes", exitFailed, 2, "its own HttpHeaders", "1 study has arrived", unchosen)
+				l.wantList("0")
+			default:
+				l.run("resend", exitFailed, 0, "its own HttpHeaders", "1 study has not arrived (held", "it lacks 2 studies", unchosen)
+				l.wantList("0", study+" 0 cancelled")
+				l.run("resend --yes", exitFailed, 0, "1 held study was not sent")
+				l.run("unsent resend --study "+study, exitOK, 2)
+			}
+		})
+	}
+}
+
+func TestResend_AfterAKillOffersNoJobThatTheSidecarHasSeen(t *testing.T) {
+	t.Parallel()
+	l := startDoubtLab(t)
+	ordinary := l.store(l.orthanc, proctest.SyntheticStudy(1, 2))
+	tenant := l.store(l.orthanc, studyOfSize(2, 20))
+	unseen := l.store(l.orthanc, proctest.SyntheticStudy(3, 1))
+	l.failJob(resources(ordinary))
+	l.failPartly(map[string]any{"Resources": []string{tenant, unseen}, "HttpHeaders": map[string]string{"X-Tenant": "trial"}})
+	waitfor.Success(t, waitfor.HangTimeout, func() (err error) { // The kill must not lose the last failure.
+		err = errors.New("the failure is not stored")
+		files, _ := filepath.Glob(l.fleet.Dir() + "/sidecar.state/*.json")
+		for _, file := range files {
+			if text, _ := os.ReadFile(file); strings.Contains(string(text), tenant) {
+				err = nil
+			}
+		}
+		return err
+	})
+	l.sidecar.Kill()
+	l.restart(func(page string) string { return page })
+	l.run("resend --yes", exitFailed, 2, "1 study has arrived", "it lacks 1 study", unseen)
 }

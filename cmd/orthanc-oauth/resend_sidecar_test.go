@@ -372,3 +372,27 @@ func TestResend_GivesOrthancNothingOfTheSidecarsLogin(t *testing.T) {
 	l.wantList(study + " 1")
 	wantTexts(t, runCommand(t, "", append([]string{"unsent", "drop", "--all", "--force"}, connection...)...), exitOK, "dropped 1 study", "not recorded in Orthanc")
 }
+
+func TestResend_WithASidecarReadsItsStudiesInBatches(t *testing.T) {
+	t.Parallel()
+	const studies = 20
+	l := startSidecarLab(t)
+	var ids []string
+	for number := range studies {
+		ids = append(ids, l.store(l.orthanc, proctest.SyntheticStudy(number+1, 1)))
+	}
+	l.failJob(resources(ids...))
+	target, _ := url.Parse(l.orthanc.Base)
+	var singleReads atomic.Int64
+	relay := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, "/studies/") {
+			singleReads.Add(1)
+		}
+		newOrthancGateway(target).ServeHTTP(w, r)
+	}))
+	defer relay.Close()
+	wantTexts(t, runCommand(t, "", append(l.commandLine("resend --yes"), "--orthanc", relay.URL)...), exitOK, "20 studies have arrived")
+	if got := singleReads.Load(); got > studies { // Each study's record for forward.lua needs one.
+		t.Errorf("resend has read single studies %d times", got)
+	}
+}

@@ -1,12 +1,14 @@
 package proxylist
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
 
 	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/app/resend/archives"
 	"orthanc-oauth/internal/app/resend/upload"
 )
 
@@ -33,6 +35,8 @@ const (
 type PartialUpload struct {
 	FailedAt time.Time `json:"failed_at,omitzero"`
 	Image    Hash      `json:"image,omitempty"` // This is the SOP Instance UID of its first image.
+	// GapSince, if it is set, makes the item stand for all uploads that a crash has hidden from then until FailedAt.
+	GapSince time.Time `json:"gap_since,omitzero"`
 }
 
 func untraceable() []PartialUpload { return []PartialUpload{{}} }
@@ -78,11 +82,24 @@ func (l *List) addDoubtLocked(failure Record, cause cause.Cause, seen []SeenStud
 	}, "")
 }
 
+// addGapLocked notes that a crash has hidden the failures for a server since a time.
+func (l *List) addGapLocked(server resend.Server, since time.Time) {
+	now := time.Now()
+	gap := Record{
+		To: archives.NewDestination(server.Name, server.URL), Since: since, FailedAt: now,
+		PartialUploads: []PartialUpload{{FailedAt: now, GapSince: since}},
+	}
+	l.addDoubtLocked(gap, causeNotClosed, nil)
+}
+
 // JobStudy says that the jobs of some partly read uploads had more images of a study than the list knows.
 type JobStudy struct {
 	Doubt   string          `json:"doubt"` // This is the ID of the doubt of those uploads.
 	Study   string          `json:"study"` // This is the field of its Record, or else Orthanc's id.
 	Uploads []PartialUpload `json:"partial_uploads"`
+	Host    string          `json:"host,omitempty"` // It is needed after a crash, which leaves the unchecked entry without one.
+	// WhyHeld, if it is set, holds the study until an operator selects it.
+	WhyHeld string `json:"why_held,omitempty"`
 }
 
 // Extend gives a study an incomplete entry, which still names it when Orthanc has forgotten the jobs. The error is
@@ -97,16 +114,26 @@ func (l *List) Extend(ctx context.Context, s JobStudy) error {
 	}
 	failure := Record{
 		To: doubt.To, Study: s.Study, Cause: causeOfJob, Since: doubt.Since, FailedAt: doubt.FailedAt, Uploads: 1,
-		Host: doubt.Host, IsIncomplete: true, PartialUploads: s.Uploads,
+		Host: cmp.Or(doubt.Host, s.Host), IsIncomplete: true, PartialUploads: s.Uploads,
 	}
-	if e := l.findLocked(failure, ""); e != nil {
-		l.updateLocked(e, func() {
+	e := l.findLocked(failure, "")
+	isNew := e == nil
+	if isNew {
+		e = l.addLocked(failure, "")
+	}
+	if e.Study == "" { // The list is full.
+		return nil
+	}
+	l.updateLocked(e, func() {
+		if !isNew {
 			e.IsIncomplete = true
 			e.addPartialUploads(s.Uploads)
-		})
-	} else {
-		l.addLocked(failure, "")
-	}
+		}
+		if s.WhyHeld != "" && !e.IsLeftOut() {
+			e.Hold = resend.HoldCancelled
+			e.Cause = causeOfJob.And(cause.Text(s.WhyHeld))
+		}
+	})
 	return nil
 }
 

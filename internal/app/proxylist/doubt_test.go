@@ -16,7 +16,7 @@ import (
 func (s *site) wantTraces(count int, hasOthers bool) {
 	s.Helper()
 	_, doubt := s.recordOf("")
-	traces := slices.DeleteFunc(slices.Clone(doubt.PartialUploads), func(u PartialUpload) bool { return u.FailedAt.IsZero() })
+	traces := slices.DeleteFunc(slices.Clone(doubt.PartialUploads), func(u PartialUpload) bool { return u.Image == 0 })
 	if len(traces) != count || len(traces) < len(doubt.PartialUploads) != hasOthers {
 		s.Errorf("the doubt has the uploads %v, want %d with a trace", doubt.PartialUploads, count)
 	}
@@ -149,6 +149,39 @@ func TestExtend_AJobsStudyStillWaitsAfterOneOfItsImagesHasArrived(t *testing.T) 
 		isWaiting := func(e resend.Entry) bool { return e.Study == "b" && e.State == resend.StateWaiting }
 		if list := s.List.List(s.Context()); !slices.ContainsFunc(list, isWaiting) {
 			s.Errorf("the list is %+v", list)
+		}
+	})
+}
+
+func TestExtend_HoldsAStudyOnlyWithAReason(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.upload(attempt{}, "listed.1")
+		s.upload(attempt{isIncomplete: true}, "a.1")
+		id, _ := s.recordOf("")
+		for study, whyHeld := range map[string]string{"listed": "a reason", "new": "a reason", "wanted": ""} {
+			if err := s.Extend(s.Context(), JobStudy{Doubt: id, Study: study, WhyHeld: whyHeld}); err != nil {
+				s.Fatal(err)
+			}
+			s.upload(attempt{}, study+".2")
+			s.restart()
+			if _, r := s.recordOf(study); (r.Hold == resend.HoldCancelled) != (whyHeld != "") || !strings.Contains(r.Cause.Text, whyHeld) {
+				s.Errorf("%s has the hold %q and the cause %q", study, r.Hold, r.Cause)
+			}
+		}
+	})
+}
+
+func TestGap_LastsFromTheLastStoredFailureUntilTheNextStart(t *testing.T) {
+	withSite(t, func(s *site) {
+		time.Sleep(time.Minute)
+		s.upload(attempt{}, "a.1")
+		_, last := s.recordOf("a")
+		time.Sleep(time.Minute)
+		killedAt := time.Now()
+		s.kill()
+		_, unchecked := s.recordOf("")
+		if gap := unchecked.PartialUploads[0]; !gap.GapSince.Equal(last.FailedAt) || gap.FailedAt.Before(killedAt) {
+			s.Errorf("the gap is %+v, and the last failure was at %v", gap, last.FailedAt)
 		}
 	})
 }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/app/resend/archives"
 	"orthanc-oauth/internal/app/resend/journal"
 	"orthanc-oauth/internal/app/resend/runloop"
 	"orthanc-oauth/internal/util/taskgroup"
@@ -221,11 +220,15 @@ func (l *List) readSlot(slot *journal.Slot) error {
 	servers := l.cfg.Servers()
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	storedUntil := slot.Header.WrittenAt // The header is not written for each failure.
 	for id, text := range records {
 		var r Record
 		if json.Unmarshal(text, &r) != nil || r.Uploads == 0 {
 			damaged++
 			continue
+		}
+		if !r.isLoss() && r.FailedAt.After(storedUntil) {
+			storedUntil = r.FailedAt
 		}
 		if r.Study == "" { // This includes the record of a running upload.
 			l.addLocked(r, "")
@@ -243,8 +246,7 @@ func (l *List) readSlot(slot *journal.Slot) error {
 	l.restoreOutagesLocked(slot.Header)
 	if slot.Header.IsKeptOpen && !slot.Header.Closed {
 		for _, server := range servers {
-			to := archives.NewDestination(server.Name, server.URL)
-			l.addDoubtLocked(Record{To: to, Since: slot.Header.WrittenAt, FailedAt: time.Now(), PartialUploads: untraceable()}, causeNotClosed, nil)
+			l.addGapLocked(server, storedUntil)
 		}
 	}
 	if damaged > 0 || slot.IsDamaged {

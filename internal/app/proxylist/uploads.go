@@ -112,7 +112,7 @@ func (l *List) record(request upload.Request, result upload.Result, beganAt time
 	if !result.IsComplete {
 		failure.PartialUploads = untraceable()
 		if failure.Hold == "" && !result.IsInterrupted && request.First.UID != "" { // Nothing else may be resent from its job.
-			failure.PartialUploads = []PartialUpload{{failure.FailedAt, HashOf(request.First.UID)}}
+			failure.PartialUploads = []PartialUpload{{FailedAt: failure.FailedAt, Image: HashOf(request.First.UID)}}
 		}
 	}
 	failed, confirmed := l.sortImagesLocked(result, failure, doubtful)

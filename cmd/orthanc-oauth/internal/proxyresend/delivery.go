@@ -1,6 +1,7 @@
 package proxyresend
 
 import (
+	"context"
 	"slices"
 	"sync"
 
@@ -18,15 +19,23 @@ type delivery struct {
 
 	// findJobs sets these fields.
 	jobImages map[string]map[string]bool // It has the IDs of the images that the failed jobs name, by their study.
+	jobsOf    map[string][]*job          // These are the same jobs, by study.
 	hasJob    map[uploadKey]bool
-	uploadsOf map[string][]proxylist.PartialUpload // These are the uploads of those jobs, by study.
-	doubtID   string
-	seen      map[string]proxylist.SeenStudy // It has the studies of the doubts, by Orthanc's ID.
-	deleted   int                            // It counts the images of those jobs that Orthanc no longer has.
+	doubt     *entry                         // This is the selected unchecked entry for the present Url, or nil.
+	seen      map[string]proxylist.SeenStudy // It has the studies of that entry, by Orthanc's ID.
+	deleted   int                            // It counts the images of that entry's jobs that Orthanc no longer has.
 
 	mu         sync.Mutex      // Jobs run beside the checks of other studies.
 	arrived    map[string]bool // A job of the resend has delivered the images with these IDs.
 	failedJobs []*job          // These are the resend's own.
+}
+
+func (s *site) newDelivery(ctx context.Context, server string) (*delivery, error) {
+	url, err := s.archiveURL(ctx, server)
+	return &delivery{
+		server: server, url: url, studies: map[string]*study{}, arrived: map[string]bool{},
+		jobImages: map[string]map[string]bool{}, jobsOf: map[string][]*job{}, hasJob: map[uploadKey]bool{},
+	}, err
 }
 
 // isFor reports whether an entry was meant for the server's present Url.
@@ -58,6 +67,9 @@ func (d *delivery) knowsJobsOf(r proxylist.Record) bool {
 	return !slices.ContainsFunc(r.PartialUploads, func(u proxylist.PartialUpload) bool { return !d.hasJob[keyOfUpload(u)] })
 }
 
+// isWhole reports whether nothing says which images of a record's study its jobs had.
+func (d *delivery) isWhole(r proxylist.Record) bool { return r.IsIncomplete && !d.knowsJobsOf(r) }
+
 // hasOthersUploads reports whether a record has gained a partly read upload that was not one of the resend's own.
 func (d *delivery) hasOthersUploads(before, latest proxylist.Record) bool {
 	isOld := map[uploadKey]bool{}
@@ -73,8 +85,8 @@ func (d *delivery) hasOthersUploads(before, latest proxylist.Record) bool {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	own := matchJobs(added, d.failedJobs, func(j *job, image proxylist.Hash) bool {
-		return slices.ContainsFunc(j.imageIDs, func(id string) bool { return uids[id] == image })
+	own := matchJobs(added, d.failedJobs, func(j *job, u proxylist.PartialUpload) bool {
+		return slices.ContainsFunc(j.imageIDs, func(id string) bool { return uids[id] == u.Image })
 	})
 	return len(own) < len(added)
 }

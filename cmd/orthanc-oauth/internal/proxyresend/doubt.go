@@ -8,6 +8,7 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"net/url"
 	"slices"
 	"time"
 
@@ -54,7 +55,7 @@ func (r *Resend) endDoubt(ctx context.Context, d *delivery, doubt *entry) error 
 	if err != nil || latest.Uploads == 0 {
 		return err
 	}
-	listed, err := r.readListedStudies(ctx, d.server)
+	listed, _, err := r.site.readListedStudies(ctx, d.server)
 	if err != nil {
 		return err
 	}
@@ -62,9 +63,6 @@ func (r *Resend) endDoubt(ctx context.Context, d *delivery, doubt *entry) error 
 	switch {
 	case isOpen:
 		return errors.New("a failed job has further images, which have not arrived; resend or drop the studies that orthanc-oauth unsent lists, and then repeat this command")
-	case d.deleted > 0:
-		return fmt.Errorf("Orthanc no longer has %s of a failed job; unless they were withheld, have them sent again from their source, and then run %s", //nolint:staticcheck // Orthanc is a name.
-			terminal.Pluralize(d.deleted, "image"), acknowledge)
 	case d.isFor(doubt) && d.knowsJobsOf(doubt.record) && !d.hasOthersUploads(doubt.record, latest) && !isTakenOut:
 	default:
 		search := &search{Resend: r, delivery: d, doubt: doubt, latest: latest, listed: listed}
@@ -81,13 +79,20 @@ func (r *Resend) endDoubt(ctx context.Context, d *delivery, doubt *entry) error 
 		}
 		r.caveats = append(r.caveats, search.describe(len(missing)))
 	}
+	if d.deleted > 0 {
+		return fmt.Errorf("Orthanc no longer has %s of a failed job; unless they were withheld, have them sent again from their source, and then run %s", //nolint:staticcheck // Orthanc is a name.
+			terminal.Pluralize(d.deleted, "image"), acknowledge)
+	}
 	return r.site.confirm(ctx, doubt.ID, latest)
 }
 
-// checkJobStudies reports whether a study of a known job has neither arrived nor been dropped, and whether somebody else
-// has removed the entry of one. Only the doubt leads to the job, so without it the next resend would offer the whole study.
+// checkJobStudies reports whether a study of the unchecked entry's jobs has neither arrived nor been dropped, and whether
+// somebody else has removed the entry of one. The study's own entry is not enough, because a part of the job can clear it.
 func (d *delivery) checkJobStudies(listed map[string][]*entry) (isOpen, isTakenOut bool) {
-	for id := range d.jobImages {
+	for id, jobs := range d.jobsOf {
+		if !slices.ContainsFunc(jobs, func(j *job) bool { return j.source == sourceUnchecked }) {
+			continue
+		}
 		s := d.studies[id]
 		isTakenOut = isTakenOut || s != nil && s.isTakenOut
 		isDone := s != nil && s.hasArrived || d.seen[id].IsDropped && len(listed[id]) == 0
@@ -114,7 +119,7 @@ type search struct {
 // findMissing compares the period before the doubt, and the other studies of the same patients, because a job often has priors.
 func (s *search) findMissing(ctx context.Context) (missing []*verify.Finding, err error) {
 	defer s.Bar.Clear()
-	if s.name, err = s.findName(ctx); err != nil {
+	if s.name, err = s.site.findName(ctx, s.delivery, &entry{UnsentStudy: s.doubt.UnsentStudy, record: s.latest}); err != nil {
 		return nil, err
 	}
 	since, until, err := s.findPeriod(ctx)
@@ -166,20 +171,26 @@ func (s *search) describe(leftOut int) string {
 }
 
 // findName returns Orthanc's name for the server. The doubt after a crash does not say how Orthanc calls the sidecar, so
-// each server with the right path is asked whether it leads to one.
-func (s *search) findName(ctx context.Context) (string, error) {
-	if !s.site.isSidecar || s.latest.Host != "" {
-		return s.site.chooseName(&entry{UnsentStudy: s.doubt.UnsentStudy, record: s.latest})
+// each server with the right path is asked whether it leads to a sidecar with this archive.
+func (s *site) findName(ctx context.Context, d *delivery, doubt *entry) (string, error) {
+	if !s.isSidecar || doubt.record.Host != "" {
+		return s.chooseName(doubt)
 	}
-	names, err := s.site.namesInOrthanc(s.doubt)
+	archive, err := url.Parse(d.url)
+	if err != nil {
+		return "", err
+	}
+	archive = &url.URL{Scheme: archive.Scheme, Host: archive.Host, Path: archive.Path}
+	names, err := s.namesInOrthanc(doubt)
 	for _, name := range names {
-		comparison, _ := verify.CompareChosen(ctx, s.verifyConfig(name), nil) // The question below fails too.
-		sidecar := send.Sidecar{API: s.site.orthanc, Server: name, ServerRoute: comparison.ServerRoute()}
-		if _, err = sidecar.HeldStudies(ctx); err == nil && sidecar.ArchiveURL() != "" {
+		config := verify.Config{Orthanc: s.orthanc, Server: name, Progress: func(string, int, int) {}}
+		comparison, _ := verify.CompareChosen(ctx, config, nil) // The question below fails too.
+		sidecar := send.Sidecar{API: s.orthanc, Server: name, ServerRoute: comparison.ServerRoute()}
+		if _, err = sidecar.HeldStudies(ctx); err == nil && sidecar.ArchiveURL() == archive.String() {
 			return name, nil
 		}
 	}
-	return "", cmp.Or(err, fmt.Errorf("no DICOMweb server of the Orthanc at %s leads to this sidecar; give the right address with --orthanc", s.site.orthanc.BaseURL))
+	return "", cmp.Or(err, fmt.Errorf("no DICOMweb server of the Orthanc at %s leads to this sidecar; give the right address with --orthanc", s.orthanc.BaseURL))
 }
 
 // findPeriod returns, on Orthanc's clock, when the comparison begins, and when the last upload of the doubt has failed.
@@ -195,7 +206,7 @@ func (s *search) findPeriod(ctx context.Context) (since, until time.Time, err er
 
 // readPatients finds the other studies of the patients that the failed uploads had, and the kinds of their studies.
 func (s *search) readPatients(ctx context.Context) (err error) {
-	if s.seen, err = s.locateSeen(s.latest); err != nil {
+	if s.seen, err = s.site.locateSeen(s.latest); err != nil {
 		return err
 	}
 	s.ofPatient = map[string]bool{}
@@ -247,8 +258,8 @@ func (s *search) skipsKind(isCopy bool) bool { return len(s.hasKind) > 0 && !s.h
 // isAccountedFor reports whether all of a study has been sent or dropped, or is covered by an entry of its own.
 func (s *search) isAccountedFor(id string) bool {
 	sent := s.delivery.studies[id]
-	isSent := sent != nil && sent.hasArrived && sent.isWhole() && !sent.isTakenOut
-	return isSent || s.seen[id].IsDropped || slices.ContainsFunc(s.listed[id], func(e *entry) bool { return e.Incomplete })
+	isSent := sent != nil && sent.hasArrived && s.delivery.isWhole(sent.record) && !sent.isTakenOut
+	return isSent || s.seen[id].IsDropped || slices.ContainsFunc(s.listed[id], func(e *entry) bool { return s.delivery.isWhole(e.record) })
 }
 
 // selectImages leaves out the images that the archive has confirmed, and those that are listed anyway.
@@ -259,7 +270,9 @@ func (s *search) selectImages(id string, all []verify.Image) []verify.Image {
 	sent := s.delivery.studies[id]
 	return slices.DeleteFunc(slices.Clone(all), func(i verify.Image) bool {
 		isConfirmed := s.delivery.isDelivered(i.ID) || sent != nil && sent.record.Confirmed.Has(keyOf(i))
-		return isConfirmed || slices.ContainsFunc(s.listed[id], func(e *entry) bool { return e.record.Images.Has(keyOf(i)) })
+		return isConfirmed || slices.ContainsFunc(s.listed[id], func(e *entry) bool {
+			return e.record.Images.Has(keyOf(i)) || e.Incomplete && s.delivery.jobImages[id][i.ID]
+		})
 	})
 }
 

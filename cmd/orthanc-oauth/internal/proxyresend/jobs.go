@@ -1,9 +1,11 @@
 package proxyresend
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
+	"net/url"
 	"slices"
 	"time"
 
@@ -15,7 +17,7 @@ import (
 	"orthanc-oauth/internal/app/resend/journal"
 )
 
-// This file finds the jobs of partly read uploads in Orthanc's history. They name the images that the proxy has not seen.
+// This file finds failed jobs in Orthanc's history. They name the images that the proxy has not seen.
 
 // job is an upload job that has ended.
 type job struct {
@@ -23,7 +25,41 @@ type job struct {
 	server    string // This is Orthanc's name for it.
 	hasFailed bool
 	imageIDs  []string
-	images    map[string]*orthanc.Instance // It is nil until the job's images have been looked up.
+
+	// lookUp sets these fields. They leave out the images that Orthanc no longer has.
+	studyOf map[string]string // It has the study of each image.
+	uids    map[proxylist.Hash]bool
+
+	// findJobs sets these fields.
+	upload proxylist.PartialUpload // It leads a later resend to the job.
+	source jobSource
+}
+
+// jobSource says what has led to a failed job.
+type jobSource int
+
+const (
+	sourceStudy     jobSource = iota // The job counts only for the studies whose entries have its upload.
+	sourceUnchecked                  // The unchecked entry has its upload.
+	sourceGap                        // It has failed while the sidecar was down, so no upload of it is known.
+)
+
+// lookUp reads the images of a job from Orthanc, unless that has been done.
+func (s *site) lookUp(j *job) error {
+	if j.studyOf != nil {
+		return nil
+	}
+	images, err := orthanc.NewRESTClient(s.locator.API).LocateInstances(j.imageIDs)
+	if err != nil {
+		return fmt.Errorf("cannot read the images of a failed job: %w", err)
+	}
+	j.studyOf = map[string]string{}
+	j.uids = map[proxylist.Hash]bool{}
+	for id, image := range images {
+		j.studyOf[id] = image.Study
+		j.uids[proxylist.HashOf(image.Content().UID)] = true
+	}
+	return nil
 }
 
 // uploadKey is a proxylist.PartialUpload that can be compared.
@@ -42,12 +78,18 @@ func (j *job) mayHaveMade(u proxylist.PartialUpload) bool {
 	return j.hasFailed && j.from.Before(u.FailedAt) && hasJobFor([]time.Time{j.to}, u.FailedAt, u.FailedAt)
 }
 
+// hasFailedIn reports whether a job has failed in a gap. It leaves out the job of the last upload before the gap.
+func (j *job) hasFailedIn(gap proxylist.PartialUpload) bool {
+	isLater := j.from.After(gap.GapSince) || j.to.After(gap.GapSince.Add(jobLag))
+	return j.hasFailed && !gap.GapSince.IsZero() && isLater && j.to.Before(gap.FailedAt.Add(jobLag))
+}
+
 // matchJobs gives as many uploads as it can a job of their own, which has the upload's first image.
-func matchJobs(uploads []proxylist.PartialUpload, jobs []*job, has func(*job, proxylist.Hash) bool) map[uploadKey]*job {
+func matchJobs(uploads []proxylist.PartialUpload, jobs []*job, has func(*job, proxylist.PartialUpload) bool) map[uploadKey]*job {
 	jobs = slices.SortedFunc(slices.Values(jobs), func(a, b *job) int { return a.to.Compare(b.to) })
 	matched := map[uploadKey]*job{}
 	for _, u := range uploads {
-		if i := slices.IndexFunc(jobs, func(j *job) bool { return j.mayHaveMade(u) && has(j, u.Image) }); i >= 0 {
+		if i := slices.IndexFunc(jobs, func(j *job) bool { return j.mayHaveMade(u) && has(j, u) }); i >= 0 {
 			matched[keyOfUpload(u)] = jobs[i]
 			jobs = slices.Delete(jobs, i, i+1)
 		}
@@ -70,152 +112,253 @@ func (h jobHistory) deliveredSince(name string, since time.Time) map[string]bool
 	return delivered
 }
 
-// findJobsForSelection is findJobs, but also reads jobs if the selection leaves out the doubts, so that an incomplete
-// study is still limited to the images of its jobs. It then reads only the jobs of the selected entries. An earlier job
-// may have been dropped, and naming a study overrides its drop.
-func (r *Resend) findJobsForSelection(ctx context.Context, d *delivery, entries, selectedDoubts []*entry) (further []*entry, err error) {
-	selectsAll := r.Selection.Study == "" && r.Selection.State == ""
-	if selectsAll || len(selectedDoubts) > 0 {
-		return r.findJobs(ctx, d, selectedDoubts)
-	}
-	unchecked, _, err := readEntries(ctx, r.site.client, r.site.instance, admin.UnsentSelection{Server: d.server, State: resend.StateUnchecked})
-	if err != nil {
-		return nil, err
-	}
-	isSelected := map[uploadKey]bool{}
-	for _, e := range entries {
-		for _, upload := range e.record.PartialUploads {
-			isSelected[keyOfUpload(upload)] = true
+// explainUploads is matchJobs for the jobs in Orthanc's history. An upload gets no job if another one, which has other
+// images and explains no upload, was running at the same time and could have made it too.
+func explainUploads(uploads []proxylist.PartialUpload, jobs []*job, has func(*job, proxylist.PartialUpload) bool) map[uploadKey]*job {
+	matched := matchJobs(uploads, jobs, has)
+	rivals := withoutJobs(jobs, matched)
+	for _, u := range uploads {
+		j := matched[keyOfUpload(u)]
+		if j != nil && slices.ContainsFunc(rivals, func(rival *job) bool {
+			overlaps := rival.from.Before(j.to) && j.from.Before(rival.to)
+			return overlaps && rival.mayHaveMade(u) && has(rival, u) && !slices.Equal(rival.imageIDs, j.imageIDs)
+		}) {
+			delete(matched, keyOfUpload(u))
 		}
 	}
-	for _, doubt := range unchecked.doubts {
-		doubt.record.PartialUploads = slices.DeleteFunc(doubt.record.PartialUploads, func(u proxylist.PartialUpload) bool { return !isSelected[keyOfUpload(u)] })
-	}
-	_, err = r.findJobs(ctx, d, unchecked.doubts)
-	return nil, err
+	return matched
 }
 
-// findJobs tells a delivery what the failed jobs of its doubts were to send. It returns entries for those studies of the
-// jobs that the list lacks. A study that the list has is sent only if its own entry is, so its hold applies.
-func (r *Resend) findJobs(ctx context.Context, d *delivery, doubts []*entry) (further []*entry, err error) {
-	d.jobImages = map[string]map[string]bool{}
-	d.hasJob = map[uploadKey]bool{}
-	i := slices.IndexFunc(doubts, d.isFor) // No job was meant for a new Url.
-	if i < 0 {
+func withoutJobs(jobs []*job, matched map[uploadKey]*job) []*job {
+	isMatched := map[*job]bool{}
+	for _, j := range matched {
+		isMatched[j] = true
+	}
+	return slices.DeleteFunc(slices.Clone(jobs), func(j *job) bool { return isMatched[j] })
+}
+
+// findJobs tells a delivery what the failed jobs of the selected entries were to send. It returns entries for those
+// studies of the unchecked entry's jobs that the list lacks. A study that the list has is sent only if its own entry is,
+// so its hold applies.
+func (s *site) findJobs(ctx context.Context, d *delivery, entries, doubts []*entry) (further []*entry, err error) {
+	if i := slices.IndexFunc(doubts, d.isFor); i >= 0 { // No job was meant for a new Url.
+		d.doubt = doubts[i]
+		if d.seen, err = s.locateSeen(d.doubt.record); err != nil {
+			return nil, err
+		}
+		entries = append(slices.Clone(entries), d.doubt)
+	}
+	selected := listUploads(entries)
+	jobs := slices.DeleteFunc(slices.Clone(s.history.named), func(j *job) bool {
+		isWanted := slices.ContainsFunc(selected, j.mayHaveMade) || slices.ContainsFunc(selected, j.hasFailedIn)
+		return !isWanted || s.history.wasStoppedLater(j)
+	})
+	if len(jobs) == 0 {
 		return nil, nil
 	}
-	doubt := doubts[i]
-	d.doubtID = doubt.ID
-	d.uploadsOf = map[string][]proxylist.PartialUpload{}
-	if d.seen, err = r.locateSeen(doubt.record); err != nil {
+	listed, unchecked, err := s.readListedStudies(ctx, d.server)
+	if err != nil {
 		return nil, err
 	}
-	name, err := r.site.chooseName(doubt)
-	if err != nil {
-		return nil, nil //nolint:nilerr // The entries and the doubt report it.
-	}
-	if err := r.readJobs(d, name, doubt.record); err != nil || len(d.jobImages) == 0 {
-		return nil, err
-	}
-	listed, err := r.readListedStudies(ctx, d.server)
-	if err != nil {
+	if err := s.readJobs(ctx, d, jobs, listed, unchecked); err != nil {
 		return nil, err
 	}
 	for _, id := range slices.Sorted(maps.Keys(d.jobImages)) {
 		if len(listed[id]) == 0 && !d.seen[id].IsDropped {
 			further = append(further, &entry{
-				Server: d.server, Study: id, State: resend.StateWaiting, ID: journal.Key(doubt.record.To.Hash, id),
-				record: proxylist.Record{To: doubt.record.To, Study: id, Host: doubt.record.Host},
+				Server: d.server, Study: id, State: resend.StateWaiting, ID: journal.Key(d.doubt.record.To.Hash, id),
+				record: proxylist.Record{To: d.doubt.record.To, Study: id, Host: d.doubt.record.Host},
 			})
 		}
 	}
 	return further, nil
 }
 
-// readJobs adds the images of the jobs that have made the uploads of a doubt to a delivery.
-func (r *Resend) readJobs(d *delivery, name string, doubt proxylist.Record) (err error) {
-	var candidates []*job
-	for _, j := range r.history.named {
-		if j.server != name || !slices.ContainsFunc(doubt.PartialUploads, j.mayHaveMade) || r.history.wasStoppedLater(j) {
-			continue
+// listUploads returns each partly read upload of the entries once, the oldest first.
+func listUploads(entries []*entry) []proxylist.PartialUpload {
+	uploads := map[uploadKey]proxylist.PartialUpload{}
+	for _, e := range entries {
+		for _, u := range e.record.PartialUploads {
+			uploads[keyOfUpload(u)] = u
 		}
-		if j.images, err = orthanc.NewRESTClient(r.site.locator.API).LocateInstances(j.imageIDs); err != nil {
-			return fmt.Errorf("cannot read the images of a failed job: %w", err)
-		}
-		candidates = append(candidates, j)
 	}
-	matched := matchJobs(doubt.PartialUploads, candidates, func(j *job, first proxylist.Hash) bool {
-		return slices.ContainsFunc(j.imageIDs, func(id string) bool { return proxylist.HashOf(j.images[id].Content().UID) == first })
-	})
-	for _, upload := range doubt.PartialUploads {
-		j := matched[keyOfUpload(upload)]
-		if j == nil {
-			continue
+	return slices.SortedFunc(maps.Values(uploads), func(a, b proxylist.PartialUpload) int { return a.FailedAt.Compare(b.FailedAt) })
+}
+
+func (e *entry) hasUpload(upload proxylist.PartialUpload) bool {
+	return slices.ContainsFunc(e.record.PartialUploads, func(u proxylist.PartialUpload) bool { return keyOfUpload(u) == keyOfUpload(upload) })
+}
+
+// readJobs adds those of the jobs to a delivery that belong to the list. It matches them with all uploads of the server,
+// because a selected upload could otherwise take the job of another one.
+func (s *site) readJobs(ctx context.Context, d *delivery, jobs []*job, listed map[string][]*entry, unchecked []*entry) error {
+	all := slices.Concat(unchecked, slices.Concat(slices.Collect(maps.Values(listed))...))
+	nameOf := map[uploadKey]string{}
+	for _, e := range all {
+		name, _ := s.chooseName(e) // The entry reports an error when it is sent.
+		for _, u := range e.record.PartialUploads {
+			nameOf[keyOfUpload(u)] = name
 		}
-		d.hasJob[keyOfUpload(upload)] = true
-		delivered := r.history.deliveredSince(name, j.to)
-		for _, id := range j.imageIDs {
-			image := j.images[id]
-			if image == nil {
-				if !delivered[id] {
-					d.deleted++
-				}
-				continue
+	}
+	gapName := s.findNameForGap(ctx, d)
+	names := append(slices.Collect(maps.Values(nameOf)), gapName)
+	jobs = slices.DeleteFunc(jobs, func(j *job) bool { return !slices.Contains(names, j.server) })
+	for _, j := range jobs {
+		if err := s.lookUp(j); err != nil {
+			return err
+		}
+	}
+	uploads := listUploads(all)
+	matched := explainUploads(uploads, jobs, func(j *job, u proxylist.PartialUpload) bool {
+		return j.server == nameOf[keyOfUpload(u)] && j.uids[u.Image]
+	})
+	for _, u := range uploads {
+		if j := matched[keyOfUpload(u)]; j != nil {
+			j.upload = u
+			j.source = sourceStudy
+			if d.doubt != nil && d.doubt.hasUpload(u) {
+				j.source = sourceUnchecked
 			}
-			if d.jobImages[image.Study] == nil {
-				d.jobImages[image.Study] = map[string]bool{}
+			d.addJob(j, s.history, listed)
+		}
+	}
+	for _, j := range withoutJobs(jobs, matched) {
+		if gapName != "" && j.server == gapName && slices.ContainsFunc(d.doubt.record.PartialUploads, j.hasFailedIn) {
+			j.upload = proxylist.PartialUpload{FailedAt: j.to}
+			for uid := range j.uids {
+				j.upload.Image = max(j.upload.Image, uid) // Any image will do.
 			}
-			d.jobImages[image.Study][id] = true
-			if !slices.Contains(d.uploadsOf[image.Study], upload) {
-				d.uploadsOf[image.Study] = append(d.uploadsOf[image.Study], upload)
-			}
+			j.source = sourceGap
+			d.addJob(j, s.history, listed)
 		}
 	}
 	return nil
 }
 
-// listJobStudy has the list remember that a job had missing images of a study, unless its entry covers them already.
-// The resend's own jobs are about to push that job out of Orthanc's history, and the resend may fail or be killed.
-func (r *Resend) listJobStudy(ctx context.Context, s *study) error {
-	uploads := s.delivery.uploadsOf[s.id]
-	if len(uploads) == 0 || s.record.IsIncomplete || s.hasOnlyFailedImages() || s.record.Hold == resend.HoldOwnHeaders {
-		return nil
+// findNameForGap returns Orthanc's name for the server of the unchecked entry, or "". After a crash, that entry lacks
+// the host which leads to this name, so the function adds it for the studies that get an entry.
+func (s *site) findNameForGap(ctx context.Context, d *delivery) string {
+	if d.doubt == nil {
+		return ""
 	}
-	body := proxylist.JobStudy{Doubt: s.delivery.doubtID, Study: s.record.Study, Uploads: uploads}
-	if result := action.SendWithBody(ctx, r.site.client, r.site.instance, "unsent/extend", body); !result.OK {
-		return fmt.Errorf("cannot list a study of a failed job: %s", result.Error)
+	name, _ := s.findName(ctx, d, d.doubt) // The comparison reports an error.
+	if u, err := url.Parse(s.serverURLs[name]); err == nil && s.isSidecar {
+		d.doubt.record.Host = cmp.Or(d.doubt.record.Host, u.Host)
 	}
-	record, err := r.site.readRecord(ctx, s.ID)
-	if err == nil && record.Uploads > 0 {
-		s.record = record
-		s.latest = record
+	if chosen, _ := s.chooseName(d.doubt); chosen != name {
+		return ""
 	}
-	return err
+	return name
+}
+
+// addJob adds the images of a failed job to their studies.
+func (d *delivery) addJob(j *job, history jobHistory, listed map[string][]*entry) {
+	d.hasJob[keyOfUpload(j.upload)] = true
+	delivered := history.deliveredSince(j.server, j.to)
+	for _, id := range j.imageIDs {
+		study := j.studyOf[id]
+		switch {
+		case j.source == sourceStudy && !slices.ContainsFunc(listed[study], func(e *entry) bool { return e.hasUpload(j.upload) }):
+		case delivered[id] && (study == "" || j.source == sourceGap): // A retry may have had its own headers too.
+		case study == "":
+			d.deleted++
+		default:
+			if d.jobImages[study] == nil {
+				d.jobImages[study] = map[string]bool{}
+			}
+			d.jobImages[study][id] = true
+			if !slices.Contains(d.jobsOf[study], j) {
+				d.jobsOf[study] = append(d.jobsOf[study], j)
+			}
+		}
+	}
+}
+
+// listJobStudy has the list remember that failed jobs had images of a study. The resend's own jobs are about to push
+// those jobs out of Orthanc's history, and the resend may fail or be killed. With a reason, the study is held.
+func (s *site) listJobStudy(ctx context.Context, d *delivery, e *entry, id, whyHeld string) (proxylist.Record, error) {
+	body := proxylist.JobStudy{Doubt: d.doubt.ID, Study: e.record.Study, Host: e.record.Host, WhyHeld: whyHeld}
+	for _, j := range d.jobsOf[id] {
+		if !e.hasUpload(j.upload) {
+			body.Uploads = append(body.Uploads, j.upload)
+		}
+	}
+	if len(body.Uploads) == 0 {
+		return e.record, nil
+	}
+	if result := action.SendWithBody(ctx, s.client, s.instance, "unsent/extend", body); !result.OK {
+		return e.record, fmt.Errorf("cannot list a study of a failed job: %s", result.Error)
+	}
+	record, err := s.readRecord(ctx, e.ID)
+	if record.Uploads == 0 {
+		return e.record, err
+	}
+	return record, nil
+}
+
+// listNamedStudy gives the selected study an entry for each server for which only a failed job names it, so that it can
+// be dropped. It returns the selected entries. They are held, so that a drop that fails lets no resend send them.
+func (s *site) listNamedStudy(ctx context.Context, selection admin.UnsentSelection, entries []*entry) ([]*entry, error) {
+	if selection.Study == "" || selection.Study == resend.Unknown || selection.State != "" {
+		return entries, nil
+	}
+	unchecked, _, err := readEntries(ctx, s.client, s.instance, admin.UnsentSelection{Server: selection.Server, State: resend.StateUnchecked})
+	if err != nil {
+		return entries, err
+	}
+	doubts := slices.DeleteFunc(unchecked.doubts, func(doubt *entry) bool {
+		return slices.ContainsFunc(entries, func(e *entry) bool { return e.Server == doubt.Server })
+	})
+	if len(doubts) == 0 {
+		return entries, nil
+	}
+	if err := s.connect(ctx); err != nil {
+		return entries, err
+	}
+	s.history = readJobHistory(ctx, s.orthanc)
+	for _, doubt := range doubts {
+		d, err := s.newDelivery(ctx, doubt.Server)
+		if err != nil {
+			return entries, err
+		}
+		further, err := s.findJobs(ctx, d, nil, []*entry{doubt})
+		if i := slices.IndexFunc(further, func(e *entry) bool { return e.Study == selection.Study }); i >= 0 {
+			further[i].record, err = s.listJobStudy(ctx, d, further[i], selection.Study, "its drop has not been completed")
+			entries = append(entries, further[i])
+		}
+		if err != nil {
+			return entries, err
+		}
+	}
+	return entries, nil
 }
 
 // locateSeen returns the studies of a doubt by Orthanc's IDs.
-func (r *Resend) locateSeen(doubt proxylist.Record) (map[string]proxylist.SeenStudy, error) {
+func (s *site) locateSeen(doubt proxylist.Record) (map[string]proxylist.SeenStudy, error) {
 	seen := map[string]proxylist.SeenStudy{}
-	for _, s := range doubt.Seen {
-		id, err := r.site.locator.FindStudy(proxylist.Record{Study: s.Study, StudyUID: s.StudyUID})
+	for _, study := range doubt.Seen {
+		id, err := s.locator.FindStudy(proxylist.Record{Study: study.Study, StudyUID: study.StudyUID})
 		if err != nil {
 			return nil, err
 		}
-		seen[id] = s
+		seen[id] = study
 	}
 	return seen, nil
 }
 
-// readListedStudies returns the entries that a server has now, by Orthanc's IDs of their studies.
-func (r *Resend) readListedStudies(ctx context.Context, server string) (map[string][]*entry, error) {
-	_, entries, err := readEntries(ctx, r.site.client, r.site.instance, admin.UnsentSelection{Server: server})
-	listed := map[string][]*entry{}
+// readListedStudies returns the entries that a server has now, by Orthanc's IDs of their studies, and its unchecked entries.
+func (s *site) readListedStudies(ctx context.Context, server string) (listed map[string][]*entry, unchecked []*entry, err error) {
+	now, entries, err := readEntries(ctx, s.client, s.instance, admin.UnsentSelection{Server: server})
+	if err != nil {
+		return nil, nil, err
+	}
+	listed = map[string][]*entry{}
 	for _, e := range entries {
-		id, err := r.site.locator.FindStudy(e.record)
+		id, err := s.locator.FindStudy(e.record)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		listed[id] = append(listed[id], e)
 	}
-	return listed, err
+	return listed, now.doubts, nil
 }

@@ -22,23 +22,79 @@ func (r *Resend) decide(ctx context.Context, d *delivery, to route, studies []*s
 	if err != nil {
 		return nil, err
 	}
-	reasons := map[*study][]string{}
-	for _, s := range studies {
-		if len(s.images) == 0 || len(s.finding.DroppedImageIDs) > 0 {
-			continue
+	studies = slices.DeleteFunc(studies, func(s *study) bool { // Nothing says whether these would need a question.
+		if s.finding.Err != nil {
+			r.results.add(resultUnchecked, s.finding.Err.Error())
 		}
+		return s.finding.Err != nil
+	})
+	reasons := map[*study][]string{}
+	compared := slices.DeleteFunc(slices.Clone(studies), func(s *study) bool { return len(s.images) == 0 || len(s.finding.DroppedImageIDs) > 0 })
+	hasDrop := d.findJobsWithDrops()
+	for _, s := range compared {
 		hasOtherPatient, err := comparison.HasOtherPatient(ctx, s.finding)
 		if err != nil {
 			return nil, fmt.Errorf("cannot search for a study in Orthanc: %w", err)
 		}
 		r.findImagesInArchive(s, to.name, hasOtherPatient)
+		s.whyHeld = s.findReasonToHold(hasDrop)
 		reasons[s] = r.reasonsToAsk(s, hasOtherPatient)
-		if err := r.listJobStudy(ctx, s); err != nil {
+	}
+	studies = r.askAboutUnwanted(d, r.askAboutImagesInArchive(d, studies), reasons)
+	for _, s := range compared { // This follows the questions, because the next resend would not ask about a waiting study.
+		isCovered := s.record.IsIncomplete && s.whyHeld == "" || s.hasOnlyFailedImages()
+		if d.doubt == nil || isCovered || s.record.Hold == resend.HoldOwnHeaders {
+			continue
+		}
+		if s.record, err = r.site.listJobStudy(ctx, d, s.entry, s.id, s.whyHeld); err != nil {
 			return nil, err
 		}
+		s.latest = s.record
 	}
-	studies = r.askAboutImagesInArchive(d, studies)
-	return r.askAboutUnwanted(d, studies, reasons), ctx.Err()
+	return studies, ctx.Err()
+}
+
+// findJobsWithDrops returns the failed jobs that had a dropped study. The unchecked entry knows of a drop until the
+// study fails again, and the survey has found the drops of the other studies in Orthanc.
+func (d *delivery) findJobsWithDrops() map[*job]bool {
+	hasDrop := map[*job]bool{}
+	for id, jobs := range d.jobsOf {
+		s := d.studies[id]
+		isDropped := d.seen[id].IsDropped || s != nil && s.finding != nil && len(s.finding.DroppedImageIDs) > 0
+		for _, j := range jobs {
+			hasDrop[j] = hasDrop[j] || isDropped
+		}
+	}
+	return hasDrop
+}
+
+// findReasonToHold says why the missing images that only a failed job names need a person's consent, or returns "".
+func (s *study) findReasonToHold(hasDrop map[*job]bool) string {
+	jobs := s.delivery.jobsOf[s.id]
+	for id := range s.isMissing {
+		hasImage := func(j *job) bool { return j.studyOf[id] != "" }
+		wasSeen := s.record.Images.Has(keyOf(s.images[id])) || slices.ContainsFunc(jobs, func(j *job) bool { return j.source != sourceGap && hasImage(j) })
+		if !wasSeen && slices.ContainsFunc(jobs, hasImage) {
+			return "its job failed while the sidecar was down, and may have had its own HttpHeaders, which a resend would omit"
+		}
+	}
+	_, wasShown := s.delivery.seen[s.id]
+	if len(s.isMissing) > 0 && !s.isListed() && !wasShown && slices.ContainsFunc(jobs, func(j *job) bool { return hasDrop[j] }) {
+		return "another study of its job was dropped"
+	}
+	return ""
+}
+
+// countUnconfirmed counts a study that is not sent after a question.
+func (r *Resend) countUnconfirmed(s *study, isAnswered bool) {
+	switch {
+	case s.whyHeld != "":
+		r.results.add(resultNowHeld, "")
+	case isAnswered:
+		r.results.add(resultDeclined, "")
+	default:
+		r.results.add(resultUnanswered, "")
+	}
 }
 
 // survey asks the archive for all images that might be sent. If the archive cannot be asked for a study, as by a client
@@ -61,7 +117,7 @@ func (r *Resend) survey(ctx context.Context, name string, studies []*study) (*ve
 func (r *Resend) findImagesInArchive(s *study, name string, hasOtherPatient bool) {
 	s.isInArchive = map[string]bool{}
 	s.isKept = map[string]bool{}
-	isDelivered := r.history.deliveredSince(name, s.record.FailedAt)
+	isDelivered := r.site.history.deliveredSince(name, s.record.FailedAt)
 	for id, image := range s.images {
 		if s.isMissing[id] || !s.record.Images.Has(keyOf(image)) {
 			continue
@@ -98,7 +154,9 @@ func (r *Resend) askAboutImagesInArchive(d *delivery, studies []*study) []*study
 		"The missing images can be sent without them, and the study then leaves the list.")
 	isYes, isAnswered := r.askToSend(table, fmt.Sprintf("Send a second copy of the images that are already in %s (%s)?", d.server, d.url))
 	if !isAnswered {
-		r.unsent[reasonUnanswered] += len(undecided)
+		for _, s := range undecided {
+			r.countUnconfirmed(s, false)
+		}
 		return slices.DeleteFunc(studies, func(s *study) bool { return !isDecided(s) })
 	}
 	for _, s := range undecided {
@@ -114,13 +172,16 @@ func (r *Resend) askAboutImagesInArchive(d *delivery, studies []*study) []*study
 
 // reasonsToAsk says why the missing images of a study may not be wanted.
 func (r *Resend) reasonsToAsk(s *study, hasOtherPatient bool) (reasons []string) {
+	if s.whyHeld != "" {
+		reasons = append(reasons, s.whyHeld)
+	}
 	if s.hasUnlistedImages() {
 		reasons = append(reasons, "its job may have had only a part of these")
 	}
 	if s.queryErr != nil && (!s.hasOnlyFailedImages() || errors.Is(s.queryErr, verify.ErrOtherUIDs)) {
 		reasons = append(reasons, "the archive may have some of these, but cannot be asked ("+s.queryErr.Error()+")")
 	}
-	if r.history.mayHideCancel(s.record) && s.isListed() && !r.isDecided() {
+	if r.site.history.mayHideCancel(s.record) && s.isListed() && !r.isDecided() {
 		reasons = append(reasons, "its job may have been cancelled or paused")
 	}
 	if hasOtherPatient && !r.isNamed(s) {
@@ -132,24 +193,28 @@ func (r *Resend) reasonsToAsk(s *study, hasOtherPatient bool) (reasons []string)
 // askAboutUnwanted shows the studies that may not be wanted, and returns the studies without those unless the operator consents.
 func (r *Resend) askAboutUnwanted(d *delivery, studies []*study, reasons map[*study][]string) (wanted []*study) {
 	table := terminal.NewTable(r.Text, "STUDY", "ACCESSION", "DATE", "TO SEND", "WHY THIS ASKS")
+	var asked []*study
 	for _, s := range studies {
 		if len(reasons[s]) == 0 || len(s.isMissing) == 0 {
 			wanted = append(wanted, s)
 			continue
 		}
+		asked = append(asked, s)
 		table.AddRow(s.id, s.finding.AccessionNumber, verify.FormatDate(s.finding.Date), terminal.Pluralize(len(s.isMissing), "image"), strings.Join(reasons[s], "; "))
 	}
-	count := len(studies) - len(wanted)
-	if count == 0 {
+	if len(asked) == 0 {
 		return studies
 	}
-	switch isYes, isAnswered := r.askToSend(table, fmt.Sprintf("Send %s to %s (%s)?", verify.CountStudies(count), d.server, d.url)); {
-	case isYes:
+	isYes, isAnswered := r.askToSend(table, fmt.Sprintf("Send %s to %s (%s)?", verify.CountStudies(len(asked)), d.server, d.url))
+	for _, s := range asked {
+		if isYes {
+			s.whyHeld = ""
+		} else {
+			r.countUnconfirmed(s, isAnswered)
+		}
+	}
+	if isYes {
 		return studies
-	case isAnswered:
-		r.unsent[reasonDeclined] += count
-	default:
-		r.unsent[reasonUnanswered] += count
 	}
 	return wanted
 }

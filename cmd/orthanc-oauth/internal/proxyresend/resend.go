@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -42,27 +41,15 @@ type Resend struct {
 
 	site    *site
 	others  *send.OtherRuns
-	history jobHistory
-	arrived int
-	held    int
-	unsent  map[string]int // It counts the other studies by what has kept them back.
-	checked []string       // These servers have no doubt any more.
-	caveats []string       // They say what the end of a doubt rests on.
+	results results
+	checked []string // These servers have no doubt any more.
+	caveats []string // They say what the end of a doubt rests on.
 	errs    []error
 }
 
-// These say why a study has not arrived.
-const (
-	reasonUnanswered = "not confirmed by you; run the command at a terminal, where it asks, or see its help"
-	reasonDeclined   = "you have declined; repeat this command, or withhold a study with unsent drop --study"
-	reasonDeleted    = "Orthanc no longer has all of the images; if another Orthanc has sent them, give its address with --orthanc; otherwise send them again from their source, or drop the study"
-	reasonDropped    = "dropped earlier; drop the study again, or select it with unsent resend --study"
-	reasonStopped    = "not sent yet; repeat this command"
-)
-
 // Run returns when all studies have arrived or failed. Its result is OK if only held studies are left.
 func (r *Resend) Run(ctx context.Context, c *apiclient.Client, instance string) action.Result {
-	r.unsent = map[string]int{}
+	r.results = results{}
 	if err := r.run(ctx, c, instance); ctx.Err() != nil {
 		r.errs = []error{errors.New("interrupted")}
 	} else if err != nil {
@@ -70,23 +57,23 @@ func (r *Resend) Run(ctx context.Context, c *apiclient.Client, instance string) 
 	}
 	r.Bar.Clear()
 	var parts []string
-	if r.arrived > 0 || len(r.checked) == 0 {
-		parts = append(parts, diagnosis.Count(r.arrived, "study has", "studies have")+" arrived")
+	arrived := r.results.count(resultArrived)
+	if arrived > 0 || len(r.checked) == 0 {
+		parts = append(parts, diagnosis.Count(arrived, "study has", "studies have")+" arrived")
 	}
-	if r.held > 0 {
-		parts = append(parts, diagnosis.Count(r.held, "held study was", "held studies were")+" not sent (see orthanc-oauth unsent)")
+	if held := r.results.count(resultHeld); held > 0 {
+		parts = append(parts, diagnosis.Count(held, "held study was", "held studies were")+" not sent (see orthanc-oauth unsent)")
 	}
-	for _, reason := range slices.Sorted(maps.Keys(r.unsent)) {
-		parts = append(parts, fmt.Sprintf("%s arrived (%s)", diagnosis.Count(r.unsent[reason], "study has not", "studies have not"), reason))
-	}
-	if len(r.checked) > 0 && len(r.unsent) == 0 {
+	unsent := r.results.describeUnsent()
+	parts = append(parts, unsent...)
+	if len(r.checked) > 0 && len(unsent) == 0 {
 		parts = append(parts, "no further study has to be sent to "+diagnosis.AbbreviateNames(r.checked))
 	}
 	parts = append(parts, r.caveats...)
 	for _, err := range r.errs {
 		parts = append(parts, err.Error())
 	}
-	result := action.Result{URL: instance, OK: len(r.errs)+len(r.unsent) == 0, Studies: r.arrived}
+	result := action.Result{URL: instance, OK: len(r.errs)+len(unsent) == 0, Studies: arrived}
 	if result.OK {
 		result.Summary = strings.Join(parts, "; ")
 	} else {
@@ -120,10 +107,10 @@ func (r *Resend) run(ctx context.Context, c *apiclient.Client, instance string) 
 	if hasWaited, err := r.others.Await(ctx); err != nil {
 		return err
 	} else if hasWaited { // The list has changed.
-		r.held = 0
+		clear(r.results)
 		return r.run(ctx, c, instance)
 	}
-	r.history = readJobHistory(ctx, r.site.orthanc)
+	r.site.history = readJobHistory(ctx, r.site.orthanc)
 	var servers []string
 	for _, e := range slices.Concat(entries, r.site.doubts) {
 		if !slices.Contains(servers, e.Server) {
@@ -144,13 +131,13 @@ func (r *Resend) run(ctx context.Context, c *apiclient.Client, instance string) 
 }
 
 // resendTo sends the entries of one server and the rest of their jobs, and then tries to end its doubts.
-func (r *Resend) resendTo(ctx context.Context, server string, entries, doubts []*entry) (err error) {
-	d := &delivery{server: server, arrived: map[string]bool{}, studies: map[string]*study{}}
-	if d.url, err = r.site.archiveURL(ctx, server); err != nil {
+func (r *Resend) resendTo(ctx context.Context, server string, entries, doubts []*entry) error {
+	d, err := r.site.newDelivery(ctx, server)
+	if err != nil {
 		return err
 	}
 	d.script = r.site.newScriptRecorder(ctx, d)
-	further, err := r.findJobsForSelection(ctx, d, entries, doubts)
+	further, err := r.site.findJobs(ctx, d, entries, doubts)
 	if err != nil {
 		return err
 	}
@@ -158,9 +145,13 @@ func (r *Resend) resendTo(ctx context.Context, server string, entries, doubts []
 	byRoute := map[route][]*entry{}
 	rounds := map[[2]string]int{}
 	for _, e := range slices.Concat(entries, further) {
-		name, err := r.chooseServer(e)
+		if r.site.history.showsCancel(e.record) && !r.isDecided() {
+			r.results.add(resultCancelled, "")
+			continue
+		}
+		name, err := r.site.chooseName(e)
 		if err != nil {
-			r.unsent[err.Error()]++
+			r.results.add(resultNoServer, err.Error())
 			continue
 		}
 		id, err := r.site.locator.FindStudy(e.record) // The list may have one study under two IDs.
@@ -203,17 +194,9 @@ func (r *Resend) isDecided() bool {
 func (r *Resend) leavesHeld(e *entry) bool {
 	isLeft := e.Hold == resend.HoldServerRemoved || e.Hold.NeedsDecision() && !r.isDecided()
 	if isLeft {
-		r.held++
+		r.results.add(resultHeld, "")
 	}
 	return isLeft
-}
-
-// chooseServer returns Orthanc's name for the server of an entry, or the reason why the entry is not sent.
-func (r *Resend) chooseServer(e *entry) (string, error) {
-	if r.history.showsCancel(e.record) && !r.isDecided() {
-		return "", errors.New("a job was cancelled when the upload failed; drop the study, or select it with unsent resend --study")
-	}
-	return r.site.chooseName(e)
 }
 
 // chooseName returns the DICOMweb server of Orthanc through which an entry is sent.
@@ -256,17 +239,17 @@ func (r *Resend) sendTo(ctx context.Context, d *delivery, to route, entries []*e
 			r.holdLeftOut(context.WithoutCancel(ctx), s)
 			continue
 		}
-		switch reason := r.settle(context.WithoutCancel(ctx), s); {
-		case reason == "":
+		switch kind, detail := r.settle(context.WithoutCancel(ctx), s); {
+		case kind == resultArrived:
 			s.hasArrived = true
 			if s.isListed() || s.wasSent {
-				r.arrived++
+				r.results.add(kind, detail)
 			}
 			arrived = append(arrived, s.id)
-		case reason == reasonDropped && !s.isListed():
+		case kind == resultDropped && !s.isListed():
 			s.hasArrived = true
 		default:
-			r.unsent[reason]++
+			r.results.add(kind, detail)
 		}
 	}
 	if err := d.script.record(context.WithoutCancel(ctx), to.name, arrived); err != nil {
@@ -283,9 +266,9 @@ func (r *Resend) holdLeftOut(ctx context.Context, s *study) {
 		return
 	}
 	if result := action.SendWithBody(ctx, r.site.client, r.site.instance, "unsent/hold", admin.HoldRequest{ID: s.ID}); result.OK {
-		r.held++
+		r.results.add(resultHeld, "")
 	} else {
-		r.unsent["the server's rules leave it out, but it could not be held: "+result.Error]++
+		r.results.add(resultNotHeld, result.Error)
 	}
 }
 
@@ -345,25 +328,25 @@ func (r *Resend) transfer(ctx context.Context, a *archive) error {
 	return transfer.Run(ctx)
 }
 
-// settle clears the entry of a study that the archive has, unless its uploads have done so. Otherwise it returns the reason.
-func (r *Resend) settle(ctx context.Context, s *study) (reason string) {
+// settle clears the entry of a study that the archive has, unless its uploads have done so.
+func (r *Resend) settle(ctx context.Context, s *study) (kind resultKind, detail string) {
 	f := s.finding
 	switch {
 	case f.Err != nil:
-		return "could not be checked: " + f.Err.Error()
+		return resultUnchecked, f.Err.Error()
 	case len(f.DroppedImageIDs) > 0:
-		return reasonDropped
+		return resultDropped, ""
 	case f.State == verify.Deleted, f.State == verify.Listed && s.countDeleted() > 0:
-		return reasonDeleted
+		return resultDeleted, ""
 	case s.hasFailedAgain() && !s.isFailureCovered():
-		return "failed again: " + s.latest.Cause.Text
+		return resultFailedAgain, s.latest.Cause.Text
 	case f.State != verify.Listed:
-		return reasonStopped
+		return resultStopped, ""
 	case s.latest.Uploads == 0:
-		return ""
+		return resultArrived, ""
 	}
 	if err := r.site.confirm(ctx, s.ID, s.latest); err != nil {
-		return "the archive has the images, but the entry stays: " + err.Error()
+		return resultNotCleared, err.Error()
 	}
-	return ""
+	return resultArrived, ""
 }

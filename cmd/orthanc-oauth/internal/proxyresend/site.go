@@ -37,6 +37,8 @@ type site struct {
 	orthanc    orthancrest.API
 	locator    proxylist.Locator
 	serverURLs map[string]string // These are Orthanc's DICOMweb servers, by name.
+
+	history jobHistory // It is empty unless failed jobs are needed.
 }
 
 // entry is an entry of the instance's list.

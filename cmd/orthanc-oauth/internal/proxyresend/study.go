@@ -24,6 +24,9 @@ type study struct {
 	isInArchive map[string]bool // The archive lists these images, although their uploads have failed.
 	isKept      map[string]bool // These are those of them that are not sent again.
 
+	// whyHeld, if it is set, says why the study must be held unless the operator consents.
+	whyHeld string
+
 	wasSent    bool
 	isTakenOut bool // Somebody else has removed the entry during the resend.
 	hasArrived bool // Nothing is left to send.
@@ -34,14 +37,11 @@ func keyOf(i verify.Image) proxylist.ImageKey { return proxylist.KeyOf(i.SeriesU
 // isListed reports whether the list had the study when the resend began.
 func (s *study) isListed() bool { return s.record.Uploads > 0 }
 
-// isWhole reports whether nothing says which of the study's images its jobs had.
-func (s *study) isWhole() bool { return s.record.IsIncomplete && !s.delivery.knowsJobsOf(s.record) }
-
 // sortImages returns the images that a job had or may have had, and those whose upload is known to have failed.
 func (s *study) sortImages(all []verify.Image) (others, failed []verify.Image) {
 	s.images = map[string]verify.Image{}
 	wasRepeated := !s.isListed() && s.delivery.seen[s.id].Confirmed >= len(all)
-	isWhole := s.isWhole()
+	isWhole := s.delivery.isWhole(s.record)
 	for _, image := range all {
 		s.images[image.ID] = image
 		switch {
@@ -135,6 +135,6 @@ func (s *study) hasFailedAgain() bool {
 // isFailureCovered reports whether the resend has delivered all that has failed since it began.
 func (s *study) isFailureCovered() bool {
 	left := s.latest.Images.Without(s.keysOf(func(id string) bool { return s.delivery.isDelivered(id) || s.isKept[id] }))
-	isAllKnown := s.isWhole() || !s.delivery.hasOthersUploads(s.record, s.latest)
+	isAllKnown := s.delivery.isWhole(s.record) || !s.delivery.hasOthersUploads(s.record, s.latest)
 	return s.finding.State == verify.Listed && left.Len() == 0 && isAllKnown
 }
