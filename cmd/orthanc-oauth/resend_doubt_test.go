@@ -467,6 +467,27 @@ func TestResend_AsksNothingAboutAJobWithoutADroppedStudy(t *testing.T) {
 	}
 }
 
+func TestDrop_WithholdsAStudyThatOnlyAFailedJobNames(t *testing.T) {
+	t.Parallel()
+	l := startDoubtLab(t)
+	_, second, third := l.failJobOfThreeStudies()
+	unrelated := l.store(l.orthanc, proctest.SyntheticStudy(4, 1))
+	l.run("unsent drop --study "+unrelated, exitFailed, 0, "probably been sent")
+	if !l.jobsNameImages() {
+		return
+	}
+	wantTexts(t, runCommand(t, "", "unsent", "drop", "--study", second, "--sidecar="+l.fleet.Dir()+"/sidecar.json", "--orthanc", l.orthanc.Base), exitFailed, "nothing was dropped", "requires a login")
+	l.run("unsent drop --study "+second, exitOK, 0, "dropped 1 study")
+	l.must(l.orthanc.Post(t.Context(), "/dicom-web/servers/cloud/stow", resources(third), nil))
+	l.run("unsent drop --study "+third, exitFailed, 0, "probably been sent")
+	l.run("resend", exitOK, 20, "1 study has arrived")
+	l.wantList()
+	l.must(l.orthanc.AwaitStable(t.Context(), unrelated))
+	if ids := l.expect("cloud --ids", exitFailed).out; strings.Contains(ids, second) {
+		t.Errorf("verify offers the dropped study: %s", ids)
+	}
+}
+
 func TestResend_KeepsToTheImagesOfAJobAfterItsUncheckedEntryIsAcknowledged(t *testing.T) {
 	t.Parallel()
 	l := startDoubtLab(t)

@@ -157,8 +157,8 @@ func TestExtend_HoldsAStudyOnlyWithAReason(t *testing.T) {
 	withSite(t, func(s *site) {
 		s.upload(attempt{}, "listed.1")
 		s.upload(attempt{isIncomplete: true}, "a.1")
-		id, _ := s.recordOf("")
 		for study, whyHeld := range map[string]string{"listed": "a reason", "new": "a reason", "wanted": ""} {
+			id, _ := s.recordOf("")
 			if err := s.Extend(s.Context(), JobStudy{Doubt: id, Study: study, WhyHeld: whyHeld}); err != nil {
 				s.Fatal(err)
 			}
@@ -173,8 +173,9 @@ func TestExtend_HoldsAStudyOnlyWithAReason(t *testing.T) {
 
 func TestGap_LastsFromTheLastStoredFailureUntilTheNextStart(t *testing.T) {
 	withSite(t, func(s *site) {
-		time.Sleep(time.Minute)
 		s.upload(attempt{}, "a.1")
+		time.Sleep(time.Minute)
+		s.upload(attempt{}, "a.2")
 		_, last := s.recordOf("a")
 		time.Sleep(time.Minute)
 		killedAt := time.Now()

@@ -106,6 +106,10 @@ func (d Drop) dropAt(ctx context.Context, c *apiclient.Client, instance string) 
 	}
 	var records dropRecords
 	if err == nil {
+		entries, err = s.listNamedStudy(ctx, d.Selection, entries)
+		records.isUnreachable = err != nil && s.serverURLs == nil
+	}
+	if err == nil {
 		records, err = s.recordDrops(ctx, entries)
 	}
 	if d.IsForced {
