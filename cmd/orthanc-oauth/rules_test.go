@@ -179,7 +179,7 @@ func TestRules_BindTheScriptAndResend(t *testing.T) {
 	if list := l.operate("unsent"); l.uploadedImages.Load() != 1 || strings.Contains(list.out, "orthanc-oauth unsent resend") || !strings.Contains(list.out, "unsent drop") {
 		t.Errorf("%d images were uploaded, and the list is:\n%s", l.uploadedImages.Load(), list.out)
 	}
-	if status := l.operate("status"); !strings.Contains(status.out, "left out 1 new study") || strings.Contains(status.out, "old copy") {
+	if status := l.operate("status"); !strings.Contains(status.out, "left out 1 new study since Orthanc started, and have held 1 unsent study") || strings.Contains(status.out, "old copy") {
 		t.Errorf("the status is:\n%s", status.out)
 	}
 	l.operate("unsent resend --yes --study " + early)

@@ -38,6 +38,9 @@ func Assess(backlog Backlog, fleet Fleet, readServers func() []ServerStatus) Ass
 			site: result.site, isResendBroken: result.Backlog.Fault != nil,
 			isReadingJobs: result.Backlog.JobsBeingRead > 0, scope: fleet.scope(), list: result.ListStateOf(server.Name),
 		}
+		if server.Rules != nil {
+			server.Rules = server.Rules.withHeld(facts.unsent.HeldByRules)
+		}
 		facts.restoreOutage()
 		facts.completeProblem()
 		notices := addLastFailure(describeServer(facts), server)
@@ -95,7 +98,7 @@ func (a Assessment) Server(name string) ServerStatus {
 func (a Assessment) ListStateOf(server string) ListState {
 	return ListState{
 		Site: a.site, Server: a.Backlog.Servers[server], IsServerRemoved: a.Server(server).Name == "",
-		IsAnyWaiting: a.Backlog.Total.Waiting.Studies > 0,
+		IsAnyWaiting: a.Backlog.Total.Waiting.Studies > 0, HasRules: a.Server(server).Rules != nil,
 	}
 }
 

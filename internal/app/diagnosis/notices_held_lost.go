@@ -22,7 +22,7 @@ func (f serverFacts) describeHeld() *Notice {
 		Text:   fmt.Sprintf("%s for %s %s held, and will not be sent automatically.", held, f.name(), held.verb("is", "are")),
 		Advice: "read the cause in the list of unsent studies, then resend or drop each study",
 	}
-	if cause := f.unsent.HeldCause.Text; cause != "" {
+	if cause := f.list.describeCause(f.unsent.HeldCause); cause != "" {
 		n.Text += " " + asSentence(held.verb("", "the cause for the oldest: ")+cause)
 		n.Cause = cause
 		n.Advice = "resend or drop each study in the list of unsent studies"
@@ -103,6 +103,7 @@ type ListState struct {
 	Site            resend.Capabilities
 	Server          resend.ServerSummary
 	IsServerRemoved bool
+	HasRules        bool
 	IsAnyWaiting    bool // Studies wait for this server or another.
 }
 

@@ -4,6 +4,8 @@ import (
 	"strconv"
 	"strings"
 
+	"orthanc-oauth/internal/app/cause"
+	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/rules"
 )
 
@@ -27,9 +29,29 @@ func StatusOfRules(set rules.Set, counts rules.Counts, isIgnoredByScript bool) *
 		return nil
 	}
 	status := &RulesStatus{Texts: set.Texts(), LeftOutStudies: counts.LeftOut, unmatched: counts.Unmatched, isIgnoredByScript: isIgnoredByScript}
-	status.Text = describePatterns("Match", status.Match) + describePatterns("Exclude", status.Exclude) +
-		"The rules have left out " + Count(counts.LeftOut, "new study", "new studies") + " since Orthanc started."
-	return status
+	return status.withHeld(0)
+}
+
+// withHeld returns a copy whose text also counts the unsent studies that are held because of the rules.
+func (s RulesStatus) withHeld(held int) *RulesStatus {
+	var counts []string
+	if s.LeftOutStudies > 0 || held == 0 {
+		counts = append(counts, "left out "+Count(s.LeftOutStudies, "new study", "new studies")+" since Orthanc started")
+	}
+	if held > 0 {
+		counts = append(counts, "held "+Count(held, "unsent study", "unsent studies"))
+	}
+	s.Text = describePatterns("Match", s.Match) + describePatterns("Exclude", s.Exclude) + "The rules have " + strings.Join(counts, ", and have ") + "."
+	return &s
+}
+
+// describeCause returns the text of a stored cause. One that names the rules says nothing about the present ones.
+func (list ListState) describeCause(c cause.Cause) string {
+	now := "the study was held by rules that the server no longer has"
+	if list.HasRules {
+		now = "the server's Match or Exclude left the study out at the last attempt"
+	}
+	return strings.Replace(c.Text, resend.CauseLeftOut.Text, now, 1)
 }
 
 // maxShownPatterns keeps a long list of patients from filling the screen.

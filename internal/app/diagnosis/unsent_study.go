@@ -36,7 +36,7 @@ type UnsentStudy struct {
 func UnsentStudyOf(e resend.Entry, list ListState) UnsentStudy {
 	study := UnsentStudy{
 		Server: e.Server, Study: e.Study, State: e.State, Hold: e.Hold, Instances: len(e.Instances) + e.Unnamed, UnknownJobs: e.UnknownJobs,
-		Since: e.Since.UTC(), AgeSeconds: ageInSeconds(e.Since), Cause: e.Cause.Text, Advice: adviceFor(e),
+		Since: e.Since.UTC(), AgeSeconds: ageInSeconds(e.Since), Cause: list.describeCause(e.Cause), Advice: adviceFor(e),
 		Attempts: e.Attempts, NextAttempt: e.NextAttemptAt.UTC(), Sending: e.Sending,
 		Label: e.Label, Queued: e.IsQueued, Gap: e.IsGap, ID: e.ID, Incomplete: e.IsIncomplete, StudyUID: e.StudyUID,
 	}

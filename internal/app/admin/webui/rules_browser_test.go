@@ -8,8 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/app/resend/backlog"
+	"orthanc-oauth/internal/app/rules"
 )
 
 // heldByRulesScene has studies that the rules have held for azure. They still leave out the first ones.
@@ -20,7 +21,7 @@ func heldByRulesScene(held, stillLeftOut int) *nodeScene {
 		study := fmt.Sprint("study-", i)
 		s.leftOut[study] = i < stillLeftOut
 		s.backlog.add(resend.Entry{
-			Server: "azure", Study: study, State: resend.StateHeld, Hold: resend.HoldLeftOut, Cause: backlog.CauseLeftOut,
+			Server: "azure", Study: study, State: resend.StateHeld, Hold: resend.HoldLeftOut, Cause: resend.CauseLeftOut,
 			Instances: make([]string, 2), Since: time.Now(),
 		})
 	}
@@ -70,6 +71,30 @@ func TestRules_NoButtonSendsAStudyThatTheyHold(t *testing.T) {
 		if actions := s.backlog.takeActions(); len(actions) != 1 || !strings.HasPrefix(actions[0], "drop ") {
 			t.Errorf("Drop in the %s has requested %q", place, actions)
 		}
+	}
+}
+
+func TestRules_ThePageCountsTheHeldStudiesAndNoticesThatTheRulesAreGone(t *testing.T) {
+	b, s := openTab(t), heldByRulesScene(11, 11)
+	set, err := rules.Texts{Exclude: []string{"PatientID=RES-*"}}.Parse()
+	must(t, err)
+	s.servers[0].Rules = diagnosis.StatusOfRules(set, rules.Counts{}, false)
+	s.backlog.changeAzure = func(azure *resend.ServerSummary) {
+		azure.HeldByRules = 11
+		azure.HeldCause = resend.CauseLeftOut
+	}
+	_, at := serveScene(t, s)
+	b.loadPage(at, desktop)
+	b.wantText("#servers tr:first-child [data-is=rules]", "Exclude: PatientID=RES-*. The rules have held 11 unsent studies.")
+	b.wantText("#unsent [data-is=cause]", "The server's Match or Exclude left the study out at the last attempt.")
+
+	without := heldByRulesScene(11, 0)
+	without.backlog.changeAzure = s.backlog.changeAzure
+	_, at = serveScene(t, without)
+	b.loadPage(at, desktop)
+	b.wantText("#unsent [data-is=cause]", "The study was held by rules that the server no longer has.")
+	if page := b.text("body"); strings.Contains(page, "Match or Exclude") {
+		t.Errorf("without rules, the page says %q", page)
 	}
 }
 
