@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -106,6 +107,10 @@ func TestVerify_ReportsTheLaterOfTwoVersionsIfTheArchiveHasOnlyTheEarlier(t *tes
 	l.expect("archive --exclude PatientID=Can*", exitInconclusive, unchecked, "1 in the archive")
 
 	l.recordDrop("another archive", later[:2]...)
+	l.expect("archive", exitInconclusive, unchecked)
+	givenUp := fmt.Sprintf(`{"archive": [%[1]q], "archive/given_up": [%[1]q]}`, later[0].ID[:17])
+	_, err = l.orthanc.Do(t.Context(), http.MethodPut, "/studies/"+later[0].ParentStudy+"/metadata/"+droprecord.Metadata, "", strings.NewReader(givenUp))
+	l.must(err)
 	l.expect("archive", exitInconclusive, unchecked)
 	l.recordDrop("archive", later[:2]...)
 	l.expect("archive", exitOK, "4 in the archive")

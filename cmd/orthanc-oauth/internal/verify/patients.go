@@ -65,11 +65,17 @@ func (c *Comparison) hasOnlyFormerPatient(f *Finding, meta metadata, patients []
 		// Of two versions from the same second, either can be the correction.
 		isEarlier := other.lastUpdate <= f.lastUpdate || other.id == source
 		if isEarlier && isListedAs(other.id) {
-			dropped := c.droppedIn(f, meta)
-			return !slices.ContainsFunc(f.images, func(i Image) bool { return dropped.Has(dropped.server, i.ID) })
+			return !c.droppedIn(f, meta).coverStudy(f.images)
 		}
 	}
 	return isListedAs(source)
+}
+
+// coverStudy reports whether a study was dropped as a whole. Giving up a rejected report says nothing about its patient.
+func (d drops) coverStudy(images []Image) bool {
+	isWithheld := func(i Image) bool { return d.Has(d.server, i.ID) && !d.IsGivenUp(d.server, i.ID) }
+	isKept := func(i Image) bool { return !d.Has(d.server, i.ID) }
+	return slices.ContainsFunc(images, isWithheld) || !slices.ContainsFunc(images, isKept)
 }
 
 // orthancStudyID returns the ID that Orthanc gives a study. It identifies the patient of a deleted study.
