@@ -100,7 +100,7 @@ func BenchmarkUse(b *testing.B) {
 	ctx := b.Context()
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := s.Use(ctx); err != nil {
+		if _, err := s.useToken(ctx); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -109,7 +109,7 @@ func BenchmarkUse(b *testing.B) {
 // BenchmarkAccepted measures the cost that each response of the server adds.
 func BenchmarkAccepted(b *testing.B) {
 	s := newBenchSource(b)
-	t, err := s.Use(b.Context())
+	t, err := s.useToken(b.Context())
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -168,7 +168,7 @@ func TestHotPath_AllocatesNothing(t *testing.T) {
 	}
 	for name, f := range map[string]func(){
 		"Token":    func() { _, _ = s.Token(req.Context()) },
-		"Use":      func() { _, _ = s.Use(req.Context()) },
+		"Use":      func() { _, _ = s.useToken(req.Context()) },
 		"Exchange": func() { _, _, _ = s.Exchange(req, n) },
 	} {
 		if got := testing.AllocsPerRun(100, f); got != 0 {

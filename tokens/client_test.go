@@ -40,7 +40,7 @@ func replaceWith(t *testing.T, m *Manager, server Server) {
 func recordHeaders(t *testing.T, client *http.Client) func() string {
 	t.Helper()
 	var header string
-	client.Transport.(*namedServerTransport).base = mockTransport(func(req *http.Request) *http.Response {
+	client.Transport.(*bearerTransport).base = mockTransport(func(req *http.Request) *http.Response {
 		header = req.Header.Get("Authorization")
 		return &http.Response{StatusCode: http.StatusOK, Body: http.NoBody}
 	})
@@ -75,7 +75,7 @@ func TestClient_FollowsItsServer(t *testing.T) {
 	if err := m.Replace(nil); err != nil {
 		t.Fatal(err)
 	}
-	expect("after the server is removed", "Bearer tok-2")
+	expect("after the server is removed", `Get "https://archive.test/studies": token: server "archive": `+errNotConfigured.Error())
 	moved := serverWithSecret(2, oldAccount)
 	moved.URL = "https://other.test"
 	replaceWith(t, m, moved)
@@ -95,7 +95,7 @@ func TestClient_AllocatesNoMoreThanTheTransportOfItsSource(t *testing.T) {
 		})
 	}
 	source, _ := m.Source("archive")
-	named := m.Client("archive").Transport.(*namedServerTransport)
+	named := m.Client("archive").Transport.(*bearerTransport)
 	named.base = base
 	if got, want := countAllocations(named), countAllocations(source.Transport(base)); got > want {
 		t.Errorf("a request costs %v allocations, want %v", got, want)

@@ -78,8 +78,7 @@ func ExampleSource_OAuth2() {
 	defer manager.Close(context.Background())
 
 	source, _ := manager.Source("archive")
-	// Do not use oauth2.NewClient here. It would keep a token that has been deleted or replaced.
-	client := &http.Client{Transport: &oauth2.Transport{Source: source.OAuth2()}}
+	client := oauth2.NewClient(context.Background(), source.OAuth2())
 	resp, err := client.Get(archive.URL)
 	if err != nil {
 		log.Fatal(err)

@@ -46,7 +46,7 @@ func (m *Manager) awaitAllKeys(ctx context.Context) error {
 		return err
 	}
 	for _, s := range sources {
-		if !m.isCurrent(s) {
+		if !s.isCurrent.Load() {
 			continue
 		}
 		if _, err := m.ensureCredentialReady(ctx, s); err != nil {

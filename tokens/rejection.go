@@ -33,7 +33,7 @@ func (s *Source) requestReplacement(ctx context.Context, rejected *grantedToken,
 	case err != nil:
 		return nil, err
 	case report == nil:
-		t, err := s.Token(ctx)
+		t, err := s.ownToken(ctx)
 		return t.g, err
 	}
 	var g *grantedToken

@@ -12,6 +12,9 @@ import (
 // instance keeps using the current one. The result repeated is true if the provider issued the same
 // token again. Errors are *Error values.
 func (s *Source) Renew(ctx context.Context) (t Token, repeated bool, err error) {
+	if s, err = s.successor(); err != nil {
+		return Token{}, false, err
+	}
 	ctx = requestid.Ensure(ctx)
 	c, err := s.manager.ensureCredentialReady(ctx, s)
 	if err != nil {
@@ -29,7 +32,7 @@ func (s *Source) Renew(ctx context.Context) (t Token, repeated bool, err error) 
 		return Token{g}, g.stamp.ID == old.ID() || g.repeated, nil
 	case ctx.Err() != nil:
 		return Token{}, false, newError(s.name, err)
-	case !s.Held().Valid():
+	case !Token{s.cached.Load()}.Valid():
 		return Token{}, false, s.recordFailure(ctx, err, noToken)
 	}
 	s.markDueForRenewal(old.g)

@@ -3,16 +3,24 @@ package tokens
 import (
 	"fmt"
 	"net/http"
+	"sync/atomic"
 
 	"orthanc-oauth/internal/netx/netutil"
 )
 
+// Client returns an HTTP client that adds the named server's token to its requests; see
+// [Source.Transport]. Its requests fail while there is no such server.
+func (m *Manager) Client(server string) *http.Client {
+	return &http.Client{Transport: &bearerTransport{manager: m, name: server, base: http.DefaultTransport}}
+}
+
 // Transport returns an http.RoundTripper that adds the token to every request to the source's
-// server and sends it through base, or through http.DefaultTransport if base is nil.
+// server and sends it through base, or through http.DefaultTransport if base is nil. It follows every
+// later change of that server, also to another origin. A request that has begun keeps its origin's token.
 //
 // If the server rejects the token, the request is sent again with another one, at most MaxReplays
 // times. A request with a body needs GetBody for that. The token is never sent along a redirect to
-// another origin and, if SourceConfig.URL is set, only to that URL's origin.
+// another origin and, if the server has a URL, only to that URL's origin.
 //
 // If a server rejects an upload after reading only its header and then closes the connection,
 // net/http may report a failed write instead of the 401. "Expect: 100-continue" helps if the
@@ -21,28 +29,34 @@ func (s *Source) Transport(base http.RoundTripper) http.RoundTripper {
 	if base == nil {
 		base = http.DefaultTransport
 	}
-	return &bearerTransport{source: s, base: base}
+	return &bearerTransport{manager: s.manager, name: s.name, base: base}
 }
 
 type bearerTransport struct {
-	source *Source
-	base   http.RoundTripper
+	manager *Manager
+	name    string
+	base    http.RoundTripper
+	last    atomic.Pointer[Source] // spares most requests the manager's lock
 }
 
 // RoundTrip implements http.RoundTripper.
-func (t *bearerTransport) RoundTrip(req *http.Request) (*http.Response, error) {
-	c, err := t.source.manager.ensureCredentialReady(req.Context(), t.source)
+func (t *bearerTransport) RoundTrip(req *http.Request) (resp *http.Response, err error) {
+	source := t.last.Load()
+	if source == nil || !source.isCurrent.Load() {
+		source, err = t.manager.currentSource(t.name)
+		t.last.Store(source)
+	}
 	if err != nil {
 		if req.Body != nil {
-			req.Body.Close() // a RoundTripper always closes it
+			req.Body.Close() //nolint:gosec // A RoundTripper always closes it, and the other error matters more.
 		}
-		return nil, fmt.Errorf("token: %w", newError(t.source.name, err))
+		return nil, fmt.Errorf("token: %w", err)
 	}
-	if !c.maySendToken(req) {
+	if !source.maySendToken(req) {
 		return t.base.RoundTrip(req)
 	}
 	a := &clientAttempts{base: t.base, req: req}
-	resp, _, err := t.source.Exchange(req, a)
+	resp, _, err = source.Exchange(req, a)
 	if a.sent == 0 && req.Body != nil {
 		req.Body.Close() // a RoundTripper always closes it
 	}
@@ -90,9 +104,9 @@ func (a *clientAttempts) Send(token Token) (*http.Response, error) {
 }
 
 // maySendToken reports whether the token may be sent to the request's URL.
-func (c *activeCredential) maySendToken(req *http.Request) bool {
-	if c.origin != nil {
-		return netutil.SameOrigin(c.origin, req.URL)
+func (s *Source) maySendToken(req *http.Request) bool {
+	if s.origin != nil {
+		return netutil.SameOrigin(s.origin, req.URL)
 	}
 	// http.Client sets Response on requests that a redirect caused.
 	for r := req; r.Response != nil && r.Response.Request != nil; {

@@ -77,7 +77,7 @@ func (f *managerFleet) useTokens() {
 	f.t.Helper()
 	for _, m := range f.managers {
 		s, _ := m.Source("pacs")
-		t, err := s.Use(f.t.Context())
+		t, err := s.Token(f.t.Context())
 		if err != nil {
 			f.t.Fatal(err)
 		}

@@ -11,7 +11,7 @@ import (
 // SameOrigin reports whether two URLs have the same scheme, host and port. A token may be sent only
 // within its server's origin.
 func SameOrigin(a, b *url.URL) bool {
-	return strings.EqualFold(a.Scheme, b.Scheme) && SameHostPort(a, b)
+	return strings.EqualFold(a.Scheme, b.Scheme) && (a.Host == b.Host || SameHostPort(a, b))
 }
 
 // Origin returns the canonical form of a URL's origin. Two URLs have equal results if and only if
