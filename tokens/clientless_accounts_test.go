@@ -20,7 +20,7 @@ func (a listAccount) Fetch(context.Context) (provider.Response, error) {
 func (listAccount) Probe(context.Context) error { return nil }
 
 func clientlessServer(name string, account provider.Fetcher) Server {
-	return Server{Name: name, Account: account, EncryptionKey: []byte("key"), Root: func() []byte { return make([]byte, keySize) }}
+	return Server{Name: name, Account: account}
 }
 
 func TestClientlessAccounts_GetTheirOwnTokens(t *testing.T) {
@@ -41,14 +41,13 @@ func TestClientlessAccounts_GetTheirOwnTokens(t *testing.T) {
 	})
 }
 
-// Processes of every release look for the token under the plain key.
 func TestClientlessAccounts_KeepThePlainKeyUntilTheyDiffer(t *testing.T) {
 	account := &listAccount{"shared"}
 	a := clientlessServer("a", account)
-	plain := a.credentialWithoutRoot()
-	plain.Root = a.Root()
-	want, _ := plain.cacheKey()
 	m := mustOpen(t, Config{Backend: backend.NewMemory(nil)}, a, clientlessServer("b", account))
+	plain := a.credentialWithoutRoot()
+	plain.Root = m.roots.unshared
+	want, _ := plain.cacheKey()
 	for _, s := range m.Sources() {
 		if provenToken(t, m, s.Name()); s.Key() != want {
 			t.Errorf("server %s has the key %s, want %s", s.Name(), s.Key(), want)

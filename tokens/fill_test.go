@@ -152,9 +152,9 @@ func checkRepeatedUntilExpiry(t *testing.T, life time.Duration, round func(float
 		w.Header().Set("Content-Type", "application/json")
 		fmt.Fprintf(w, `{"access_token":%q,"token_type":"Bearer","expires_in":%.0f}`, end.Format(time.RFC3339Nano), round(time.Until(end).Seconds()))
 	})
-	cfg, err := Server{Client: provider.Config{
+	cfg, err := mustOpen(t, Config{Backend: backend.NewMemory(nil)}).sourceConfig(Server{Client: provider.Config{
 		TokenEndpoint: "https://idp.example/token", ClientID: "a", ClientSecret: secret.New("b"), Transport: idptest.InMemory(cache),
-	}, Root: func() []byte { return nil }}.sourceConfig(nil, newClientlessAccounts())
+	}, Root: func() []byte { return nil }})
 	if err != nil {
 		t.Fatal(err)
 	}

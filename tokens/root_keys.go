@@ -9,19 +9,24 @@ import (
 	"orthanc-oauth/backend"
 )
 
-// processLocalRoot is the random root for clients without any secret. A root derived from an empty
-// secret would let anyone open the sealed tokens.
-var processLocalRoot = sync.OnceValue(func() []byte {
+// processLocalRoot is the random key from which the roots of the memory backend are derived.
+var processLocalRoot = sync.OnceValue(newRandomRoot)
+
+func newRandomRoot() []byte {
 	root := make([]byte, keySize)
 	rand.Read(root) // never fails
 	return root
-})
+}
 
 // rootKeys provides the root keys of a Manager's servers. The servers of one client, which differ
 // only in their scope or URL, share the slow derivation. It is safe for concurrent use.
 type rootKeys struct {
 	derive  func(secret []byte, tokenEndpoint, clientID string) []byte // Root, except in tests
 	isLocal bool                                                       // no token leaves this process
+
+	// unshared is the root for clients without any secret. A root derived from an empty secret would let anyone
+	// open the sealed tokens, and one for the whole process would let two managers mix up their accounts.
+	unshared []byte
 
 	mu sync.Mutex
 	// byClient has one element for each secret that has been configured. Its index is a keyed hash.
@@ -30,7 +35,7 @@ type rootKeys struct {
 
 func newRootKeys(b backend.Backend) *rootKeys {
 	_, isLocal := b.(*backend.Memory) // The name would not do, because it is also "memory" for backends of other modules.
-	return &rootKeys{derive: Root, isLocal: isLocal, byClient: make(map[string]func() []byte)}
+	return &rootKeys{derive: Root, isLocal: isLocal, unshared: newRandomRoot(), byClient: make(map[string]func() []byte)}
 }
 
 // rootOf returns the root key of a server.
@@ -40,7 +45,7 @@ func (r *rootKeys) rootOf(s Server) []byte {
 	}
 	secret, endpoint, clientID := s.Client.ClientSecret, s.Client.TokenEndpoint, s.Client.ClientID
 	if secret.IsZero() && len(s.EncryptionKey) == 0 {
-		return processLocalRoot()
+		return r.unshared
 	}
 	mac := hmac.New(sha256.New, processLocalRoot())
 	mac.Write(encodeFields(secret.Reveal(), endpoint, clientID))

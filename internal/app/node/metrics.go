@@ -3,11 +3,13 @@ package node
 import (
 	"context"
 	"runtime"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/util/tokengauge"
 )
 
 // statusCollector computes gauges from the node's status at scrape time. It adds no work to the
@@ -20,15 +22,12 @@ func newGaugeDesc(name, help string, labels ...string) *prometheus.Desc {
 
 // The metrics of statusCollector.
 var (
-	tokenValid   = newGaugeDesc("orthanc_oauth_token_valid", "1 if this instance has a valid token for the server, otherwise 0. It is also 0 before the first request.", "server")
-	tokenExpires = newGaugeDesc("orthanc_oauth_token_expiry_seconds", "Seconds until the cached token expires; 0 if there is no token.", "server")
-	tokenFailing = newGaugeDesc("orthanc_oauth_token_failing", "1 if the last token request failed, otherwise 0.", "server")
-	lastSuccess  = newGaugeDesc("orthanc_oauth_last_success_timestamp_seconds", "Unix time of the last successful transfer to or from the archive; 0 if there has been none.", "server")
-	archiveOK    = newGaugeDesc("orthanc_oauth_archive_ok", "0 if the archive rejects requests, does not respond or does not store uploads, or if the instance cannot buffer them, otherwise 1.", "server")
-	sendingOK    = newGaugeDesc("orthanc_oauth_sending_ok", "0 if images do not reach the server, for any reason, otherwise 1.", "server")
-	configInfo   = newGaugeDesc("orthanc_oauth_config_fingerprint_info", "Always 1. Compare the fingerprint label between instances: it differs if their versions or settings differ. Secrets are not compared.", "fingerprint")
-	healthy      = newGaugeDesc("orthanc_oauth_healthy", "1 if the status of this instance is healthy, 0 if it is degraded or unhealthy.")
-	buildInfo    = newGaugeDesc("orthanc_oauth_build_info", "Always 1. The labels give the versions of orthanc-oauth and Go.", "version", "goversion")
+	lastSuccess = newGaugeDesc("orthanc_oauth_last_success_timestamp_seconds", "Unix time of the last successful transfer to or from the archive; 0 if there has been none.", "server")
+	archiveOK   = newGaugeDesc("orthanc_oauth_archive_ok", "0 if the archive rejects requests, does not respond or does not store uploads, or if the instance cannot buffer them, otherwise 1.", "server")
+	sendingOK   = newGaugeDesc("orthanc_oauth_sending_ok", "0 if images do not reach the server, for any reason, otherwise 1.", "server")
+	configInfo  = newGaugeDesc("orthanc_oauth_config_fingerprint_info", "Always 1. Compare the fingerprint label between instances: it differs if their versions or settings differ. Secrets are not compared.", "fingerprint")
+	healthy     = newGaugeDesc("orthanc_oauth_healthy", "1 if the status of this instance is healthy, 0 if it is degraded or unhealthy.")
+	buildInfo   = newGaugeDesc("orthanc_oauth_build_info", "Always 1. The labels give the versions of orthanc-oauth and Go.", "version", "goversion")
 
 	credentialExpiry = newGaugeDesc("orthanc_oauth_credential_expiry_timestamp_seconds", "Unix time at which a client secret or certificate expires. Only credentials with a known date appear.", "server", "kind")
 
@@ -47,8 +46,9 @@ var (
 
 // Describe implements prometheus.Collector.
 func (c statusCollector) Describe(ch chan<- *prometheus.Desc) {
+	tokengauge.Describe(ch)
 	for _, d := range []*prometheus.Desc{
-		tokenValid, tokenExpires, tokenFailing, lastSuccess, archiveOK, sendingOK, configInfo, healthy, buildInfo,
+		lastSuccess, archiveOK, sendingOK, configInfo, healthy, buildInfo,
 		forwardOK, forwardQueued, forwardOldest, forwardDeleted, rulesLeftOut,
 		credentialExpiry, unsentStudies, unsentInstances, unsentOldest, resendOK,
 	} {
@@ -68,9 +68,7 @@ func (c statusCollector) Collect(ch chan<- prometheus.Metric) {
 	emit(healthy, boolToFloat(status.Status.IsFine()))
 	emit(buildInfo, 1, Version, runtime.Version())
 	for _, s := range assessment.Servers {
-		emit(tokenValid, boolToFloat(s.TokenValid), s.Name)
-		emit(tokenExpires, float64(s.ExpiresIn), s.Name)
-		emit(tokenFailing, boolToFloat(s.LastErrorCode != ""), s.Name)
+		tokengauge.Collect(ch, s.Name, s.TokenValid, s.LastErrorCode != "", time.Duration(s.ExpiresIn)*time.Second)
 		emit(archiveOK, boolToFloat(s.IsArchiveOK()), s.Name)
 		emit(sendingOK, boolToFloat(!s.State.StopsImages()), s.Name)
 		var last float64

@@ -169,7 +169,11 @@ func (n *Node) buildComponents(conf *config.Config) (err error) {
 	if n.backend, err = n.newBackend(conf); err != nil {
 		return err
 	}
-	if n.tokens, err = tokens.New(tokens.Config{Backend: n.tokenCache(conf), BackendName: conf.Backend, Log: n.cfg.Log, Registerer: n.registry}); err != nil {
+	n.tokens, err = tokens.New(tokens.Config{
+		Backend: n.tokenCache(conf), BackendName: conf.Backend, Log: n.cfg.Log, Registerer: n.registry,
+		OmitTokenGauges: true, // The status also knows of outages before a restart, and leaves out what only the doctor has met.
+	})
+	if err != nil {
 		return err
 	}
 	n.closers = append(n.closers, n.tokens.Close)
