@@ -11,8 +11,7 @@ import (
 	"orthanc-oauth/backend"
 )
 
-// All backends have the same five cache methods. The comment of Set says what a gossip member needs
-// to share a value.
+// All backends have the same five cache methods. Package gossip has an example that shares values between two members.
 func ExampleBackend() {
 	ctx := context.Background()
 	var cache backend.Backend = backend.NewMemory(nil)

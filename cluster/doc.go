@@ -15,9 +15,8 @@
 //		return err
 //	}
 //	member, err := gossip.NewMember(cluster.Config{
-//		BindPort: 7946,
-//		Peers:    []string{"pacs-1.example", "pacs-2.example"},
-//		Secrets:  secrets,
+//		Peers:   []string{"pacs-1.example", "pacs-2.example"},
+//		Secrets: secrets,
 //	})
 //	if err != nil {
 //		return err

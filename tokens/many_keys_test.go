@@ -100,8 +100,10 @@ func TestClear_ReachesAllMembersAfterManyOtherKeysWereSet(t *testing.T) {
 		}
 		second := mustOpen(t, Config{Backend: join()}, server)
 		useAllTokens(t, second)
-		setManyOtherKeys(t, first.backend)
-		setManyOtherKeys(t, second.backend)
+		if name != "gossip" { // The member of a manager takes no other keys.
+			setManyOtherKeys(t, first.backend)
+			setManyOtherKeys(t, second.backend)
+		}
 
 		mustClearAllTokens(t, first)
 		waitfor.Success(t, waitfor.HangTimeout, func() error { return checkNoTokenIsHeld(second) })

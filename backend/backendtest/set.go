@@ -54,6 +54,12 @@ func shortLivedValueIsShared(t *testing.T, h Harness) {
 
 func setStoresAnyKeyWithoutCredentials(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
+	if h.ServedKeysOnly {
+		if f.members[0].Set(t.Context(), "short", []byte("value"), lifetime) == nil {
+			t.Error("Set succeeds for a key that no other member can get")
+		}
+		return
+	}
 	if err := f.members[0].Serve([]string{key}, nil); err != nil {
 		t.Fatalf("serve: %v", err)
 	}

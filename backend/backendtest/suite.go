@@ -46,6 +46,9 @@ type Harness struct {
 	// for fleets of one member.
 	Shared bool
 
+	// ServedKeysOnly means that Set fails for a key that Serve has not listed.
+	ServedKeysOnly bool
+
 	// Bubble runs every case in a testing/synctest bubble, on virtual time. A backend that talks to
 	// a real server cannot use it, and skips the cases that take more than a few seconds.
 	Bubble bool

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -72,7 +71,7 @@ func TestCache_LoneMemberWaitsOnce(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if took := time.Since(began); took != joinTimeout || logged.CountLines("not shared") != 0 {
+		if took := time.Since(began); took != joinTimeout {
 			t.Errorf("the calls took %v, want %v; log:\n%s", took, joinTimeout, logged)
 		}
 	})
@@ -103,21 +102,4 @@ func TestDelete_ReportsThatNoPeerHasResponded(t *testing.T) {
 		}
 		wantUnconfirmed(t, report, backend.Unconfirmed{Name: "node1"})
 	})
-}
-
-func TestSet_LogsOnceThatAValueIsNotShared(t *testing.T) {
-	working := fakeCredentials{fill: newFakeProvider().fillFor(0)}
-	for key, credentials := range map[string]backend.Credentials{testKey: working, "short": working, strings.Repeat("0", 64): nil} {
-		synctest.Test(t, func(t *testing.T) {
-			m, _, logged := startLoneMember(t, credentials)
-			for range 2 {
-				if err := m.Set(t.Context(), key, []byte("value"), time.Hour); err != nil {
-					t.Fatal(err)
-				}
-			}
-			if logged.CountLines("not shared") != 1 {
-				t.Errorf("key %s, log:\n%s", key, logged)
-			}
-		})
-	}
 }

@@ -16,7 +16,7 @@ import (
 
 func TestBackendContract(t *testing.T) {
 	testenv.SkipIfShort(t)
-	harness := backendtest.Harness{Fleet: newConformanceFleet, Shared: true, Bubble: true}
+	harness := backendtest.Harness{Fleet: newConformanceFleet, Shared: true, ServedKeysOnly: true, Bubble: true}
 	backendtest.Run(t, harness)
 	backendtest.RunSet(t, harness)
 }

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"orthanc-oauth/backend"
@@ -125,23 +124,6 @@ func checkEmpty(nodes ...*testNode) error {
 		}
 	}
 	return nil
-}
-
-func TestDelete_LogsOnceThatAKeyIsNotShared(t *testing.T) {
-	working := fakeCredentials{fill: newFakeProvider().fillFor(0)}
-	for key, credentials := range map[string]backend.Credentials{testKey: working, "short": working, strings.Repeat("0", 64): nil} {
-		synctest.Test(t, func(t *testing.T) {
-			m, _, logged := startLoneMember(t, credentials)
-			for range 2 {
-				if _, err := m.Delete(t.Context(), key); err != nil {
-					t.Fatal(err)
-				}
-			}
-			if logged.CountLines("not shared") != 1 {
-				t.Errorf("key %s, log:\n%s", key, logged)
-			}
-		})
-	}
 }
 
 // The connections to the peer are full of held requests for the same keys.

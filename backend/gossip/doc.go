@@ -9,14 +9,16 @@
 //		return err
 //	}
 //	member, err := gossip.NewMember(cluster.Config{
-//		BindPort: 7946,
-//		Peers:    []string{"pacs-1", "pacs-2"},
-//		Secrets:  secrets,
+//		Peers:   []string{"pacs-1", "pacs-2"},
+//		Secrets: secrets,
 //	})
 //	if err != nil {
 //		return err
 //	}
 //	manager, err := tokens.Open(tokens.Config{Backend: member}, servers...)
+//
+// A member that no manager uses can share plain values instead: pass their keys to
+// [Member.Serve] with nil credentials, and then call Get, Set, Exists, Delete and Clear.
 //
 // # How it works
 //

@@ -3,10 +3,14 @@ package gossip_test
 import (
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
 	"fmt"
 	"log"
 	"net/http"
 	"net/http/httptest"
+	"time"
+
+	"golang.org/x/oauth2"
 
 	"orthanc-oauth/backend/gossip"
 	"orthanc-oauth/cluster"
@@ -67,4 +71,87 @@ func Example() {
 	// the identity provider gets a request
 	// the archive gets Bearer secret-token
 	// the archive gets Bearer secret-token
+}
+
+// Two members that no token manager uses share plain values. Only the gossip secret protects them.
+func ExampleMember_Serve() {
+	ctx := context.Background()
+	secret := make([]byte, 32)
+	rand.Read(secret)
+	key := fmt.Sprintf("%x", sha256.Sum256([]byte("greeting"))) // A key has 64 hexadecimal digits.
+
+	start := func(peers ...string) *gossip.Member {
+		member, err := gossip.NewMember(cluster.Config{BindAddr: "127.0.0.1", Peers: peers, Secrets: [][]byte{secret}})
+		if err != nil {
+			log.Fatal(err)
+		}
+		if err := member.Serve([]string{key}, nil); err != nil {
+			log.Fatal(err)
+		}
+		return member
+	}
+	first := start()
+	defer first.Close(ctx)
+	second := start(first.Cluster.Self().Addr.String())
+	defer second.Close(ctx)
+	<-second.Cluster.Joined()
+
+	fmt.Println("Set:", second.Set(ctx, key, []byte("hello"), time.Hour))
+	entry, err := first.Get(ctx, key)
+	fmt.Printf("Get: %s %v\n", entry.Value, err)
+	existed, err := second.Delete(ctx, key)
+	fmt.Println("Delete:", existed, err)
+	exists, err := first.Exists(ctx, key)
+	fmt.Println("Exists:", exists, err)
+	fmt.Println("Clear:", second.Clear(ctx))
+	// Output:
+	// Set: <nil>
+	// Get: hello <nil>
+	// Delete: true <nil>
+	// Exists: false <nil>
+	// Clear: <nil>
+}
+
+// cloudLibrary stands for any oauth2.TokenSource, such as google.DefaultTokenSource.
+type cloudLibrary struct{}
+
+func (cloudLibrary) Token() (*oauth2.Token, error) {
+	fmt.Println("the library requests a token")
+	return &oauth2.Token{AccessToken: "secret-token", Expiry: time.Now().Add(time.Hour)}, nil
+}
+
+// Two members share the token of a TokenSource. There is no client secret to encrypt it with, so they
+// need an EncryptionKey.
+func Example_tokenSource() {
+	gossipSecret, encryptionKey := []byte(rand.Text()+rand.Text()), []byte(rand.Text()) // A real fleet reads both from files.
+	var peers []string
+	for range 2 {
+		member, err := gossip.NewMember(cluster.Config{BindAddr: "127.0.0.1", Peers: peers, Secrets: [][]byte{gossipSecret}})
+		if err != nil {
+			log.Fatal(err)
+		}
+		peers = append(peers, member.Cluster.Self().Addr.String())
+		manager, err := tokens.Open(tokens.Config{Backend: member}, tokens.Server{
+			Name:          "archive",
+			URL:           "https://archive.example.org/dicom-web",
+			Account:       provider.FromTokenSource(cloudLibrary{}),
+			Client:        provider.Config{ClientID: "radiology@example.org"}, // the account's name
+			EncryptionKey: encryptionKey,
+		})
+		if err != nil {
+			log.Fatal(err)
+		}
+		defer manager.Close(context.Background())
+		if len(peers) > 1 {
+			<-member.Cluster.Joined()
+		}
+
+		source, _ := manager.Source("archive")
+		token, err := source.Token(context.Background())
+		fmt.Println(token.Header(), err)
+	}
+	// Output:
+	// the library requests a token
+	// Bearer secret-token <nil>
+	// Bearer secret-token <nil>
 }
