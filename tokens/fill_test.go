@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"orthanc-oauth/backend"
 	"orthanc-oauth/internal/secret"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/tokens/provider"

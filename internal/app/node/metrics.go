@@ -9,7 +9,7 @@ import (
 
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/util/tokengauge"
+	"orthanc-oauth/internal/cachemetrics"
 )
 
 // statusCollector computes gauges from the node's status at scrape time. It adds no work to the
@@ -46,7 +46,7 @@ var (
 
 // Describe implements prometheus.Collector.
 func (c statusCollector) Describe(ch chan<- *prometheus.Desc) {
-	tokengauge.Describe(ch)
+	cachemetrics.DescribeToken(ch)
 	for _, d := range []*prometheus.Desc{
 		lastSuccess, archiveOK, sendingOK, configInfo, healthy, buildInfo,
 		forwardOK, forwardQueued, forwardOldest, forwardDeleted, rulesLeftOut,
@@ -68,7 +68,7 @@ func (c statusCollector) Collect(ch chan<- prometheus.Metric) {
 	emit(healthy, boolToFloat(status.Status.IsFine()))
 	emit(buildInfo, 1, Version, runtime.Version())
 	for _, s := range assessment.Servers {
-		tokengauge.Collect(ch, s.Name, s.TokenValid, s.LastErrorCode != "", time.Duration(s.ExpiresIn)*time.Second)
+		cachemetrics.CollectToken(ch, s.Name, s.TokenValid, s.LastErrorCode != "", time.Duration(s.ExpiresIn)*time.Second)
 		emit(archiveOK, boolToFloat(s.IsArchiveOK()), s.Name)
 		emit(sendingOK, boolToFloat(!s.State.StopsImages()), s.Name)
 		var last float64
