@@ -199,7 +199,9 @@ func (l *List) remove(ctx context.Context, entries []*entry, fate upload.Fate) (
 		selected.Instances += e.Images.Len()
 		if isGivenUp {
 			selected.GivenUp = append(selected.GivenUp, name)
-		} else if fate == upload.FateDropped {
+		}
+		// An incomplete entry stands for all images that its job had of the study, even if the archive has rejected them.
+		if fate == upload.FateDropped && (!isGivenUp || e.IsIncomplete) {
 			dropped[e.To.Hash] = append(dropped[e.To.Hash], SeenStudy{Study: e.Study, StudyUID: e.StudyUID, IsDropped: true})
 		}
 		if !seen[name] {

@@ -1,10 +1,12 @@
 package proxylist
 
 import (
+	"slices"
 	"testing"
 	"time"
 
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/app/resend/upload"
 )
 
 func TestDrop_LeavesWhatTheCommandHasNotRecorded(t *testing.T) {
@@ -21,5 +23,18 @@ func TestDrop_LeavesWhatTheCommandHasNotRecorded(t *testing.T) {
 		s.want("pacs a 1", "pacs b 2", "pacs c 1")
 		s.Drop(s.Context(), resend.Selection{Recorded: recorded})
 		s.want("pacs b 2", "pacs c 1")
+	})
+}
+
+func TestDrop_OfARejectedImageLeavesTheRestOfAnotherJobToBeResent(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.upload(attempt{outcome: upload.OutcomeRefused, isIncomplete: true}, "partly-read.1")
+		s.upload(attempt{outcome: upload.OutcomeRefused}, "report.1")
+		s.Drop(s.Context(), resend.Selection{})
+		_, unchecked := s.recordOf("")
+		dropped := slices.DeleteFunc(slices.Clone(unchecked.Seen), func(seen SeenStudy) bool { return !seen.IsDropped })
+		if len(dropped) != 1 || dropped[0].Study != "partly-read" {
+			s.Errorf("the dropped studies of the failed jobs are %+v", dropped)
+		}
 	})
 }
