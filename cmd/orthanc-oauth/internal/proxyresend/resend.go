@@ -294,7 +294,8 @@ func (r *Resend) compare(ctx context.Context, name string, studies []*study, sel
 	var choices []verify.Choice
 	for _, s := range studies {
 		choices = append(choices, verify.Choice{
-			Study: s.id, IgnoresDrops: r.isNamed(s), IgnoresRules: mayOverrideRules && s.record.IsLeftOut(), OnCompared: s.noteMissing,
+			Study: s.id, UID: cmp.Or(s.finding, new(verify.Finding)).StudyUID(),
+			IgnoresDrops: r.isNamed(s), IgnoresRules: mayOverrideRules && s.record.IsLeftOut(), OnCompared: s.noteMissing,
 			Select: func(all []verify.Image) ([]verify.Image, []verify.Image) { return selectImages(s, all) },
 		})
 	}

@@ -15,6 +15,7 @@ import (
 // Choice names a study that a failed job had, or may have had.
 type Choice struct {
 	Study string // This is Orthanc's ID.
+	UID   string // It saves a request if an earlier comparison has found it.
 	// Select takes all images of the study. It returns those that are missing unless the archive lists them, and those
 	// that are missing anyway. Finding.Missing keeps that order.
 	Select func(all []Image) (unlessListed, anyway []Image)
@@ -33,7 +34,7 @@ type Choice struct {
 func CompareChosen(ctx context.Context, cfg Config, choices []Choice) (*Comparison, error) {
 	c := &Comparison{Report: &Report{Server: cfg.Server}, cfg: cfg, isForSending: true, orthanc: orthanc{cfg.Orthanc}}
 	for i, choice := range choices {
-		c.Findings = append(c.Findings, &Finding{ID: choice.Study, State: Unchecked, choice: &choices[i]})
+		c.Findings = append(c.Findings, &Finding{ID: choice.Study, State: Unchecked, uid: choice.UID, choice: &choices[i]})
 	}
 	if err := c.findArchive(ctx); err != nil {
 		return c, err

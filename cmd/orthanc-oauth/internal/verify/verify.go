@@ -294,8 +294,8 @@ func (c *Comparison) readThen(withDetails bool, checkChosen, check func(context.
 func (c *Comparison) checkEach(ctx context.Context, findings []*Finding, prepare prepareFunc, record func(*Finding)) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	for len(findings) > 0 && ctx.Err() == nil {
-		concurrency, size := c.pace()
+	for isFirst := true; len(findings) > 0 && ctx.Err() == nil; isFirst = false {
+		concurrency, size := c.pace(isFirst)
 		batch := findings[:min(size, len(findings))]
 		findings = findings[len(batch):]
 		check := prepare(ctx, batch)
@@ -324,14 +324,14 @@ func (c *Comparison) checkEach(ctx context.Context, findings []*Finding, prepare
 }
 
 // pace returns how many studies are checked at a time, and how many are in the next batch.
-func (c *Comparison) pace() (concurrency, batchSize int) {
+func (c *Comparison) pace(isFirst bool) (concurrency, batchSize int) {
 	retrier := c.archive.queries.retrier
 	switch {
 	case !c.isForSending:
 		return concurrentStudies, batchStudies
 	case retrier.hasWaited.Load():
 		return concurrentStudiesForSending, batchStudies
-	case retrier.fastest.Load() == 0: // A short batch measures the latency.
+	case isFirst && retrier.fastest.Load() == 0: // A short batch measures the latency, unless its studies need no query.
 		return concurrentStudiesForSending, 2 * concurrentStudiesForSending
 	}
 	forLatency := int(time.Duration(retrier.fastest.Load()) / queryInterval)
