@@ -27,11 +27,20 @@ type upperSet struct {
 }
 
 var upperSets = []upperSet{
-	{"100", "-A", charmap.ISO8859_1}, {"101", "-B", charmap.ISO8859_2}, {"109", "-C", charmap.ISO8859_3},
-	{"110", "-D", charmap.ISO8859_4}, {"144", "-L", charmap.ISO8859_5}, {"127", "-G", charmap.ISO8859_6},
-	{"126", "-F", charmap.ISO8859_7}, {"138", "-H", charmap.ISO8859_8}, {"148", "-M", charmap.ISO8859_9},
-	{"203", "-b", charmap.ISO8859_15}, {"166", "-T", charmap.Windows874}, {"13", ")I", japanese.ShiftJIS},
-	{"149", "$)C", korean.EUCKR}, {"58", "$)A", simplifiedchinese.GBK},
+	{"100", "-A", charmap.ISO8859_1},
+	{"101", "-B", charmap.ISO8859_2},
+	{"109", "-C", charmap.ISO8859_3},
+	{"110", "-D", charmap.ISO8859_4},
+	{"144", "-L", charmap.ISO8859_5},
+	{"127", "-G", charmap.ISO8859_6},
+	{"126", "-F", charmap.ISO8859_7},
+	{"138", "-H", charmap.ISO8859_8},
+	{"148", "-M", charmap.ISO8859_9},
+	{"203", "-b", charmap.ISO8859_15},
+	{"166", "-T", charmap.Windows874},
+	{"13", ")I", japanese.ShiftJIS},
+	{"149", "$)C", korean.EUCKR},
+	{"58", "$)A", simplifiedchinese.GBK},
 }
 
 // wholeSets have no escape sequences, so that further sets after them mean nothing. Orthanc decodes them.

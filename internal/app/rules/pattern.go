@@ -122,7 +122,7 @@ func parsePattern(text string, isExclusion bool) (Pattern, error) {
 			return Pattern{}, ErrTooManyValues
 		}
 		text = strings.TrimSpace(text)
-		test, err := p.parseAlternative(text)
+		test, err := p.parseAlternative(norm.NFC.String(text)) // macOS can store an accent apart from its letter.
 		if err != nil {
 			return Pattern{}, err
 		}

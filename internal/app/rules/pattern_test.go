@@ -58,6 +58,14 @@ func TestParseExclusion_IgnoresCaseAndAccents(t *testing.T) {
 	}
 }
 
+func TestParseMatch_IgnoresHowAnAccentIsStored(t *testing.T) {
+	for pattern, value := range map[string]string{"Scha\u0308del*": "Schädel", "Schädel*": "Scha\u0308del"} {
+		if judge(t, parse(t, Texts{Match: []string{"StudyDescription=" + pattern}}), []fakeSeries{{description: value}}).IsLeftOut() {
+			t.Errorf("%+q does not match %+q", pattern, value)
+		}
+	}
+}
+
 func TestPatientName_MatchesTheWholeNameAndEachGroup(t *testing.T) {
 	for _, c := range []struct {
 		pattern, name string

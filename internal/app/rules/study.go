@@ -5,6 +5,8 @@ import (
 	"errors"
 	"slices"
 	"strings"
+
+	"golang.org/x/text/unicode/norm"
 )
 
 // Getter decodes the JSON of one of Orthanc's routes. It copies the response as it is into a *[]byte.
@@ -76,7 +78,7 @@ func CleanDate(date string) string {
 
 // add ignores an empty value, a repeated one and an invalid date.
 func (s *Study) add(from source, name, value string) {
-	value = strings.TrimSpace(value)
+	value = norm.NFC.String(strings.TrimSpace(value))
 	if name == dateTag {
 		if value = CleanDate(value); !isDate(value) {
 			return
