@@ -96,6 +96,25 @@ func TestDrop_AtASidecarKeepsTheScriptFromSendingDroppedImages(t *testing.T) {
 	l.expect("cloud --dropped", exitOK, givenUp+" dropped 0 of 5, and 1 dropped", withheld+" dropped 0 of 5, and 4 dropped")
 }
 
+func TestDrop_AtASidecarLetsResendSendOnlyTheLaterImages(t *testing.T) {
+	t.Parallel()
+	for _, resend := range []string{"resend --yes", "unsent resend --yes --study STUDY"} {
+		l := startDoubtLab(t)
+		images := studyOfSize(1, 24)
+		study := l.store(l.orthanc, images[:12])
+		l.failPartly(resources(study))
+		l.run("unsent drop --study "+study, exitOK, 0, "dropped 1 study")
+		later, err := l.orthanc.ImportInstances(t.Context(), images[12:])
+		l.must(err)
+		var ids []string
+		for _, image := range later {
+			ids = append(ids, image.ID)
+		}
+		l.failPartly(resources(ids...))
+		l.run(strings.Replace(resend, "STUDY", study, 1), exitOK, 12, "1 study has arrived")
+	}
+}
+
 // awaitJobs waits until Orthanc has a number of jobs in a state.
 func (l *sidecarLab) awaitJobs(state string, count int) {
 	l.t.Helper()

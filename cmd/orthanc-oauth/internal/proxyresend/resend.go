@@ -296,7 +296,8 @@ func (r *Resend) compare(ctx context.Context, name string, studies []*study, sel
 		choices = append(choices, verify.Choice{
 			Study: s.id, UID: cmp.Or(s.finding, new(verify.Finding)).StudyUID(),
 			IgnoresDrops: r.isNamed(s), IgnoresRules: mayOverrideRules && s.record.IsLeftOut(), OnCompared: s.noteMissing,
-			Select: func(all []verify.Image) ([]verify.Image, []verify.Image) { return selectImages(s, all) },
+			HasFailed: func(image verify.Image) bool { return s.record.Images.Has(keyOf(image)) },
+			Select:    func(all []verify.Image) ([]verify.Image, []verify.Image) { return selectImages(s, all) },
 		})
 	}
 	defer r.Bar.Clear()

@@ -19,6 +19,8 @@ type Choice struct {
 	// Select takes all images of the study. It returns those that are missing unless the archive lists them, and those
 	// that are missing anyway. Finding.Missing keeps that order.
 	Select func(all []Image) (unlessListed, anyway []Image)
+	// HasFailed, if it is set, reports whether the upload of an image is known to have failed.
+	HasFailed func(Image) bool
 	// OnCompared, if it is set, gets the missing images, which a finding may soon forget.
 	OnCompared func(missing []Image)
 	// SkipsKind, if it is set, keeps the archive from being asked for an anonymized copy, or for an original.
@@ -55,6 +57,10 @@ func (c *Comparison) checkChosenStudy(ctx context.Context, f *Finding, s *snapsh
 	f.images = s.images
 	f.Modalities = s.modalities
 	absent, anyway := f.choice.Select(f.images)
+	if dropped := c.readDrops(s.meta); f.hasFailedOnlyAfter(dropped) {
+		absent = slices.DeleteFunc(absent, dropped.has)
+		anyway = slices.DeleteFunc(anyway, dropped.has)
+	}
 	if len(absent) > 0 {
 		patients, count, err := c.archive.findStudy(ctx, f.uid)
 		if err == nil && len(patients) > 0 {
@@ -70,6 +76,14 @@ func (c *Comparison) checkChosenStudy(ctx context.Context, f *Finding, s *snapsh
 	}
 	f.setCompared(absent, c.droppedIn(f, s.meta))
 	return nil
+}
+
+// hasFailedOnlyAfter reports whether images of a chosen study have failed, but none that was dropped. The failure is then
+// about later images, which neither wait for the dropped ones nor take them along, even if an operator names the study.
+func (f *Finding) hasFailedOnlyAfter(dropped drops) bool {
+	hasFailed := f.choice.HasFailed
+	return hasFailed != nil && slices.ContainsFunc(f.images, hasFailed) &&
+		!slices.ContainsFunc(f.images, func(i Image) bool { return dropped.has(i) && hasFailed(i) })
 }
 
 // readUIDs gives chosen studies the UIDs that a batch searches for. A study that gets none is read singly.

@@ -92,7 +92,7 @@ func (f *Finding) setAbsent(absent []Image, dropped drops) {
 		switch {
 		case dropped.IsGivenUp(dropped.server, i.ID):
 			f.givenUpImageIDs = append(f.givenUpImageIDs, i.ID)
-		case dropped.Has(dropped.server, i.ID):
+		case dropped.has(i):
 			f.DroppedImageIDs = append(f.DroppedImageIDs, i.ID)
 		default:
 			f.Missing = append(f.Missing, i)
@@ -181,11 +181,18 @@ type drops struct {
 	server string
 }
 
+func (d drops) has(i Image) bool { return d.Has(d.server, i.ID) }
+
+func (c *Comparison) readDrops(meta metadata) drops {
+	return drops{droprecord.Parse(meta[droprecord.Metadata]), c.server.name}
+}
+
+// droppedIn returns the drops that apply to a finding.
 func (c *Comparison) droppedIn(f *Finding, meta metadata) drops {
 	if f.choice != nil && f.choice.IgnoresDrops {
 		return drops{}
 	}
-	return drops{droprecord.Parse(meta[droprecord.Metadata]), c.server.name}
+	return c.readDrops(meta)
 }
 
 // explainReadError tells a study that was deleted meanwhile from a failure of Orthanc.
