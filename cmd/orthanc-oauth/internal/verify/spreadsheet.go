@@ -102,7 +102,7 @@ func readText(path string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	defer file.Close()
+	defer file.Close() //nolint:errcheck // The file is only read.
 	var text strings.Builder
 	decoded, err := charset.NewReader(file, "")
 	if err == nil {
