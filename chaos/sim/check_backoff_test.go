@@ -126,7 +126,7 @@ func (c *invariantChecker) longestBackoff(k int, r *backend.Refusal) time.Durati
 
 // recordRefusal records a failed token request, and which instances its backoff may bind.
 func (c *invariantChecker) recordRefusal(in *nodeInstance, secret clientSecret, err error) {
-	c.w.events.add(in.String(), "key %d refused: %v", secret.key, err)
+	c.w.events.add(in.String(), "key %d refused with secret %d: %v", secret.key, secret.version, err)
 	r, ok := errors.AsType[*backend.Refusal](err)
 	if !ok || in.dead {
 		return
@@ -136,7 +136,11 @@ func (c *invariantChecker) recordRefusal(in *nodeInstance, secret clientSecret, 
 	if anotherEndsAfter(b.ownUntil, in, now-backend.FlightBudget) && r.Reach != backend.Unreachable {
 		b.severalFailedUntil = max(b.severalFailedUntil, until)
 	}
-	b.ownUntil[in] = until
+	if secret.version == in.node.secretVersions[secret.key] {
+		b.ownUntil[in] = until
+	} else { // A late failure of an earlier secret has another cache key, and so cannot shorten the current backoff.
+		b.ownUntil[in] = max(b.ownUntil[in], until)
+	}
 	switch {
 	case isNodeSpecific(r):
 		b.refusedAt[in] = now
