@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/backend"
+	"orthanc-oauth/backend/internal/wireformat"
 )
 
 func TestIsKey(t *testing.T) {
@@ -24,7 +25,7 @@ func TestIsCode(t *testing.T) {
 		"AUTH-003": true, "A": true, strings.Repeat("Z", 16): true,
 		"": false, strings.Repeat("Z", 17): false, "auth-003": false, "AUTH 003": false, "A\nB": false, "É": false,
 	} {
-		if got := backend.IsCode(code); got != want {
+		if got := wireformat.IsCode(code); got != want {
 			t.Errorf("%q: %v, want %v", code, got, want)
 		}
 	}

@@ -11,14 +11,14 @@ import (
 
 func TestBackoff_RetryAfterWinsAndTheLongestHolds(t *testing.T) {
 	var b Backoff
-	if r := b.Refused(0, 0, &Refusal{Code: "AUTH-003", RetryAfter: time.Hour}); r.RetryAfter != MaxRetryAfter {
+	if r := b.recordRefusal(0, 0, &Refusal{Code: "AUTH-003", RetryAfter: time.Hour}); r.RetryAfter != MaxRetryAfter {
 		t.Errorf("backoff %v, want it clamped to %v", r.RetryAfter, MaxRetryAfter)
 	}
-	b.Adopt(0, &Refusal{Code: "NET-001", RetryAfter: time.Second})
-	if r := b.Left(time.Minute); r == nil || r.Code != "AUTH-003" {
+	b.adopt(0, &Refusal{Code: "NET-001", RetryAfter: time.Second})
+	if r := b.left(time.Minute); r == nil || r.Code != "AUTH-003" {
 		t.Errorf("a shorter refusal replaced the longer: %v", r)
 	}
-	if r := b.Left(MaxRetryAfter); r != nil {
+	if r := b.left(MaxRetryAfter); r != nil {
 		t.Errorf("still %v after the backoff", r.RetryAfter)
 	}
 }
@@ -26,7 +26,7 @@ func TestBackoff_RetryAfterWinsAndTheLongestHolds(t *testing.T) {
 func TestBackoff_AppliesToRejectionsAndEndsWithAnyGrant(t *testing.T) {
 	s := NewStore(NewClock(nil))
 	e := s.mustAcquire(t, Want{}, 1)
-	a, err := s.Ask(t.Context(), testKey, fillWithID(1, time.Hour))
+	a, err := s.ask(t.Context(), testKey, fillWithID(1, time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,7 +38,7 @@ func TestBackoff_AppliesToRejectionsAndEndsWithAnyGrant(t *testing.T) {
 	if r, ok := errors.AsType[*Refusal](err); !ok || r.Code != "AUTH-003" {
 		t.Errorf("got %v", err)
 	}
-	if _, err := s.Admit(testKey, rejectedBy(e.Stamp, 'x'), a); !errors.As(err, new(*CooldownError)) || s.Backoff(testKey) != nil {
+	if _, err := s.admit(testKey, rejectedBy(e.Stamp, 'x'), a); !errors.As(err, new(*CooldownError)) || s.Backoff(testKey) != nil {
 		t.Errorf("%v and the backoff %v after a grant", err, s.Backoff(testKey))
 	}
 }
@@ -49,10 +49,10 @@ func longestBackoffAfterMerge(age time.Duration) (longest time.Duration) {
 	for range 50 {
 		s := NewStore(NewClock(nil))
 		for range 10 {
-			time.Sleep(s.Refused(testKey, s.clock.Now(), &Refusal{Code: "NET-002", Reach: Unreachable}).RetryAfter)
+			time.Sleep(s.recordRefusal(testKey, s.clock.Now(), &Refusal{Code: "NET-002", Reach: Unreachable}).RetryAfter)
 		}
 		s.Merge(testKey, withAge(makeEntry(1, 1, time.Hour), age))
-		longest = max(longest, s.Refused(testKey, s.clock.Now(), &Refusal{Code: "AUTH-003"}).RetryAfter)
+		longest = max(longest, s.recordRefusal(testKey, s.clock.Now(), &Refusal{Code: "AUTH-003"}).RetryAfter)
 	}
 	return longest
 }
@@ -73,7 +73,7 @@ func TestBackoff_GrowsWithinItsBounds(t *testing.T) {
 		var b Backoff
 		now := time.Duration(0)
 		for range 10 {
-			r := b.Refused(now, 0, &Refusal{Code: "AUTH-003"})
+			r := b.recordRefusal(now, 0, &Refusal{Code: "AUTH-003"})
 			if r.RetryAfter < MinBackoff || r.RetryAfter > MaxBackoff {
 				t.Fatalf("backoff %v is out of bounds", r.RetryAfter)
 			}
@@ -120,7 +120,7 @@ func TestStore_NewerTokenEndsAProviderDownBackoff(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := NewStore(NewClock(nil))
-			s.Refused(testKey, 0, &Refusal{Code: "AUTH-003", Reach: c.reach, RetryAfter: time.Minute})
+			s.recordRefusal(testKey, 0, &Refusal{Code: "AUTH-003", Reach: c.reach, RetryAfter: time.Minute})
 			time.Sleep(10 * time.Second)
 			s.Merge(testKey, withAge(makeEntry(1, 1, time.Hour), c.age))
 			if left := s.Backoff(testKey); (left == nil) != c.ends {
@@ -204,9 +204,9 @@ func TestBackoff_OnlyAnotherNodesOutageSavesTheSecondOpinion(t *testing.T) {
 		"a peer's outage":             {byPeer, 6 * time.Second, noResponse, ProviderDown},
 		"more than a minute later":    {byPeer, 66 * time.Second, noResponse, Unanswered},
 		"a block page":                {byPeer, 6 * time.Second, blockPage, Unanswered},
-		"a token has ended it":        {func(b *Backoff) { byPeer(b); b.Granted(time.Second) }, 6 * time.Second, noResponse, Unanswered},
-		"its own outage":              {func(b *Backoff) { b.Refused(0, 0, &down) }, 6 * time.Second, noResponse, Unanswered},
-		"its own, repeated by a peer": {func(b *Backoff) { b.Refused(0, 0, &down); byPeer(b) }, 6 * time.Second, noResponse, Unanswered},
+		"a token has ended it":        {func(b *Backoff) { byPeer(b); b.recordGrant(time.Second) }, 6 * time.Second, noResponse, Unanswered},
+		"its own outage":              {func(b *Backoff) { b.recordRefusal(0, 0, &down) }, 6 * time.Second, noResponse, Unanswered},
+		"its own, repeated by a peer": {func(b *Backoff) { b.recordRefusal(0, 0, &down); byPeer(b) }, 6 * time.Second, noResponse, Unanswered},
 	} {
 		var b Backoff
 		c.before(&b)

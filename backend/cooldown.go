@@ -12,8 +12,8 @@ import (
 const (
 	// MinPace is the first cooldown. It doubles with each further replacement.
 	MinPace = 30 * time.Second
-	// MaxPace is the longest cooldown after a plain 401.
-	MaxPace = 10 * time.Minute
+	// maxPace is the longest cooldown after a plain 401.
+	maxPace = 10 * time.Minute
 	// PaceMargin is a tolerance for comparing the ages of tokens. A token is exempt from a cooldown
 	// if it is older than the replacement that started the cooldown. It counts as older only if it
 	// was requested more than PaceMargin earlier, because ages are rounded and clocks run at
@@ -55,9 +55,9 @@ func (r Rejection) PaceKeys() []PaceKey {
 // MaxPause exists for backend implementations.
 func (r Rejection) MaxPause(life time.Duration) time.Duration {
 	if r.Doubtful {
-		return max(life, MaxPace)
+		return max(life, maxPace)
 	}
-	return MaxPace
+	return maxPace
 }
 
 // cooldown is the wait that follows a successful replacement. It doubles with each replacement,

@@ -117,10 +117,10 @@ func TestCooldown_LimitIsTheTokenLifetimeForAmbiguousRejections(t *testing.T) {
 		doubtful   bool
 		life, want time.Duration
 	}{
-		{false, time.Hour, MaxPace},
-		{false, time.Minute, MaxPace},
+		{false, time.Hour, maxPace},
+		{false, time.Minute, maxPace},
 		{true, time.Hour, time.Hour},
-		{true, time.Minute, MaxPace},
+		{true, time.Minute, maxPace},
 	} {
 		if got := (Rejection{Doubtful: c.doubtful}).MaxPause(c.life); got != c.want {
 			t.Errorf("doubtful %v, life %v: %v", c.doubtful, c.life, got)

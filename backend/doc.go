@@ -52,7 +52,7 @@
 //
 // # Implementing a backend
 //
-// Build on [Store], [Flights], [Backoff] and the other declarations that are
+// Build on [Store], [Flights] and the other declarations that are
 // marked as existing for backend implementations. Every implementation must pass
 // the test suite in package
 // [orthanc-oauth/backend/backendtest].

@@ -75,12 +75,12 @@ func TestAdmit_AssignsAGenerationAboveAllKnownOnes(t *testing.T) {
 	} {
 		s := NewStore(NewClock(nil))
 		s.Merge(testKey, makeEntry(1, 1, time.Hour))
-		a, err := s.Ask(t.Context(), testKey, fillWithID(2, time.Hour))
+		a, err := s.ask(t.Context(), testKey, fillWithID(2, time.Hour))
 		if err != nil {
 			t.Fatal(err)
 		}
 		meanwhile(s)
-		e, err := s.Admit(testKey, Want{Stale: Stamp{Gen: 40, ID: ID{200}}}, a)
+		e, err := s.admit(testKey, Want{Stale: Stamp{Gen: 40, ID: ID{200}}}, a)
 		if held, ok := s.Get(testKey); err != nil || e.Gen != 41 || !ok || held.Stamp != e.Stamp || e.From != FromIdP {
 			t.Errorf("%s: %v and %v, holds %v", name, e.Stamp, err, held.Stamp)
 		}
@@ -93,7 +93,7 @@ func TestPropose_IsInvisibleUntilAdmitted(t *testing.T) {
 	first := s.mustAcquire(t, Want{}, 1)
 	h := s.recordChanges()
 	want := rejectedBy(first.Stamp, 'x')
-	a, err := s.Ask(t.Context(), testKey, fillWithID(2, time.Hour))
+	a, err := s.ask(t.Context(), testKey, fillWithID(2, time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -114,7 +114,7 @@ func TestPropose_IsInvisibleUntilAdmitted(t *testing.T) {
 		t.Errorf("holds %v", e.Stamp)
 	}
 	// The external storage accepted the entry, and then it was deleted.
-	a, _ = s.Ask(t.Context(), testKey, fillWithID(3, time.Hour))
+	a, _ = s.ask(t.Context(), testKey, fillWithID(3, time.Hour))
 	s.Raise(testKey, Floor{Gen: 50, TTL: time.Hour})
 	if e, err := s.AdmitAs(testKey, Want{}, a, 3); err != nil || e.Gen != 3 || s.Backoff(testKey) != nil {
 		t.Errorf("admitted %v, %v", e.Stamp, err)
@@ -163,7 +163,7 @@ func TestStore_LastGenerationIsNotPassed(t *testing.T) {
 		if e, ok := s.Get(testKey); !ok || e.ID != (ID{6}) {
 			t.Errorf("%s: holds %v, want the previous entry", name, e.Stamp)
 		}
-		s.update(testKey, func(r *keyState, _ time.Duration) { r.backoff.Succeeded() })
+		s.update(testKey, func(r *keyState, _ time.Duration) { r.backoff.recordSuccess() })
 	}
 	s.Delete(testKey)
 	if err := s.Set(testKey, []byte("x"), time.Hour); err == nil {

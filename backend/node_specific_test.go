@@ -24,15 +24,15 @@ func TestBackoff_APeersNodeSpecificRefusalBindsOnlyARefusedNode(t *testing.T) {
 	} {
 		var b Backoff
 		if c.own != nil {
-			b.Refused(refusedAt, 0, c.own)
+			b.recordRefusal(refusedAt, 0, c.own)
 		}
 		if c.hasToken {
-			b.Granted(refusedAt + time.Second)
+			b.recordGrant(refusedAt + time.Second)
 		}
 		now := refusedAt + c.after
 		binds := b.adoptFromPeer(now, &Refusal{Code: "AUTH-001", Reach: Unanswered, NodeSpecific: true, RetryAfter: 30 * time.Second})
 		var got time.Duration
-		if left := b.Left(now); left != nil {
+		if left := b.left(now); left != nil {
 			got = left.RetryAfter
 		}
 		if got != c.want || binds != (c.want > 0) {
@@ -50,7 +50,7 @@ func TestStore_FirstRefusalOfAValidClientStaysNodeSpecific(t *testing.T) {
 	clock := newManualClock()
 	s := NewStore(clock.Clock)
 	s.Merge(testKey, makeEntry(1, 1, time.Hour))
-	got := s.Refused(testKey, clock.Now(), &Refusal{Code: "AUTH-001", Client: true, NodeSpecific: true, RetryAfter: 30 * time.Second})
+	got := s.recordRefusal(testKey, clock.Now(), &Refusal{Code: "AUTH-001", Client: true, NodeSpecific: true, RetryAfter: 30 * time.Second})
 	if got.Reach != Unanswered || !got.NodeSpecific {
 		t.Errorf("got %#v", got)
 	}

@@ -1,6 +1,7 @@
 package backend
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -255,7 +256,7 @@ func TestStore_UnprovenGenerationIsCredibleOnlyWithinALimit(t *testing.T) {
 func TestWatch_ReportsRefusalsOfOtherNodes(t *testing.T) {
 	s := NewStore(NewClock(nil))
 	h := s.recordChanges()
-	s.Refused(testKey, s.clock.Now(), &Refusal{Code: "AUTH-003"}) // this node's own refusal: its caller already knows
+	s.recordRefusal(testKey, s.clock.Now(), &Refusal{Code: "AUTH-003"}) // this node's own refusal: its caller already knows
 	if changes := h.takeChanges(); len(changes) != 0 {
 		t.Errorf("reported %+v", changes)
 	}
@@ -362,4 +363,11 @@ func TestWatch_ReportsNewerEntriesAndHigherFloors(t *testing.T) {
 	if len(other.changes) != 8 || len(h.keys) != 1 || !h.keys[testKey] {
 		t.Errorf("the second watcher was told %d times, the first of %v", len(other.changes), h.keys)
 	}
+}
+
+// Paced returns the cooldown that the rejection in want has to wait for, or nil.
+func (s *Store) Paced(key string, want Want) *CooldownError {
+	_, err := s.Decide(key, want)
+	p, _ := errors.AsType[*CooldownError](err)
+	return p
 }

@@ -13,7 +13,7 @@ import (
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/proctest"
 	"orthanc-oauth/internal/testkit/testenv"
-	"orthanc-oauth/tokens"
+	"orthanc-oauth/internal/util/hint"
 )
 
 // The tests in this file run real processes to check that a rejection harms no other archive
@@ -157,7 +157,7 @@ func TestRejection_OneLiveTokenPerClientIsDiagnosedWithoutSharing(t *testing.T) 
 	must(t, proctest.Eventually(t.Context(), 2*waitTimeout, func(ctx context.Context) error {
 		for _, n := range nodes {
 			s, err := getStatus(ctx, n.Client)
-			if err != nil || s.Status != "degraded" || !strings.Contains(strings.Join(s.Reasons, "\n"), tokens.HintEndsEarly) {
+			if err != nil || s.Status != "degraded" || !strings.Contains(strings.Join(s.Reasons, "\n"), hint.EndsEarly) {
 				return fmt.Errorf("%s: %+v, %w", n.Name, s, err)
 			}
 		}
@@ -168,7 +168,7 @@ func TestRejection_OneLiveTokenPerClientIsDiagnosedWithoutSharing(t *testing.T) 
 		var all []error
 		for _, n := range nodes {
 			a, err := queryStudies(ctx, n, archive)
-			if strings.Contains(string(a.body), tokens.HintEndsEarly) {
+			if strings.Contains(string(a.body), hint.EndsEarly) {
 				return nil
 			}
 			if err == nil {

@@ -102,7 +102,7 @@ func TestDo_BodiesAreBoundedBothWays(t *testing.T) {
 					w.WriteHeader(http.StatusRequestEntityTooLarge)
 					return
 				}
-				_, _ = w.Write(make([]byte, MaxBody+1))
+				_, _ = w.Write(make([]byte, maxBody+1))
 			})
 		})
 		defer fleet.closeAll()
@@ -120,10 +120,10 @@ func TestDo_BodiesAreBoundedBothWays(t *testing.T) {
 			got, err = io.Copy(io.Discard, resp.Body)
 			return resp.StatusCode, got, err
 		}
-		if code, _, _ := send(MaxBody + 1); code != http.StatusRequestEntityTooLarge {
+		if code, _, _ := send(maxBody + 1); code != http.StatusRequestEntityTooLarge {
 			t.Errorf("oversized request body: status %d", code)
 		}
-		if code, n, err := send(MaxBody); code != http.StatusOK || !errors.As(err, new(*http.MaxBytesError)) || n > MaxBody {
+		if code, n, err := send(maxBody); code != http.StatusOK || !errors.As(err, new(*http.MaxBytesError)) || n > maxBody {
 			t.Errorf("oversized response: status %d, %d bytes, %v", code, n, err)
 		}
 	})

@@ -161,7 +161,7 @@ func TestMemberLimit_AdmitsMembersWithACredential(t *testing.T) {
 			for _, node := range append(others, c) {
 				order := node.Order(testKey(1))
 				for i := range 3 {
-					if len(order) < 3 || !order[i].Proven(testKey(1)) {
+					if len(order) < 3 || !order[i].isProven(testKey(1)) {
 						return fmt.Errorf("%s: position %d of the order is not a real member", node.Self().Name, i)
 					}
 				}

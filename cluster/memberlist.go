@@ -229,10 +229,10 @@ func (c *Cluster) publishMetaLoop(ctx context.Context) {
 
 // Broadcast gossips msg to the [Delegate] of every other member. Delivery is best effort and
 // usually takes seconds. The message replaces a queued one of the same name. A message longer than
-// [MaxGossip] is dropped with a warning. Broadcast exists for the gossip backend.
+// maxGossip is dropped with a warning. Broadcast exists for the gossip backend.
 func (c *Cluster) Broadcast(name string, msg []byte) {
-	if len(msg) > MaxGossip {
-		c.throttled.warn("broadcast", "internal error: a gossip message is too long to send; please report this bug", "bytes", len(msg), "limit", MaxGossip)
+	if len(msg) > maxGossip {
+		c.throttled.warn("broadcast", "internal error: a gossip message is too long to send; please report this bug", "bytes", len(msg), "limit", maxGossip)
 		return
 	}
 	c.gossip.queue.QueueBroadcast(namedBroadcast{name, slices.Clone(msg)})

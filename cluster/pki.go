@@ -31,9 +31,9 @@ type PKI struct {
 	PeerName string
 }
 
-// ErrNoPeerName is returned by New if [PKI.PeerName] is empty, because any certificate from the
+// errNoPeerName is returned by New if [PKI.PeerName] is empty, because any certificate from the
 // operator's CA would then be accepted.
-var ErrNoPeerName = errors.New("using your own CA requires PeerName, the DNS name in every instance's certificate")
+var errNoPeerName = errors.New("using your own CA requires PeerName, the DNS name in every instance's certificate")
 
 // validate checks PeerName. A nil PKI is valid.
 func (p *PKI) validate(insecure bool) error {
@@ -43,7 +43,7 @@ func (p *PKI) validate(insecure bool) error {
 	case p.PeerName == "" && insecure:
 		return nil
 	case p.PeerName == "":
-		return ErrNoPeerName
+		return errNoPeerName
 	case !netutil.IsCertNamePattern(p.PeerName):
 		return fmt.Errorf("PeerName %q must be a DNS name, or a wildcard such as *.example.com", p.PeerName)
 	}

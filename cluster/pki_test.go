@@ -242,7 +242,7 @@ func TestPKI_NewAndSetSecretsRequireThePeerName(t *testing.T) {
 		carried  []string
 		wrong    error
 	}{
-		"no PeerName configured":      {"", nil, ErrNoPeerName},
+		"no PeerName configured":      {"", nil, errNoPeerName},
 		"an address":                  {"10.0.0.1", []string{"10.0.0.1"}, errAny},
 		"a pattern":                   {"*.pacs.example", []string{"One.Pacs.Example"}, nil},
 		"too deep":                    {"*.pacs.example", []string{"a.one.pacs.example"}, errCertificate},

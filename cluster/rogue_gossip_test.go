@@ -65,7 +65,7 @@ func countWrongViews(nodes []*Cluster) (wrong, all int) {
 		time.Sleep(250 * time.Millisecond)
 		for _, c := range nodes {
 			all++
-			if order := c.Order(testKey(1)); len(order) != len(nodes) || !order[len(nodes)-1].Proven(testKey(1)) {
+			if order := c.Order(testKey(1)); len(order) != len(nodes) || !order[len(nodes)-1].isProven(testKey(1)) {
 				wrong++
 			}
 		}

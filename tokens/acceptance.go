@@ -169,9 +169,9 @@ func (s *Source) markRejected(rejected *grantedToken, ambiguous bool) {
 	s.markRejectedLocked(rejected, ambiguous)
 }
 
-// Accepted records that the server accepted a token. It is cheap enough to be called for every
-// response. Exchange and Transport call it themselves.
-func (s *Source) Accepted(t Token) {
+// recordAcceptance records that the server accepted a token. It is cheap enough to be called for every
+// response.
+func (s *Source) recordAcceptance(t Token) {
 	if t.g == nil {
 		return
 	}

@@ -208,7 +208,7 @@ func TestFallback_NeverUsesAnInvalidPreviousToken(t *testing.T) {
 		}, "tok-1"},
 		"expired": {func(proc *testProcess, _ *fakeServer) {
 			proc.renewTo("tok-2")
-			proc.manager.Age(50 * time.Minute)
+			proc.manager.ageTokens(50 * time.Minute)
 		}, "tok-1"},
 		"belongs to another credential": {func(proc *testProcess, x *fakeServer) {
 			proc.renewTo("tok-2")

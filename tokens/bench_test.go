@@ -115,7 +115,7 @@ func BenchmarkAccepted(b *testing.B) {
 	}
 	b.ReportAllocs()
 	for b.Loop() {
-		s.Accepted(t)
+		s.recordAcceptance(t)
 	}
 }
 

@@ -14,12 +14,12 @@ import (
 // pay for. Exceeding it never blocks a token request. The zero Budget has no limit.
 type Budget struct {
 	PerDay, PerMonth int  // limits per UTC day and month; 0 means no limit
-	WarnAt           int  // percentage of either limit at which the budget is nearly used up; DefaultWarnAt if 0
+	WarnAt           int  // percentage of either limit at which the budget is nearly used up; 80 if 0
 	Stretch          bool // once WarnAt is reached, renew tokens as late as possible without making callers wait
 }
 
-// DefaultWarnAt is the default of Budget.WarnAt.
-const DefaultWarnAt = 80
+// defaultWarnAt is the default of Budget.WarnAt.
+const defaultWarnAt = 80
 
 // Asked is the number of token requests that a client has made in the current UTC minute, day and
 // month. It covers all processes that share the client's tokens, as far as their counts have
@@ -39,11 +39,8 @@ func (a Asked) Near() bool {
 }
 
 func (b Budget) isNearLimit(requests, limit int) bool {
-	return limit > 0 && requests*100 >= limit*cmp.Or(b.WarnAt, DefaultWarnAt)
+	return limit > 0 && requests*100 >= limit*cmp.Or(b.WarnAt, defaultWarnAt)
 }
-
-// HintBudget is the advice for an operator whose budget is nearly used up.
-const HintBudget = "let all instances share tokens (CacheBackend gossip or redis), or increase the token lifetime or the quota at the identity provider"
 
 // String describes how much of the budget is used, for the period that is nearer to its limit. If
 // counting began during this month, it also says when.

@@ -90,10 +90,10 @@ func TestClientlessAccounts_OneChangeKeepsTheKey(t *testing.T) {
 		server := clientlessServer("archive", &listAccount{"a"})
 		m := mustOpen(t, Config{Backend: backend.NewMemory(nil)}, server)
 		provenToken(t, m, "archive")
-		before := m.Keys()[0]
+		before := m.cacheKeys()[0]
 		change(&server)
 		setServerOnAll(t, []*Manager{m}, server)
-		if m.Keys()[0] != before {
+		if m.cacheKeys()[0] != before {
 			t.Errorf("another %s has changed the key", name)
 		}
 	}

@@ -194,8 +194,8 @@ func TestDerivation_ARemovedServerIsDerivedOnlyForAWaitingCaller(t *testing.T) {
 		}
 		s.wantTokenAt(waiting, 2*time.Second)
 		s.wantOrder("a d e")
-		if _, err := withdrawn.Token(t.Context()); !errors.Is(err, errNotConfigured) || len(s.Keys()) != 2 {
-			t.Errorf("%d keys; a caller that still holds a removed source got %v", len(s.Keys()), err)
+		if _, err := withdrawn.Token(t.Context()); !errors.Is(err, errNotConfigured) || len(s.cacheKeys()) != 2 {
+			t.Errorf("%d keys; a caller that still holds a removed source got %v", len(s.cacheKeys()), err)
 		}
 	})
 }

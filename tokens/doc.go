@@ -12,8 +12,9 @@
 //   - [Error] says why there is no token.
 //
 // [Source] is for programs that need the token itself or their own transport, and
-// [Manager.SetServer] and [Manager.Replace] are for those whose servers change. The rest is
-// mainly for the proxy and the status reports of the Orthanc plugin and the sidecar.
+// [Source.OAuth2] for libraries that need a TokenSource of golang.org/x/oauth2.
+// [Manager.SetServer], [Manager.RemoveServer] and [Manager.Replace] change the servers while the
+// program runs, and are safe for concurrent use. The rest is mainly for proxies and status reports.
 //
 // Open one manager, and keep it for as long as the program runs:
 //

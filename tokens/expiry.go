@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// DefaultRefreshBuffer is how long before its expiry a token is renewed, unless another value is
+// defaultRefreshBuffer is how long before its expiry a token is renewed, unless another value is
 // configured or the token's lifetime is too short.
-const DefaultRefreshBuffer = 5 * time.Minute
+const defaultRefreshBuffer = 5 * time.Minute
 
 // repeatedTokenInterval is the minimum time between two renewals at a provider that keeps returning
 // the same token.
@@ -69,5 +69,5 @@ func (g *grantedToken) canDelayRefresh(now time.Duration) bool {
 }
 
 // now returns the time on the manager's clock, which the cached tokens use. This clock stops while
-// the machine is suspended; Age compensates for that.
+// the machine is suspended; ageTokens compensates for that.
 func (m *Manager) now() time.Duration { return time.Since(m.base) }

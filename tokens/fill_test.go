@@ -59,7 +59,7 @@ func TestRepeatedToken_KeepsTheLaterExpiry(t *testing.T) {
 		proc := newTestProcess(t, p)
 		first := proc.expectToken("same")
 		expiry := first.Expiry()
-		proc.source.Accepted(first)
+		proc.source.recordAcceptance(first)
 		time.Sleep(55 * time.Minute)
 		proc.mustToken()
 		waitUntilIdle()

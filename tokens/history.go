@@ -57,10 +57,6 @@ func (h *tokenHistory) recordAccepted(id backend.ID) (first bool) {
 	return first
 }
 
-// HintEndsEarly is the advice for an operator if Source.EndsEarly reports true.
-const HintEndsEarly = "the identity provider seems to allow only one valid token per client, and another program requests tokens with this ClientId: " +
-	"let all instances share tokens (CacheBackend gossip or redis), or give each program its own ClientId"
-
 // earlyExpiryThreshold is how many tokens in a row must expire early before the process warns. Each
 // must follow the previous one within half a lifetime. This rules out harmless causes: an operator
 // or a restarting provider revokes only one or two tokens, and another program's regular renewals
@@ -127,7 +123,7 @@ func (h *tokenHistory) expiresEarly(now time.Duration) bool {
 }
 
 // EndsEarly reports whether, within the last token lifetime, the server has repeatedly rejected
-// tokens before their expiry. HintEndsEarly explains the likely cause.
+// tokens before their expiry. The provider then probably allows only one valid token per client.
 func (s *Source) EndsEarly() bool {
 	c := s.cred.Load()
 	return c != nil && c.history.expiresEarly(s.manager.clock.Now())

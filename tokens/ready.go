@@ -24,7 +24,7 @@ func (m *Manager) Ready(ctx context.Context) error {
 	if err := m.awaitAllKeys(ctx); err != nil {
 		return fmt.Errorf("the token manager is not ready: %w", err)
 	}
-	taskgroup.ForEach(m.log, "fetch the fleet's token", maxReadyLookups, m.Keys(), func(key string) {
+	taskgroup.ForEach(m.log, "fetch the fleet's token", maxReadyLookups, m.cacheKeys(), func(key string) {
 		_, _ = m.backend.Get(ctx, key) // The backend keeps what it finds. A missing token is requested when it is needed.
 	})
 	if err := m.localFlights.Usable(ctx); err != nil {

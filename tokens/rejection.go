@@ -120,14 +120,13 @@ func (s *Source) endReplacement(ctx context.Context, rejected *grantedToken, err
 	return e
 }
 
-// Confirm records that the server accepted a token after it had rejected the previous one. This
+// confirmReplacement records that the server accepted a token after it had rejected the previous one. This
 // shows that the replacement was justified, so the next replacement need not wait for the cooldown.
-// Exchange and Transport call it themselves.
-func (s *Source) Confirm(ctx context.Context, t Token) {
+func (s *Source) confirmReplacement(ctx context.Context, t Token) {
 	if t.g == nil {
 		return
 	}
-	s.Accepted(t)
+	s.recordAcceptance(t)
 	t.g.acceptance.cooldown.awaitsConfirmation.Store(false)
 	s.resetCooldown(ctx, t.g)
 }

@@ -419,7 +419,7 @@ func TestExchange_ReplaysTwiceAtTheMost(t *testing.T) {
 		})
 		r := x.get()
 		others.Wait()
-		if got := x.drainTokens(); r.status != http.StatusUnauthorized || r.Replays != MaxReplays || got != "tok-1 tok-2 tok-3" {
+		if got := x.drainTokens(); r.status != http.StatusUnauthorized || r.Replays != maxReplays || got != "tok-1 tok-2 tok-3" {
 			t.Errorf("status %d after %d replays, sent %s", r.status, r.Replays, got)
 		}
 		if !r.Refused || r.Cause != nil || r.Token.Reveal() != "tok-3" {
@@ -582,7 +582,7 @@ func TestAmbiguousRejection_RejectedReplayCounts(t *testing.T) {
 				return http.StatusUnauthorized
 			}
 			if !slices.Contains(x.sent[:len(x.sent)-1], token) {
-				x.Accepted(Token{x.cached.Load()}) // by another request, a moment before
+				x.recordAcceptance(Token{x.cached.Load()}) // by another request, a moment before
 			}
 			return http.StatusForbidden
 		}
@@ -629,7 +629,7 @@ func TestAmbiguousRejection_CountIsPerTokenAndSurvivesASuspend(t *testing.T) {
 				t.Fatalf("%+v", r.Outcome)
 			}
 		}
-		proc.manager.Age(time.Minute)
+		proc.manager.ageTokens(time.Minute)
 		x.rejectWith(http.StatusForbidden, "tok-1")
 		if r := x.get(); r.status != http.StatusOK || r.Replays != 1 {
 			t.Errorf("the third, after a suspend: status %d, %+v", r.status, r.Outcome)
@@ -817,7 +817,7 @@ func TestExchange_Storm(t *testing.T) {
 		repeat(4*time.Second, func(n int) {
 			proc.mustSet(SourceConfig{Name: "z", Credential: testCredential(string(rune('a' + n))), Provider: p, URL: sites[2].url})
 		})
-		repeat(3*time.Second, func(int) { proc.manager.Age(time.Millisecond) })
+		repeat(3*time.Second, func(int) { proc.manager.ageTokens(time.Millisecond) })
 		wg.Wait()
 		for _, s := range sites {
 			s.status, s.latency = nil, 0

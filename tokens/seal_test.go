@@ -117,15 +117,15 @@ func TestMAC_DependsOnCredentialAndFields(t *testing.T) {
 	two := proc.mustSet(SourceConfig{Name: "y", Credential: testCredential("x"), Provider: newFakeProvider(time.Hour)}).Key()
 	seen := make(map[string]string)
 	for name, mac := range map[string][]byte{
-		"one": proc.manager.MAC(one, "a", "b"), "of another key": proc.manager.MAC(two, "a", "b"),
-		"of joined fields": proc.manager.MAC(one, "ab"), "of moved bytes": proc.manager.MAC(one, "", "ab"), "of none": proc.manager.MAC(one),
+		"one": (backendCredentials{proc.manager}).MAC(one, "a", "b"), "of another key": (backendCredentials{proc.manager}).MAC(two, "a", "b"),
+		"of joined fields": (backendCredentials{proc.manager}).MAC(one, "ab"), "of moved bytes": (backendCredentials{proc.manager}).MAC(one, "", "ab"), "of none": (backendCredentials{proc.manager}).MAC(one),
 	} {
 		if other, dup := seen[string(mac)]; dup || len(mac) != 32 {
 			t.Errorf("%s: %x, that of %s", name, mac, other)
 		}
 		seen[string(mac)] = name
 	}
-	if mac := proc.manager.MAC(strings.Repeat("0", 64), "a", "b"); mac != nil {
+	if mac := (backendCredentials{proc.manager}).MAC(strings.Repeat("0", 64), "a", "b"); mac != nil {
 		t.Errorf("of an unknown key: %x", mac)
 	}
 }

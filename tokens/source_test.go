@@ -497,7 +497,7 @@ func TestSet_RotatedSecretServesTheHeldTokenMeanwhile(t *testing.T) {
 		if same != proc.source || proc.source.Key() == oldKey {
 			t.Fatal("another handle or the same key")
 		}
-		if _, ok := proc.manager.Resolve(oldKey); ok {
+		if _, ok := (backendCredentials{proc.manager}).Resolve(oldKey); ok {
 			t.Error("still resolves the key of the old secret")
 		}
 		proc.expectToken("tok-1")
@@ -587,13 +587,13 @@ func TestManager_NamesItsSourcesAndKeys(t *testing.T) {
 	for _, s := range proc.manager.Sources() {
 		names = append(names, s.Name())
 	}
-	if got := strings.Join(names, " "); got != "archive pacs twin" || len(proc.manager.Keys()) != 2 {
-		t.Errorf("%s, %d keys", got, len(proc.manager.Keys()))
+	if got := strings.Join(names, " "); got != "archive pacs twin" || len(proc.manager.cacheKeys()) != 2 {
+		t.Errorf("%s, %d keys", got, len(proc.manager.cacheKeys()))
 	}
 	if _, ok := proc.manager.Source("nobody"); ok {
 		t.Error("found a source for an unknown name")
 	}
-	fill, ok := proc.manager.Resolve(proc.source.Key())
+	fill, ok := (backendCredentials{proc.manager}).Resolve(proc.source.Key())
 	if !ok {
 		t.Fatal("own key unknown")
 	}
@@ -602,7 +602,7 @@ func TestManager_NamesItsSourcesAndKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, gen := range []uint64{7, 8} { // a token is sealed again if a delete covers its first generation
-		if e := seal(gen); e.Gen != gen || proc.manager.Vet(proc.source.Key(), e) != nil {
+		if e := seal(gen); e.Gen != gen || (backendCredentials{proc.manager}).Vet(proc.source.Key(), e) != nil {
 			t.Errorf("sealed as %v, want generation %d", e.Stamp, gen)
 		}
 	}
@@ -616,11 +616,11 @@ func TestVet_ChecksOnlyEntriesOfConfiguredKeys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := proc.manager.Vet(key, e); err != nil {
+	if err := (backendCredentials{proc.manager}).Vet(key, e); err != nil {
 		t.Errorf("own entry: %v", err)
 	}
 	e.Gen++
-	if proc.manager.Vet(key, e) == nil {
+	if (backendCredentials{proc.manager}).Vet(key, e) == nil {
 		t.Error("forged entry: accepted")
 	}
 }

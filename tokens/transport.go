@@ -18,8 +18,8 @@ func (m *Manager) Client(server string) *http.Client {
 // server and sends it through base, or through http.DefaultTransport if base is nil. It follows every
 // later change of that server, also to another origin. A request that has begun keeps its origin's token.
 //
-// If the server rejects the token, the request is sent again with another one, at most MaxReplays
-// times. A request with a body needs GetBody for that. The token is never sent along a redirect to
+// If the server rejects the token, the request is sent again with another one, at most
+// twice. A request with a body needs GetBody for that. The token is never sent along a redirect to
 // another origin and, if the server has a URL, only to that URL's origin.
 //
 // If a server rejects an upload after reading only its header and then closes the connection,

@@ -79,7 +79,7 @@ func TestTransport_SendsTheTokenAndCountsTheHit(t *testing.T) {
 func (p *testProcess) warmUpToken() {
 	p.t.Helper()
 	p.mustToken()
-	p.manager.Age(newTokenAge)
+	p.manager.ageTokens(newTokenAge)
 }
 
 func TestTransport_ReplaysOnceWithANewToken(t *testing.T) {
@@ -96,7 +96,7 @@ func TestTransport_ReplaysOnceWithANewToken(t *testing.T) {
 		}
 		// The replay was accepted, so the next replacement need not wait for a cooldown. A 403,
 		// however, is not blamed on a token that has just been accepted.
-		proc.manager.Age(newTokenAge)
+		proc.manager.ageTokens(newTokenAge)
 		p.accepts.Store("tok-3")
 		want := map[int]int{401: http.StatusOK, 403: http.StatusForbidden}[status]
 		if got := p.send(t, proc, nil); got != want {
@@ -114,7 +114,7 @@ func TestTransport_PassesOnAPersistentRejection(t *testing.T) {
 		if got := p.send(t, proc, strings.NewReader("study")); got != http.StatusUnauthorized {
 			t.Fatalf("status %d", got)
 		}
-		proc.manager.Age(newTokenAge)
+		proc.manager.ageTokens(newTokenAge)
 	}
 	if idp.requestCount() != 2 || p.requests.Load() != 11 {
 		t.Errorf("%d tokens, %d requests", idp.requestCount(), p.requests.Load())

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"orthanc-oauth/backend"
+	"orthanc-oauth/backend/internal/wireformat"
 )
 
 // A digest is an anti-entropy summary of a node's state. It consists of the version, the node's ID,
@@ -58,7 +59,7 @@ type digestRecord struct {
 // beginDigest returns the start of a digest from the node with the given ID. Append records to it
 // with appendTo.
 func beginDigest(id string) []byte {
-	return append([]byte{Version, byte(len(id))}, id...)
+	return append([]byte{protocolVersion, byte(len(id))}, id...)
 }
 
 func appendMillis(b []byte, d time.Duration) []byte {
@@ -141,7 +142,7 @@ func parseRecord(b []byte) (r digestRecord, rest []byte, err error) {
 	r.remaining = min(time.Duration(binary.BigEndian.Uint32(f))*time.Millisecond, backend.MaxTTL)
 	if r.kind == recBackoff {
 		r.code = trimZeroPadding(f[4:])
-		if !backend.IsCode(r.code) {
+		if !wireformat.IsCode(r.code) {
 			return digestRecord{}, nil, fmt.Errorf("%w: invalid error code", errMalformed)
 		}
 	}

@@ -3,7 +3,7 @@ package gossip
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"orthanc-oauth/backend"
+	"orthanc-oauth/internal/cachemetrics"
 )
 
 // metrics holds the package's Prometheus counters. Label values are operations and statuses of the
@@ -35,6 +35,6 @@ func newMetrics(reg prometheus.Registerer) (m *metrics, err error) {
 		rejected:     counter("messages_rejected_total", "Messages from peers that this instance ignored because they were invalid or failed authentication. Normally 0; if it keeps rising, check that all instances run the same version."),
 		pushesLost:   counter("pushes_lost_total", "Times a new token could not be sent to a peer in three attempts. The peer fetches the token later."),
 	}
-	m.unregister, err = backend.Register(reg, m.acquired, m.peerRequests, m.lastResort, m.waits, m.suspected, m.rejected, m.pushesLost)
+	m.unregister, err = cachemetrics.Register(reg, m.acquired, m.peerRequests, m.lastResort, m.waits, m.suspected, m.rejected, m.pushesLost)
 	return m, err
 }

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -11,6 +13,7 @@ import (
 
 	"orthanc-oauth/backend/gossip"
 	"orthanc-oauth/cluster"
+	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/memnet"
 	"orthanc-oauth/internal/testkit/testenv"
 	"orthanc-oauth/tokens"
@@ -77,11 +80,11 @@ func (f *managerFleet) useTokens() {
 	f.t.Helper()
 	for _, m := range f.managers {
 		s, _ := m.Source("pacs")
-		t, err := s.Token(f.t.Context())
+		resp, err := s.Transport(idptest.InMemory(http.NotFoundHandler())).RoundTrip(httptest.NewRequestWithContext(f.t.Context(), http.MethodGet, "https://pacs/", nil))
 		if err != nil {
 			f.t.Fatal(err)
 		}
-		s.Accepted(t)
+		resp.Body.Close()
 	}
 }
 

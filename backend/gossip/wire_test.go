@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"orthanc-oauth/backend"
+	"orthanc-oauth/backend/internal/wireformat"
 	"orthanc-oauth/cluster"
 )
 
@@ -191,7 +192,7 @@ func FuzzParseDigest(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		_, records, err := parseDigest(b)
 		for _, r := range records {
-			if r.remaining < 0 || r.remaining > backend.MaxTTL || r.kind == recBackoff && !backend.IsCode(r.code) {
+			if r.remaining < 0 || r.remaining > backend.MaxTTL || r.kind == recBackoff && !wireformat.IsCode(r.code) {
 				t.Fatalf("accepted %+v (%v)", r, err)
 			}
 		}
@@ -206,7 +207,7 @@ func FuzzMessageFields(f *testing.F) {
 		if e, err := readEntry(h, body); err == nil && (e.TTL < 0 || e.Age < 0 || e.Age > backend.MaxTTL || e.TTL > backend.MaxTTL || len(e.Value) > backend.MaxValue) {
 			t.Fatalf("accepted %+v", e)
 		}
-		if r, err := readRefusal(h); err == nil && r != nil && (r.RetryAfter > backend.MaxRetryAfter || !backend.IsCode(r.Code)) {
+		if r, err := readRefusal(h); err == nil && r != nil && (r.RetryAfter > backend.MaxRetryAfter || !wireformat.IsCode(r.Code)) {
 			t.Fatalf("accepted %+v", r)
 		}
 		if f, err := readFloor(http.Header{hFloor: {floor}}); err == nil && (f.Gen > backend.MaxGen || f.TTL < 0 || f.TTL > backend.MaxTTL) {

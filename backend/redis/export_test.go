@@ -2,6 +2,8 @@ package redis
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -60,3 +62,17 @@ func (o Options) WithoutResync() Options {
 	o.resyncInterval = 1000 * time.Hour
 	return o
 }
+
+// Prepare does in the background the work that the first request for a configured key would
+// otherwise wait for: it subscribes, connects to the servers that hold the keys, and loads the
+// script. It returns at once. If Redis is down, these steps are repeated when they are needed.
+func (r *Redis) Prepare() { r.prefetchKeys(slices.Collect(maps.Keys(*r.configuredKeys.Load()))) }
+
+// SetKeys changes the configured keys without connecting.
+func (r *Redis) SetKeys(keys []string) { r.setKeys(keys) }
+
+// Hint returns the general advice for a reason.
+func Hint(reason string) string { return hintFor(reason) }
+
+// DefaultPrefix is the prefix of all keys unless configured.
+const DefaultPrefix = defaultPrefix

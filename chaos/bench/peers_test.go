@@ -21,6 +21,7 @@ import (
 	"github.com/golang/groupcache"
 	goredis "github.com/redis/go-redis/v9"
 
+	"orthanc-oauth/backend"
 	"orthanc-oauth/backend/gossip"
 	"orthanc-oauth/cluster"
 	"orthanc-oauth/internal/testkit/proctest"
@@ -80,6 +81,17 @@ func (staticProvider) Probe(context.Context) error { return nil }
 // fleetSecret is the gossip secret, and the root of every credential.
 var fleetSecret = []byte("0123456789abcdef0123456789abcdef")
 
+// askerName is the name of the member that serves no keys; see gossipPeerRound.
+const askerName = "asker"
+
+// keylessBackend gives its backend a manager's credentials, but none of its keys.
+type keylessBackend struct{ backend.Backend }
+
+// Serve implements backend.Backend.
+func (b keylessBackend) Serve(_ []string, credentials backend.Credentials) error {
+	return b.Backend.Serve(nil, credentials)
+}
+
 // newMember returns a gossip node with the given number of credentials, and their cache keys.
 func newMember(name, port string, keys int, from tokens.Provider, peers ...string) (*gossip.Member, *tokens.Manager, []string, error) {
 	at, err := strconv.Atoi(port)
@@ -90,7 +102,11 @@ func newMember(name, port string, keys int, from tokens.Provider, peers ...strin
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	m, err := tokens.New(tokens.Config{Backend: member, BackendName: "gossip"})
+	var cache backend.Backend = member
+	if name == askerName {
+		cache = keylessBackend{member}
+	}
+	m, err := tokens.New(tokens.Config{Backend: cache, BackendName: "gossip"})
 	if err != nil {
 		return nil, nil, nil, err
 	}
@@ -151,9 +167,9 @@ func (e *benchEnv) gossipPeerRound(t *testing.T) func(*testing.T) measurements {
 		}
 		return conn.Close()
 	}))
-	member, m, all, err := newMember("asker", freePort(t), keys, staticProvider{}, "127.0.0.1:"+at)
+	member, m, all, err := newMember(askerName, freePort(t), keys, staticProvider{}, "127.0.0.1:"+at)
 	must(t, err)
-	must(t, member.Serve(nil, m))
+	must(t, m.Start())
 	t.Cleanup(func() { must(t, errors.Join(m.Close(context.Background()), member.Close(context.Background()))) })
 	must(t, proctest.Eventually(t.Context(), 30*time.Second, func(context.Context) error {
 		if n := len(member.Cluster.Members()); n != 2 {

@@ -14,6 +14,7 @@ import (
 	"net/http"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"orthanc-oauth/backend"
@@ -28,11 +29,13 @@ import (
 type peerObserver struct {
 	cluster *cluster.Cluster
 	manager *tokens.Manager
+	cache   *credentialsRecorder
 	keys    map[string]string // cache key by server name
 }
 
 func newPeerObserver(w *testWorld) (*peerObserver, error) {
-	manager, keys, err := deriveKeys(w)
+	cache := &credentialsRecorder{Backend: backend.NewMemory(nil)}
+	manager, keys, err := deriveKeys(w, cache)
 	if err != nil {
 		return nil, err
 	}
@@ -40,7 +43,7 @@ func newPeerObserver(w *testWorld) (*peerObserver, error) {
 		Name: "observer", BindAddr: w.net.hub.addr, Secrets: [][]byte{w.secret}, Network: namespaceNetwork{w.net.hub},
 		MAC: func(string, ...string) []byte { return nil }, // it is not a member
 	})
-	return &peerObserver{cluster: c, manager: manager, keys: keys}, err
+	return &peerObserver{cluster: c, manager: manager, cache: cache, keys: keys}, err
 }
 
 func (o *peerObserver) shutdown() {
@@ -51,9 +54,8 @@ func (o *peerObserver) shutdown() {
 }
 
 // deriveKeys computes the cache keys in the same way as the nodes.
-func deriveKeys(w *testWorld) (m *tokens.Manager, keys map[string]string, err error) {
-	clock := backend.NewClock(nil)
-	m, err = tokens.New(tokens.Config{Backend: backend.NewMemory(clock), BackendName: "memory", Clock: clock})
+func deriveKeys(w *testWorld, cache backend.Backend) (m *tokens.Manager, keys map[string]string, err error) {
+	m, err = tokens.Open(tokens.Config{Backend: cache})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -70,6 +72,18 @@ func deriveKeys(w *testWorld) (m *tokens.Manager, keys map[string]string, err er
 		keys[name] = s.Key()
 	}
 	return m, keys, nil
+}
+
+// credentialsRecorder keeps the credentials that a manager hands to its backend.
+type credentialsRecorder struct {
+	backend.Backend
+	credentials atomic.Pointer[backend.Credentials]
+}
+
+// Serve implements backend.Backend.
+func (r *credentialsRecorder) Serve(_ []string, credentials backend.Credentials) error {
+	r.credentials.Store(&credentials)
+	return nil
 }
 
 type unusedProvider struct{}
@@ -94,7 +108,7 @@ func (o *peerObserver) peekStamp(ctx context.Context, to cluster.Member, server 
 	req.Header.Set("Oauth-Version", "1")
 	req.Header.Set("Oauth-Key", key)
 	req.Header.Set("Oauth-Nonce", nonce)
-	req.Header.Set("Oauth-Mac", hex.EncodeToString(o.manager.MAC(key, // as specified in protocol.md
+	req.Header.Set("Oauth-Mac", hex.EncodeToString((*o.cache.credentials.Load()).MAC(key, // as specified in protocol.md
 		"request", "/peek", o.cluster.Self().ID, to.ID, nonce, "Oauth-Key", key, "Oauth-Version", "1", string(emptyBodyHash[:]))))
 	resp, err := o.cluster.Do(req, to)
 	if err != nil {

@@ -143,7 +143,7 @@ func TestFetch_WithoutAnAssertionNothingIsSent(t *testing.T) {
 	asserter := &timestampAsserter{fail: errors.New("AssertionFile is empty")}
 	c := newAssertingClient(t, asserter, roundTripper(func(*http.Request) (*http.Response, error) { return nil, errors.New("was sent") }))
 	e := mustFailFetch(t, c)
-	if e.Code != CodeConfigInvalid || !e.Way() || !errors.Is(e, asserter.fail) || c.Probe(t.Context()) == nil {
+	if e.Code != CodeConfigInvalid || e.Reach != Unreachable || !errors.Is(e, asserter.fail) || c.Probe(t.Context()) == nil {
 		t.Errorf("%v, reach %v", e, e.Reach)
 	}
 	asserter.fail = nil

@@ -58,7 +58,7 @@ type Config struct {
 	// *http.Transport only the TLS, proxy and dialer settings are used, not its connection pool,
 	// because each request gets its own connection. Any other RoundTripper must limit its own
 	// connection time. Its httptrace calls (GetConn, WroteRequest) decide whether a failed request
-	// counts as sent, and it may implement [Prober].
+	// counts as sent, and a method Probe(context.Context) error may report whether it can connect.
 	Transport http.RoundTripper
 
 	omitsEmptySecret bool // AuthPost sends no empty client_secret, like x/oauth2

@@ -253,7 +253,7 @@ func TestFetch_Classifies(t *testing.T) {
 				_, _ = io.WriteString(w, c.body)
 			})
 			e := mustFailFetch(t, cc)
-			if e.Code != c.code || e.Status != c.status || e.RetryAfter != c.pause || e.Retryable != c.retryable || e.Way() {
+			if e.Code != c.code || e.Status != c.status || e.RetryAfter != c.pause || e.Retryable != c.retryable || e.Reach == Unreachable {
 				t.Errorf("got %+v", e)
 			}
 			if strings.Contains(e.Error(), "canary") {
@@ -393,7 +393,7 @@ func TestFetch_SilentProviderEndsWithTheTimeout(t *testing.T) {
 			<-r.Context().Done()
 			return nil, r.Context().Err()
 		})
-		if e := mustFailFetch(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: silent})); e.Code != CodeTimeout || e.Reach != Unanswered || textOfCode(e.Explain().Code) != hintUnanswered.String() { // the hint can be passed to other nodes
+		if e := mustFailFetch(t, newTestClient(t, Config{TokenEndpoint: "https://idp.example", Transport: silent})); e.Code != CodeTimeout || e.Reach != Unanswered || textOfCode(e.explain().Code) != hintUnanswered.String() { // the hint can be passed to other nodes
 			t.Errorf("got %+v", e)
 		}
 	})

@@ -54,9 +54,9 @@ const connectTimeout = 30 * time.Second
 // spareConnTimeout is how long the connection of a probe is kept for a request.
 const spareConnTimeout = 5 * time.Second
 
-// Prober is an optional interface for a RoundTripper other than *http.Transport. Probe reports
+// prober is an optional interface for a RoundTripper other than *http.Transport. Probe reports
 // whether it can connect. See [Config].
-type Prober interface {
+type prober interface {
 	Probe(ctx context.Context) error
 }
 
@@ -222,7 +222,7 @@ func (c *endpointConnector) proxyPassword() string {
 // probe connects without sending a request. The next request uses the connection if it comes within
 // spareConnTimeout.
 func (c *endpointConnector) probe(ctx context.Context) *Error {
-	if p, ok := c.custom.(Prober); ok {
+	if p, ok := c.custom.(prober); ok {
 		if err := p.Probe(ctx); err != nil {
 			return transportError(err, Unreachable)
 		}

@@ -85,6 +85,6 @@ func (r *hintRule) hintFor(credential credentialKind) hint.Hint {
 		replacesThisHint := s.replaces == "" || slices.Contains(strings.Fields(s.replaces), r.clue)
 		return replacesThisHint && s.onlyFor&credential != 0
 	})
-	h, _ := HintOf(substituteHints[first].clue)
+	h, _ := hintOfClue(substituteHints[first].clue)
 	return h
 }

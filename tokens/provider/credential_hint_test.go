@@ -60,7 +60,7 @@ func TestFetch_NeverNamesACredentialThatTheClientDoesNotUse(t *testing.T) {
 			if e.Code != withSecret.Code || e.Reach != withSecret.Reach || e.RetryAfter != withSecret.RetryAfter {
 				t.Errorf("%s, %s: the credential has changed more than the hint: %v", r.name, style, e)
 			}
-			if e.Hint != "" && textOfCode(e.Explain().Code) != e.Hint {
+			if e.Hint != "" && textOfCode(e.explain().Code) != e.Hint {
 				t.Errorf("%s, %s: other instances do not get the hint %q", r.name, style, e.Hint)
 			}
 		}

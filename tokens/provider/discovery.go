@@ -195,11 +195,11 @@ func (d *Discovery) toDiscoveryError(e *Error) *Error {
 	switch {
 	case errors.As(e.Err, new(hintedError)): // The hint was written for discovery.
 	case e.hint.Code == clueNoEndpoint:
-		e.SetHint(hint.New("there is no discovery document at this address", "check the path of "+d.source.setting+", or replace that setting with TokenEndpoint"))
+		e.setHint(hint.New("there is no discovery document at this address", "check the path of "+d.source.setting+", or replace that setting with TokenEndpoint"))
 	case isRefused && !e.rule.specific: // No credentials were sent, so they cannot be wrong.
-		e.SetHint(hint.New("a firewall or gateway has probably refused the request for the discovery document", "ask the identity provider's operator to allow it without credentials or an API key, or replace "+d.source.setting+" with TokenEndpoint"))
+		e.setHint(hint.New("a firewall or gateway has probably refused the request for the discovery document", "ask the identity provider's operator to allow it without credentials or an API key, or replace "+d.source.setting+" with TokenEndpoint"))
 	default:
-		e.SetHint(e.hint.With(hint.Endpoint, d.source.setting))
+		e.setHint(e.hint.With(hint.Endpoint, d.source.setting))
 	}
 	e.Reach, e.RetryAfter, e.Retryable = Unreachable, 0, false
 	return e

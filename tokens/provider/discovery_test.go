@@ -133,7 +133,7 @@ func TestDiscovery_ReportsItsErrorUntilTheFirstSuccess(t *testing.T) {
 		for range 10 {
 			_, err := client.Fetch(t.Context())
 			e, ok := errors.AsType[*Error](err)
-			if !ok || !e.Way() || e.Status != 502 || !strings.Contains(e.Error(), issuer+"/.well-known/openid-configuration") {
+			if !ok || e.Reach != Unreachable || e.Status != 502 || !strings.Contains(e.Error(), issuer+"/.well-known/openid-configuration") {
 				t.Fatalf("got %v", err)
 			}
 		}
@@ -203,7 +203,7 @@ func TestDiscovery_RefusesWhatItCannotTrust(t *testing.T) {
 			if !ok {
 				t.Fatalf("%s: got %v, want an *Error", c.name, err)
 			}
-			if e.Code != CodeResponse || !e.Way() || !strings.Contains(e.Error(), strings.ReplaceAll(c.text, `\"`, `"`)) || !strings.Contains(e.Hint, c.hint) {
+			if e.Code != CodeResponse || e.Reach != Unreachable || !strings.Contains(e.Error(), strings.ReplaceAll(c.text, `\"`, `"`)) || !strings.Contains(e.Hint, c.hint) {
 				t.Errorf("%s: %v, hint %q", c.name, err, e.Hint)
 			}
 		})

@@ -20,7 +20,6 @@ const (
 	CodeScope         Code = "AUTH-002" // the client may not have the requested scope, audience or resource
 	CodeUnavailable   Code = "AUTH-003" // the provider is down, overloaded or throttling
 	CodeInternal      Code = "INT-001"
-	CodeConfigMissing Code = "CFG-001"
 	CodeConfigInvalid Code = "CFG-002"
 )
 
@@ -39,40 +38,6 @@ func (c Code) Category() string {
 		return "AUTHORIZATION"
 	}
 	return "INTERNAL"
-}
-
-// Severity returns the code's severity: INFO, WARNING, ERROR or CRITICAL.
-func (c Code) Severity() string {
-	switch c {
-	case CodeRefreshDue:
-		return "INFO"
-	case CodeExpired:
-		return "WARNING"
-	case CodeUnavailable:
-		return "CRITICAL"
-	}
-	return "ERROR"
-}
-
-// HTTPStatus returns the status that the error envelope pairs with a code.
-func (c Code) HTTPStatus() int {
-	switch c {
-	case CodeRefreshDue:
-		return 200
-	case CodeAcquisition, CodeExpired, CodeValidation, CodeRefresh, CodeCredentials:
-		return 401
-	case CodeScope:
-		return 403
-	case CodeTLS:
-		return 495 // not registered with IANA, but the documentation promises it
-	case CodeResponse, CodeConnection:
-		return 502
-	case CodeUnavailable:
-		return 503
-	case CodeTimeout:
-		return 504
-	}
-	return 500
 }
 
 // Advice returns the general steps that an operator can take about an error with this code. They
@@ -104,7 +69,7 @@ func (c Code) Advice() []string {
 		return []string{"check Scope, and the client's roles in the archive"}
 	case CodeUnavailable:
 		return []string{"see the identity provider's response in the log; token requests resume automatically"}
-	case CodeConfigMissing, CodeConfigInvalid:
+	case CodeConfigInvalid:
 		return []string{"run orthanc-oauth check FILE on the configuration to see which setting is wrong"}
 	}
 	return []string{"report this as a bug, and include the error from the log"}

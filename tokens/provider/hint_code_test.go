@@ -84,15 +84,15 @@ var releasedHintCodes = map[string]string{
 
 // textOfCode returns the hint that another instance shows for a code.
 func textOfCode(code string) string {
-	h, _ := HintOf(code)
+	h, _ := hintOfClue(code)
 	return h.String()
 }
 
 func TestExplain_PrefersAHintThatAProgramHasSet(t *testing.T) {
-	h, _ := HintOf(clueUnanswered)
+	h, _ := hintOfClue(clueUnanswered)
 	e := new(Error).WithHint(h)
 	e.Hint = "ask the help desk"
-	if got := e.Explain(); got.String() != e.Hint || got.Code != "" {
+	if got := e.explain(); got.String() != e.Hint || got.Code != "" {
 		t.Errorf("got %q with the code %q", got, got.Code)
 	}
 }
@@ -103,8 +103,8 @@ func TestHintOf_KnowsTheCodesOfReleasedBuilds(t *testing.T) {
 		if !strings.HasPrefix(hint, beginning) {
 			t.Errorf("HintOf(%q) = %q, want a hint that begins with %q", code, hint, beginning)
 		}
-		h, _ := HintOf(code)
-		if got := new(Error).WithHint(h).Explain().Code; got != code {
+		h, _ := hintOfClue(code)
+		if got := new(Error).WithHint(h).explain().Code; got != code {
 			t.Errorf("%q is sent as %q, want %q", hint, got, code)
 		}
 	}

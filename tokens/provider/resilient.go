@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/sony/gobreaker/v2"
 
 	"orthanc-oauth/internal/util/hint"
@@ -68,8 +69,12 @@ type ResilienceConfig struct {
 	RetryIncrement    time.Duration // for the linear strategy; the initial delay if 0
 	RetryMaxDelay     time.Duration // unlimited if 0
 
-	Metrics *Metrics // no metrics are exported if nil
-	Log     *slog.Logger
+	// These optional metrics have one label, which gets the value of Server.
+	BreakerState      *prometheus.GaugeVec // 0 closed, 1 open, 2 half-open
+	BreakerRejections *prometheus.CounterVec
+	Retries           *prometheus.CounterVec
+
+	Log *slog.Logger
 }
 
 // Resilient wraps a Fetcher with retries, a rate limit and an optional circuit breaker.
@@ -100,14 +105,11 @@ func NewResilient(next Fetcher, cfg ResilienceConfig) (*Resilient, error) {
 	default:
 		return nil, fmt.Errorf("unknown retry strategy %q; use fixed, linear or exponential", cfg.RetryStrategy)
 	}
-	if cfg.Metrics == nil {
-		cfg.Metrics, _ = NewMetrics(nil) // only registration can fail
-	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 	r := &Resilient{next: next, cfg: cfg, budget: newRateLimiter()}
-	cfg.Metrics.breakerState.WithLabelValues(cfg.Server).Set(breakerGaugeValue(gobreaker.StateClosed))
+	r.exportBreakerState(gobreaker.StateClosed)
 	if cfg.BreakerEnabled {
 		r.breaker = gobreaker.NewCircuitBreaker[Response](r.breakerSettings())
 	}
@@ -139,7 +141,7 @@ func (r *Resilient) onBreakerChange(server string, from, to gobreaker.State) {
 		r.openedAt = time.Now()
 		r.mu.Unlock()
 	}
-	r.cfg.Metrics.breakerState.WithLabelValues(server).Set(breakerGaugeValue(to))
+	r.exportBreakerState(to)
 	r.cfg.Log.Warn("circuit breaker of token endpoint changed", "server", server, "from", from.String(), "to", to.String(), "hint", breakerHint(to))
 }
 
@@ -155,9 +157,17 @@ func breakerHint(s gobreaker.State) string {
 	}
 }
 
-// breakerGaugeValue maps a breaker state to the value that the Python plugin's dashboards expect.
-func breakerGaugeValue(s gobreaker.State) float64 {
-	return map[gobreaker.State]float64{gobreaker.StateOpen: 1, gobreaker.StateHalfOpen: 2}[s]
+// exportBreakerState sets the gauge to the value that the Python plugin's dashboards expect.
+func (r *Resilient) exportBreakerState(s gobreaker.State) {
+	if r.cfg.BreakerState != nil {
+		r.cfg.BreakerState.WithLabelValues(r.cfg.Server).Set(map[gobreaker.State]float64{gobreaker.StateOpen: 1, gobreaker.StateHalfOpen: 2}[s])
+	}
+}
+
+func (r *Resilient) count(counter *prometheus.CounterVec) {
+	if counter != nil {
+		counter.WithLabelValues(r.cfg.Server).Inc()
+	}
 }
 
 // Probe connects to the wrapped provider without requesting a token. It bypasses the rate limit and
@@ -171,7 +181,7 @@ func (r *Resilient) Fetch(ctx context.Context) (Response, error) {
 	}
 	resp, err := r.breaker.Execute(func() (Response, error) { return r.fetchWithRetries(ctx) })
 	if errors.Is(err, gobreaker.ErrOpenState) || errors.Is(err, gobreaker.ErrTooManyRequests) {
-		r.cfg.Metrics.rejections.WithLabelValues(r.cfg.Server).Inc()
+		r.count(r.cfg.BreakerRejections)
 		return Response{}, r.withLastFailureAsCause((&Error{
 			Code: CodeUnavailable, RetryAfter: r.breakerRetryAfter(), Err: err, unsent: true,
 		}).WithHint(hint.New("token requests for this server are paused after repeated failures (the circuit breaker is open)", "see the log for the cause")))
@@ -213,7 +223,7 @@ func (r *Resilient) fetchWithRetries(ctx context.Context) (Response, error) {
 		if !e.Retryable || noretry.IsSet(ctx) || n >= r.maxAttempts() || !r.waitBeforeRetry(ctx, n) || r.budget.reserve() != nil {
 			return Response{}, err
 		}
-		r.cfg.Metrics.retries.WithLabelValues(r.cfg.Server).Inc()
+		r.count(r.cfg.Retries)
 	}
 }
 

@@ -42,11 +42,10 @@ func (s *scriptedFetcher) Probe(context.Context) error { return nil }
 
 func newTestResilient(t *testing.T, s *scriptedFetcher, cfg ResilienceConfig) *Resilient {
 	t.Helper()
-	m, err := NewMetrics(prometheus.NewPedanticRegistry())
-	if err != nil {
-		t.Fatal(err)
-	}
-	cfg.Server, cfg.Metrics = "pacs", m
+	cfg.Server = "pacs"
+	cfg.BreakerState = prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "state"}, []string{"server"})
+	cfg.BreakerRejections = prometheus.NewCounterVec(prometheus.CounterOpts{Name: "rejections"}, []string{"server"})
+	cfg.Retries = prometheus.NewCounterVec(prometheus.CounterOpts{Name: "retries"}, []string{"server"})
 	r, err := NewResilient(s, cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -77,7 +76,7 @@ func TestResilient_RetriesRetryableErrors(t *testing.T) {
 		if first < minRetryDelay || second < 2*minRetryDelay {
 			t.Errorf("pauses %v and %v", first, second)
 		}
-		if got := testutil.ToFloat64(r.cfg.Metrics.retries.WithLabelValues("pacs")); got != 2 {
+		if got := testutil.ToFloat64(r.cfg.Retries.WithLabelValues("pacs")); got != 2 {
 			t.Errorf("%v retries counted", got)
 		}
 	})
@@ -170,7 +169,7 @@ func TestResilient_SpentBudgetSetsRetryAfter(t *testing.T) {
 		}
 		_, err := r.Fetch(flightContext(t))
 		e, ok := errors.AsType[*Error](err)
-		if !ok || e.Code != CodeUnavailable || e.RetryAfter <= 0 || e.RetryAfter > budgetInterval || e.Way() {
+		if !ok || e.Code != CodeUnavailable || e.RetryAfter <= 0 || e.RetryAfter > budgetInterval || e.Reach == Unreachable {
 			t.Fatalf("got %+v", err)
 		}
 		time.Sleep(e.RetryAfter)
@@ -191,7 +190,7 @@ func TestResilient_SpentBudgetReportsTheLastFailure(t *testing.T) {
 		}
 		_, err := r.Fetch(flightContext(t))
 		e, ok := errors.AsType[*Error](err)
-		if !ok || e.Code != CodeConnection || !e.Way() || e.RetryAfter <= 0 || !errors.Is(err, errBudget) {
+		if !ok || e.Code != CodeConnection || e.Reach != Unreachable || e.RetryAfter <= 0 || !errors.Is(err, errBudget) {
 			t.Errorf("got %+v, want the refused connection and when to ask again", err)
 		}
 	})
@@ -229,7 +228,7 @@ func TestResilient_BreakerOpensAndLetsOneThrough(t *testing.T) {
 		slow := scriptStep{err: &Error{Code: CodeUnavailable}, took: 5 * time.Second}
 		s := &scriptedFetcher{steps: []scriptStep{{err: &Error{Code: CodeUnavailable}}, {err: &Error{Code: CodeCredentials, Hint: "the secret has expired"}}, slow, {}}}
 		r := newTestResilient(t, s, ResilienceConfig{BreakerEnabled: true, BreakerThreshold: 2, BreakerTimeout: time.Minute})
-		state := r.cfg.Metrics.breakerState.WithLabelValues("pacs")
+		state := r.cfg.BreakerState.WithLabelValues("pacs")
 		for range 2 {
 			_, _ = r.Fetch(flightContext(t))
 			time.Sleep(10 * time.Second)
@@ -250,7 +249,7 @@ func TestResilient_BreakerOpensAndLetsOneThrough(t *testing.T) {
 		if _, err := r.Fetch(flightContext(t)); err != nil || testutil.ToFloat64(state) != 0 {
 			t.Errorf("closed again: %v, state %v", err, testutil.ToFloat64(state))
 		}
-		if got := testutil.ToFloat64(r.cfg.Metrics.rejections.WithLabelValues("pacs")); got != 5 {
+		if got := testutil.ToFloat64(r.cfg.BreakerRejections.WithLabelValues("pacs")); got != 5 {
 			t.Errorf("%v rejections", got)
 		}
 	})
@@ -267,16 +266,6 @@ func TestResilient_CancellationDoesNotOpenTheBreaker(t *testing.T) {
 			t.Errorf("%d calls", len(s.calls))
 		}
 	})
-}
-
-func TestNewMetrics_FailsOnDuplicateRegistration(t *testing.T) {
-	reg := prometheus.NewRegistry()
-	if _, err := NewMetrics(reg); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := NewMetrics(reg); err == nil {
-		t.Error("registered twice")
-	}
 }
 
 // A provider throttles a client, not its individual scopes.

@@ -205,11 +205,11 @@ func TestRetryAfter(t *testing.T) {
 		{" 7 ", "", 7 * time.Second},
 		{"0", "", 0},
 		{"-1", "", 0},
-		{"86400", "", MaxRetryAfter},
+		{"86400", "", maxRetryAfter},
 		{"99999999999999999999", "", 0},
 		{"Mon, 23 Nov 2026 10:01:30 GMT", date, 90 * time.Second},
 		{"Mon, 23 Nov 2026 09:00:00 GMT", date, 0},
-		{"Tue, 24 Nov 2026 10:00:00 GMT", date, MaxRetryAfter},
+		{"Tue, 24 Nov 2026 10:00:00 GMT", date, maxRetryAfter},
 		{"soon", date, 0},
 		{"", date, 0},
 	} {

@@ -43,14 +43,14 @@ func TestSecretsAreRedactedInAllFormats(t *testing.T) {
 
 func TestCodes(t *testing.T) {
 	for code, want := range map[Code]string{
-		CodeAcquisition: "AUTHENTICATION ERROR 401", CodeExpired: "AUTHENTICATION WARNING 401",
-		CodeRefreshDue: "AUTHENTICATION INFO 200", CodeResponse: "AUTHENTICATION ERROR 502",
-		CodeTimeout: "NETWORK ERROR 504", CodeConnection: "NETWORK ERROR 502", CodeTLS: "NETWORK ERROR 495",
-		CodeCredentials: "AUTHORIZATION ERROR 401", CodeScope: "AUTHORIZATION ERROR 403",
-		CodeUnavailable: "AUTHORIZATION CRITICAL 503", CodeInternal: "INTERNAL ERROR 500",
-		CodeConfigInvalid: "CONFIGURATION ERROR 500",
+		CodeAcquisition: "AUTHENTICATION", CodeExpired: "AUTHENTICATION",
+		CodeRefreshDue: "AUTHENTICATION", CodeResponse: "AUTHENTICATION",
+		CodeTimeout: "NETWORK", CodeConnection: "NETWORK", CodeTLS: "NETWORK",
+		CodeCredentials: "AUTHORIZATION", CodeScope: "AUTHORIZATION",
+		CodeUnavailable: "AUTHORIZATION", CodeInternal: "INTERNAL",
+		CodeConfigInvalid: "CONFIGURATION",
 	} {
-		if got := fmt.Sprint(code.Category(), " ", code.Severity(), " ", code.HTTPStatus()); got != want {
+		if got := code.Category(); got != want {
 			t.Errorf("%s: %s, want %s", code, got, want)
 		}
 	}

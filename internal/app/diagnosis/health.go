@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"orthanc-oauth/internal/app/resend/upload"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/tokens"
 )
 
@@ -56,13 +57,13 @@ func (s *Status) AddSharingProblem(backend string, isAlone bool) {
 func (s *Status) AddTokenProblems(server string, source tokens.SourceStatus, endsEarly bool) {
 	subject := "server " + server + ": "
 	if endsEarly {
-		s.Degrade(subject+"the archive repeatedly rejects tokens before they expire", tokens.HintEndsEarly)
+		s.Degrade(subject+"the archive repeatedly rejects tokens before they expire", hint.EndsEarly)
 	}
 	if source.OwnRefusal != nil {
 		s.Degrade(subject+ownRefusalText, "run orthanc-oauth doctor on it")
 	}
 	if source.Asked.Near() {
-		s.Degrade(subject+source.Asked.String(), tokens.HintBudget)
+		s.Degrade(subject+source.Asked.String(), budgetAdvice)
 	}
 }
 
@@ -107,3 +108,6 @@ func (s *Status) addServerReasons(server ServerStatus) {
 		s.addOther(Notice{Kind: NoticeOther, Text: text, Advice: p.Advice, Detail: p.Detail}, p.Reason(server.Name))
 	}
 }
+
+// budgetAdvice is for an operator whose token budget is nearly used up.
+const budgetAdvice = "let all instances share tokens (CacheBackend gossip or redis), or increase the token lifetime or the quota at the identity provider"

@@ -9,6 +9,7 @@ import (
 	"orthanc-oauth/internal/app/transfers"
 	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/tokens"
+	"orthanc-oauth/tokens/provider"
 )
 
 func workingServer(name string) ServerStatus {
@@ -23,7 +24,7 @@ func modified(s ServerStatus, change func(*ServerStatus)) ServerStatus {
 func serverWithExpiredSecret(name string, valid bool) ServerStatus {
 	return modified(workingServer(name), func(s *ServerStatus) {
 		s.TokenValid, s.LastError = valid, "AADSTS7000222: expired"
-		s.TokenProblem = problem.FromTokenStatus(tokens.SourceStatus{LastError: "AUTH-001", Explanation: hint.New("Entra ID: the client secret has expired", "add one")})
+		s.TokenProblem = problem.FromTokenStatus(tokens.SourceStatus{LastError: "AUTH-001", Err: new(provider.Error).WithHint(hint.New("Entra ID: the client secret has expired", "add one"))})
 	})
 }
 

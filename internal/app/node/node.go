@@ -27,7 +27,6 @@ import (
 	"orthanc-oauth/internal/util/safefile"
 	"orthanc-oauth/internal/util/taskgroup"
 	"orthanc-oauth/tokens"
-	"orthanc-oauth/tokens/provider"
 )
 
 // Version is the version of this build, set by the linker.
@@ -159,9 +158,7 @@ func New(cfg Config) (*Node, error) {
 // dependency order.
 func (n *Node) buildComponents(conf *config.Config) (err error) {
 	n.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	if n.clients.metrics, err = provider.NewMetrics(n.registry); err != nil {
-		return fmt.Errorf("cannot set up the metrics: %w", err)
-	}
+	n.clients.metrics = newResilienceMetrics(n.registry)
 	metrics, err := proxy.NewMetrics(n.registry)
 	if err != nil {
 		return fmt.Errorf("cannot set up the metrics: %w", err)

@@ -23,7 +23,7 @@ type oauthClients struct {
 	files         *safefile.DebouncedReader
 	processSecret config.Secret // random; protects tokens that are not shared
 	fleetSecret   fleetSecret   // replaces the client secret for credentials that have none
-	metrics       *provider.Metrics
+	metrics       resilienceMetrics
 	log           *slog.Logger
 
 	deriveRoot func(secret []byte, tokenEndpoint, clientID string) []byte // tokens.Root, except in tests
@@ -84,7 +84,9 @@ func (c *oauthClients) resilienceConfig(r config.Resilience, client clientRegist
 		RetryMultiplier:   r.RetryMultiplier,
 		RetryIncrement:    r.RetryIncrement,
 		RetryMaxDelay:     r.RetryMaxDelay,
-		Metrics:           c.metrics,
+		BreakerState:      c.metrics.breakerState,
+		BreakerRejections: c.metrics.rejections,
+		Retries:           c.metrics.retries,
 	}
 }
 

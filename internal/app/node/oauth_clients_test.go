@@ -90,7 +90,11 @@ func TestNew_DerivesNoKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, func() error {
-		if got := len(n.tokens.Keys()); got != len(servers) {
+		keys := make(map[string]bool)
+		for _, source := range n.tokens.Sources() {
+			keys[source.Key()] = true
+		}
+		if got := len(keys); got != len(servers) || keys[""] {
 			return fmt.Errorf("%d keys", got)
 		}
 		return nil

@@ -131,7 +131,7 @@ func runBlock(t *testing.T, block string, local map[string]any) {
 	if rec := queryStudies(n); rec.Code != http.StatusOK {
 		t.Fatalf("status %d: %s; log:\n%s", rec.Code, rec.Body, logs)
 	}
-	e, err := n.backend.Get(t.Context(), n.tokens.Keys()[0])
+	e, err := n.backend.Get(t.Context(), n.tokens.Sources()[0].Key())
 	if err != nil || e.From != backend.FromRedis {
 		t.Errorf("redis does not hold the token: %v", err)
 	}

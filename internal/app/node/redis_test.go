@@ -112,7 +112,7 @@ func TestRedis_PasswordFileIsReadAgain(t *testing.T) {
 	writeFile(t, password, "second")
 	n.files.WaitUntilStable(t.Context())
 	s.Do("CLIENT", "KILL", "USER", "oauth")
-	if e, err := n.backend.Get(t.Context(), n.tokens.Keys()[0]); err != nil || e.From != backend.FromRedis {
+	if e, err := n.backend.Get(t.Context(), n.tokens.Sources()[0].Key()); err != nil || e.From != backend.FromRedis {
 		t.Errorf("redis does not answer: %v; log:\n%s", err, logs)
 	}
 	if st := n.status(t.Context()); st.Backend.State != "ok" {
@@ -156,7 +156,7 @@ func TestRedis_NothingInTheClear(t *testing.T) {
 	mustQuery(t, b)
 	w.wantRequests(t, 2)
 
-	value := s.Do("GET", "orthanc:oauth:{"+a.tokens.Keys()[0]+"}")
+	value := s.Do("GET", "orthanc:oauth:{"+a.tokens.Sources()[0].Key()+"}")
 	s.Do("SAVE")
 	sinks := map[string]string{"GET": value, "RDB and AOF": string(s.Stored()), "MONITOR": stop(), "log": logs.String()}
 	if !strings.HasPrefix(value, "oo1 ") || !strings.Contains(sinks["RDB and AOF"], value) || !strings.Contains(sinks["MONITOR"], "evalsha") {

@@ -98,7 +98,7 @@ func (n *Node) applyConfigFiles() (change config.Change, err error) {
 	unused := change.Removed
 	defer func() {
 		for _, name := range unused {
-			n.clients.metrics.Forget(name)
+			n.clients.metrics.forget(name)
 		}
 		n.clients.pruneUnused(n.currentState().servers)
 	}()

@@ -34,7 +34,7 @@ const (
 
 // codeInfos describes each error code. The table is read-only.
 var codeInfos = map[string]CodeInfo{
-	"CFG-001":  {500, categoryConfiguration, "ERROR", "a required configuration key is missing", provider.CodeConfigMissing.Advice()},
+	"CFG-001":  {500, categoryConfiguration, "ERROR", "a required configuration key is missing", provider.CodeConfigInvalid.Advice()},
 	"CFG-002":  {500, categoryConfiguration, "ERROR", "a configuration value is invalid", provider.CodeConfigInvalid.Advice()},
 	"CFG-003":  {500, categoryConfiguration, "ERROR", "a referenced environment variable is not set", []string{"set the variable in the environment of Orthanc or the sidecar, then restart it"}},
 	"TOK-001":  {401, categoryAuthentication, "ERROR", "the token could not be acquired", provider.CodeAcquisition.Advice()},

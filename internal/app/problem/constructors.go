@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"time"
 
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/tokens"
 )
 
@@ -45,7 +46,7 @@ func FromTokenError(server string, err error) *Problem {
 		*p = *given // Copy it, because all callers of a singleflight call share the error.
 	} else if e, ok := errors.AsType[*tokens.Error](err); ok {
 		*p = Problem{Code: string(e.Code), RetryAfter: e.RetryAfter, Err: e.Err, RemoteError: e.Words}
-		p.Explain(e.Explanation)
+		p.Explain(hint.Of(e))
 	} else {
 		*p = Problem{Code: CodeAcquisition, Err: err}
 	}
@@ -63,6 +64,6 @@ func FromTokenStatus(status tokens.SourceStatus) *Problem {
 		return nil
 	}
 	p := &Problem{Code: string(status.LastError), Side: SideToken}
-	p.Explain(status.Explanation)
+	p.Explain(hint.Of(status.Err))
 	return p
 }

@@ -89,12 +89,25 @@ func (p *fakeProvider) failWith(err error) {
 	p.err = err
 }
 
+// agedBackend makes the first token of a key 10 s old.
+type agedBackend struct{ backend.Backend }
+
+func (b agedBackend) Watch(changed func(string, backend.Change)) {
+	b.Backend.Watch(func(key string, c backend.Change) {
+		if c.Entry.Gen == 1 {
+			c.Entry.Age += 10 * time.Second
+			c.Entry.TTL -= 10 * time.Second
+		}
+		changed(key, c)
+	})
+}
+
 // newSource returns a token source that already holds a token. The token is aged by 10 s, because
 // the rejection of a brand-new token is first attributed to the archive's clock.
 func newSource(p *fakeProvider, baseURL string) (s *tokens.Source, closeAll func(context.Context) error, err error) {
 	clock := backend.NewClock(nil)
 	b := backend.NewMemory(clock)
-	m, err := tokens.New(tokens.Config{Backend: b, Clock: clock})
+	m, err := tokens.New(tokens.Config{Backend: agedBackend{b}, Clock: clock})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -106,7 +119,6 @@ func newSource(p *fakeProvider, baseURL string) (s *tokens.Source, closeAll func
 		return nil, nil, err
 	}
 	_, err = s.Token(context.Background())
-	m.Age(10 * time.Second)
 	return s, func(ctx context.Context) error { return errors.Join(m.Close(ctx), b.Close(ctx)) }, err
 }
 

@@ -12,7 +12,6 @@ import (
 
 	"orthanc-oauth/internal/app/transfers"
 	"orthanc-oauth/internal/netx/httpauth"
-	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/taskgroup"
 	"orthanc-oauth/tokens"
 )
@@ -63,8 +62,8 @@ type Upstream struct {
 	SendRequestID bool          // whether to send X-Request-Id to the archive
 
 	// ExplainLimit, if not nil, describes a known limit of the archive that a request exceeds, or
-	// returns the zero Hint. It is used only to explain error responses.
-	ExplainLimit func(method string, target *url.URL, length int64) hint.Hint
+	// returns empty texts. It is used only to explain error responses.
+	ExplainLimit func(method string, target *url.URL, length int64) (cause, fix string)
 }
 
 // Proxy is the data path. It is an http.Handler for /{server}/rest.

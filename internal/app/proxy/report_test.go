@@ -14,7 +14,6 @@ import (
 	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/transfers"
-	"orthanc-oauth/internal/util/hint"
 )
 
 func TestFailures_OldestAreDroppedButStillCounted(t *testing.T) {
@@ -52,11 +51,11 @@ func TestFailures_NameTheLimitOfTheServer(t *testing.T) {
 			w.WriteHeader(answer)
 		})
 		up := (*r.proxy.upstreams.Load())["pacs"].Upstream
-		up.ExplainLimit = func(method string, target *url.URL, length int64) hint.Hint {
+		up.ExplainLimit = func(method string, target *url.URL, length int64) (cause, fix string) {
 			if method != http.MethodPost || target.Path != "/dicom-web/studies" || length != 7 {
 				t.Errorf("%s %s, %d bytes", method, target, length)
 			}
-			return hint.New("it takes no studies", "send instances")
+			return "it takes no studies", "send instances"
 		}
 		must(t, r.proxy.SetUpstreams([]Upstream{up}))
 		r.do(r.newRequest(http.MethodPost, "/pacs/studies", strings.NewReader("a study")))

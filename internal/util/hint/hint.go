@@ -1,7 +1,10 @@
 // Package hint holds advice for the operator as data. Its text is made last, so that no code has to read it.
 package hint
 
-import "strings"
+import (
+	"errors"
+	"strings"
+)
 
 // Placeholders for words that depend on the caller. [Hint.With] fills one in; the others get their default.
 const (
@@ -60,3 +63,32 @@ func join(first, second string) string {
 	}
 	return first + "; " + second
 }
+
+// carrier is the target with which Of asks the errors of a chain for their hint.
+type carrier struct{ hint Hint }
+
+func (c carrier) Error() string { return c.hint.String() }
+
+// Of returns the first hint in the chain of err, or the zero Hint. The errors of the public packages keep
+// theirs private, and hand it over in their method As.
+func Of(err error) Hint {
+	c, _ := errors.AsType[carrier](err)
+	return c.hint
+}
+
+// As is the body of the method As of an error whose hint is h.
+func (h Hint) As(target any) bool {
+	c, ok := target.(*carrier)
+	if !ok || h == (Hint{}) {
+		return false
+	}
+	c.hint = h
+	return true
+}
+
+// ClueRealmAudience is the code of the hint that Keycloak does not accept an assertion's audience.
+const ClueRealmAudience = "KCJWAUD"
+
+// EndsEarly is the advice if a server repeatedly rejects tokens before they expire.
+const EndsEarly = "the identity provider seems to allow only one valid token per client, and another program requests tokens with this ClientId: " +
+	"let all instances share tokens (CacheBackend gossip or redis), or give each program its own ClientId"

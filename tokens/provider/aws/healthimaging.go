@@ -24,21 +24,16 @@ var (
 // operator who is setting it up.
 func Limits() []string { return []string{limitUpload.String(), limitRetrieve.String()} }
 
-// LimitOf returns the description of the limitation that a request runs into, or "" if there is
-// none.
-func LimitOf(method string, u *url.URL, length int64) string {
-	return ExplainLimit(method, u, length).String()
-}
-
-// ExplainLimit is LimitOf as data. It exists for the packages of this module.
-func ExplainLimit(method string, u *url.URL, length int64) hint.Hint {
+// ExplainLimit describes the limitation that a request runs into, and what to do about it. Both
+// results are empty if there is none.
+func ExplainLimit(method string, u *url.URL, length int64) (cause, fix string) {
 	switch {
 	case method == http.MethodPost && length > 1e9:
-		return limitUpload
+		return limitUpload.Parts()
 	case method == http.MethodGet && wholeResourcePattern.MatchString(strings.TrimRight(u.Path, "/")):
-		return limitRetrieve
+		return limitRetrieve.Parts()
 	}
-	return hint.Hint{}
+	return "", ""
 }
 
 // wholeResourcePattern matches the path of a study, its metadata, or a series. It does not match

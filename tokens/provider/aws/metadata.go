@@ -53,7 +53,7 @@ func newContainerSource(cfg Config, address, principal string) (*Source, error) 
 			r.Header = http.Header{"Authorization": {token}}
 		}
 		a, err := e.Ask(ctx, r)
-		if e, ok := errors.AsType[*provider.Error](err); ok && e.Way() {
+		if e, ok := errors.AsType[*provider.Error](err); ok && e.Reach == provider.Unreachable {
 			return provider.Response{}, withDefaultHint(err, "this container's credential agent does not respond", "in EKS, install the add-on eks-pod-identity-agent, and allow the pod to connect to it")
 		}
 		if err != nil {
@@ -176,7 +176,7 @@ func (m *instanceMetadata) getIAMMetadata(ctx context.Context, path, imdsToken s
 // limit would give every pod the role of its node.
 func explainIMDSTokenError(err error) error {
 	if e, ok := errors.AsType[*provider.Error](err); ok && e.Status == 0 && e.Reach == provider.Unanswered {
-		e.SetHint(hint.New("the EC2 metadata service does not respond", "in EKS, give the pod's service account a role and restart the pod. In other containers, set the hop limit in the EC2 instance's metadata options to 2"))
+		e.WithHint(hint.New("the EC2 metadata service does not respond", "in EKS, give the pod's service account a role and restart the pod. In other containers, set the hop limit in the EC2 instance's metadata options to 2"))
 	}
 	return withDefaultHint(err, "the EC2 metadata service returned no token", "check that this machine is an EC2 instance and that its metadata service is enabled")
 }
@@ -184,7 +184,7 @@ func explainIMDSTokenError(err error) error {
 // withDefaultHint adds advice for the operator to a *provider.Error that has none yet.
 func withDefaultHint(err error, cause, fix string) error {
 	if e, ok := errors.AsType[*provider.Error](err); ok {
-		e.SetHint(cmp.Or(e.Explain(), hint.New(cause, fix)))
+		e.WithHint(cmp.Or(hint.Of(e), hint.New(cause, fix)))
 	}
 	return err
 }

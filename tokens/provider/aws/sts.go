@@ -101,14 +101,14 @@ func explainSTSError(err error) error {
 	switch {
 	case isKnown:
 		e.Code, e.Reach, e.Retryable = known.code, provider.Answered, known.retryable
-		e.SetHint(known.hint)
+		e.WithHint(known.hint)
 		if e.RetryAfter = max(e.RetryAfter, configErrorRetryAfter); known.retryable && known.code == provider.CodeUnavailable {
 			e.RetryAfter = 0
 		}
 	case e.Words.Code != "" && e.Status < 500:
-		e.SetHint(hint.New("AWS STS refused the request for credentials", "see its error message for the reason"))
-	case e.Hint == "" || e.Explain().Has(hint.Endpoint): // an AWS configuration has no such setting
-		e.SetHint(hint.New("AWS STS does not respond at this address", "check Region, DNS, firewalls and HttpProxy"))
+		e.WithHint(hint.New("AWS STS refused the request for credentials", "see its error message for the reason"))
+	case e.Hint == "" || hint.Of(e).Has(hint.Endpoint): // an AWS configuration has no such setting
+		e.WithHint(hint.New("AWS STS does not respond at this address", "check Region, DNS, firewalls and HttpProxy"))
 	}
 	return e
 }

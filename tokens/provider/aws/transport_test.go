@@ -18,6 +18,7 @@ import (
 	"orthanc-oauth/backend"
 	"orthanc-oauth/internal/app/proxy"
 	"orthanc-oauth/internal/testkit/awstest"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/tokens"
 	"orthanc-oauth/tokens/provider/aws"
 )
@@ -446,13 +447,13 @@ func TestTransport_AFleetSharesASession(t *testing.T) {
 	}
 }
 
-func TestLimitOf(t *testing.T) {
+func TestExplainLimit(t *testing.T) {
 	for request, want := range map[string]string{
 		"GET /studies/1.2.3": "retrieve single instances", "GET /studies/1.2.3/series/4": "retrieve single instances", "GET /studies/1.2.3/series": "",
 		"POST /studies": "at most 1 GB",
 	} {
 		method, path, _ := strings.Cut(request, " ")
-		if got := aws.LimitOf(method, &url.URL{Path: datastore + path}, aws.MaxUpload+1); !strings.Contains(got, want) || want == "" && got != "" {
+		if got := hint.New(aws.ExplainLimit(method, &url.URL{Path: datastore + path}, aws.MaxUpload+1)).String(); !strings.Contains(got, want) || want == "" && got != "" {
 			t.Errorf("%s: %q", request, got)
 		}
 	}

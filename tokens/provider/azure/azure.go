@@ -138,24 +138,24 @@ func (m *ManagedIdentity) addHint(err error) error {
 	case e.Status == http.StatusNotFound, e.Status == http.StatusGone:
 		// IMDS returns these for up to 70 s during an update, even if the identity is assigned.
 		e.Code, e.RetryAfter, e.Retryable = provider.CodeUnavailable, 0, true
-		e.SetHint(hint.New(m.service.kind+" is being updated, or does not know the identity yet", hint.Retry))
+		e.WithHint(hint.New(m.service.kind+" is being updated, or does not know the identity yet", hint.Retry))
 	case errors.Is(err, errIdentityUnconfirmed):
-		e.SetHint(hint.New("the Azure Arc agent does not support user-assigned identities", "update the Azure Arc agent, or remove ClientId, ObjectId and ResourceId to use the machine's own identity"))
+		e.WithHint(hint.New("the Azure Arc agent does not support user-assigned identities", "update the Azure Arc agent, or remove ClientId, ObjectId and ResourceId to use the machine's own identity"))
 	case e.Hint != "":
 	case m.hasWorkloadIdentity:
-		e.SetHint(hint.New("this pod has a workload identity, not a managed identity", "set UseWorkloadIdentity instead of ManagedIdentity"))
+		e.WithHint(hint.New("this pod has a workload identity, not a managed identity", "set UseWorkloadIdentity instead of ManagedIdentity"))
 	case e.Reach == provider.Unreachable:
-		e.SetHint(m.service.unreachableHint)
+		e.WithHint(m.service.unreachableHint)
 	case strings.Contains(description, "multiple user assigned"):
 		e.Code = provider.CodeCredentials
-		e.SetHint(hint.New("several identities are assigned to this machine", "select one with ClientId, ObjectId or ResourceId"))
+		e.WithHint(hint.New("several identities are assigned to this machine", "select one with ClientId, ObjectId or ResourceId"))
 	case e.Status == http.StatusBadRequest:
 		e.Code = provider.CodeCredentials
-		e.SetHint(hint.New("the identity is not assigned to this machine", "assign it in the Azure portal under Identity, and check ClientId, ObjectId or ResourceId, and the resource in Scope"))
+		e.WithHint(hint.New("the identity is not assigned to this machine", "assign it in the Azure portal under Identity, and check ClientId, ObjectId or ResourceId, and the resource in Scope"))
 	case m.service.kind == appService && (e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden):
-		e.SetHint(hint.New(m.service.kind+" does not recognize this process", "restart the app to refresh its environment variables"))
+		e.WithHint(hint.New(m.service.kind+" does not recognize this process", "restart the app to refresh its environment variables"))
 	case e.Status != 0:
-		e.SetHint(hint.New("the response did not come from "+m.service.kind, "make sure that no proxy or firewall redirects or intercepts its address"))
+		e.WithHint(hint.New("the response did not come from "+m.service.kind, "make sure that no proxy or firewall redirects or intercepts its address"))
 	}
 	return e
 }

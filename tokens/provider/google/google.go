@@ -157,7 +157,7 @@ func (p *Provider) addHint(err error) error {
 	if !ok {
 		return err
 	}
-	general := e.Explain()
+	general := hint.Of(e)
 	code := e.OAuthError
 	if e.Reach == provider.Unreachable {
 		code = hintKeyUnreachable

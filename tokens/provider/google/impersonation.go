@@ -52,10 +52,10 @@ func newImpersonatingProvider(cfg Config, target impersonationConfig, caller *Pr
 		r.Requests = requests
 		if e, ok := errors.AsType[*provider.Error](err); ok {
 			e.Requests = requests
-			if (e.Status == http.StatusForbidden || e.Status == http.StatusNotFound) && !e.Explain().IsForGoogle {
+			if (e.Status == http.StatusForbidden || e.Status == http.StatusNotFound) && !hint.Of(e).IsForGoogle {
 				h := hint.New("Google: this identity may not impersonate the service account", "grant it roles/iam.workloadIdentityUser on that service account, or roles/iam.serviceAccountTokenCreator if it is a user or another service account")
 				h.IsForGoogle = true
-				e.SetHint(h)
+				e.WithHint(h)
 			}
 		}
 		return r, err

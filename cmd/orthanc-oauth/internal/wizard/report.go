@@ -190,7 +190,7 @@ func (f *TestFailure) adviseCAFileFlag() {
 // adviseRealmURLFlag adds the flags that correct AssertionAudience. Editing that setting would not help,
 // because the command for the next attempt derives it from --realm-url again.
 func (f *TestFailure) adviseRealmURLFlag() {
-	if f.problem.Explanation.Code == provider.ClueRealmAudience {
+	if f.problem.Explanation.Code == hint.ClueRealmAudience {
 		f.Advice = append(f.Advice, "with init, pass that issuer as --realm-url. To keep using an internal name, also pass the present TokenEndpoint as --token-endpoint")
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 func failureWithHint(h hint.Hint) *TestFailure {
 	cause := &provider.Error{Code: provider.CodeUnavailable, Status: 503}
-	return TokenFailure("pacs", &tokens.Error{Code: cause.Code, Explanation: h, Err: &backend.Refusal{Err: cause}})
+	return TokenFailure("pacs", &tokens.Error{Code: cause.Code, Err: &backend.Refusal{Err: cause.WithHint(h)}})
 }
 
 func TestTokenFailure_PromisesNoRetry(t *testing.T) {
@@ -23,7 +23,7 @@ func TestTokenFailure_PromisesNoRetry(t *testing.T) {
 }
 
 func TestAdviseRealmURLFlag_GoesByTheCodeOfTheHint(t *testing.T) {
-	for code, steps := range map[string]int{provider.ClueRealmAudience: 2, "KCCLOCK": 1} {
+	for code, steps := range map[string]int{hint.ClueRealmAudience: 2, "KCCLOCK": 1} {
 		h := hint.New("any cause", "any fix")
 		h.Code = code
 		f := failureWithHint(h)

@@ -23,6 +23,7 @@ import (
 	"orthanc-oauth/internal/app/transfers"
 	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/tokens"
+	"orthanc-oauth/tokens/provider"
 )
 
 // nodeScene is a fake instance that reports fixed data and records the actions that the page
@@ -198,7 +199,7 @@ func failingScene() *nodeScene {
 	azure.LastError = "invalid_client: AADSTS7000222: The provided client secret keys for app '5a1c' are expired. Trace ID: 6f1e"
 	expired := hint.New("Entra ID: the client secret has expired", "create a new secret in Entra ID and save it in /etc/orthanc/azure.secret")
 	azure.Hint = expired.String()
-	azure.TokenProblem = problem.FromTokenStatus(tokens.SourceStatus{LastError: "AUTH-001", Explanation: expired})
+	azure.TokenProblem = problem.FromTokenStatus(tokens.SourceStatus{LastError: "AUTH-001", Err: new(provider.Error).WithHint(expired)})
 	azure.LastSent, azure.LastDay.Failed[23] = ago(26*time.Minute), 8
 	night.Archive = transfers.ArchiveStatus{
 		State: transfers.ArchiveUnreachable, ErrorCode: "NET-002", Failures: 4,

@@ -1,4 +1,4 @@
-package backend
+package cachemetrics
 
 import (
 	"errors"
@@ -14,8 +14,6 @@ import (
 // The operations guide documents this one metric for all cache errors, so a backend and the token
 // manager in front of it share it. If the counter is already registered, the existing one is
 // returned.
-//
-// NewErrorCounter exists for backend implementations and for package tokens.
 func NewErrorCounter(reg prometheus.Registerer) (*prometheus.CounterVec, error) {
 	vec := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "orthanc_oauth_cache_errors_total",
@@ -39,8 +37,6 @@ func NewErrorCounter(reg prometheus.Registerer) (*prometheus.CounterVec, error) 
 // Register registers either all collectors with reg or none of them. Reg may be nil. Call
 // unregister when the component is closed, so that the process can create another one with the same
 // registry.
-//
-// Register exists for backend implementations and for package tokens.
 func Register(reg prometheus.Registerer, collectors ...prometheus.Collector) (unregister func(), err error) {
 	if reg == nil {
 		return func() {}, nil
