@@ -56,7 +56,7 @@ func setStoresAnyKeyWithoutCredentials(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	if h.ServedKeysOnly {
 		if f.members[0].Set(t.Context(), "short", []byte("value"), lifetime) == nil {
-			t.Error("Set succeeds for a key that no other member can get")
+			t.Fatal("Set succeeds for a key that no other member can get")
 		}
 		return
 	}
