@@ -1,7 +1,6 @@
 package tokens
 
 import (
-	"cmp"
 	"context"
 	"testing"
 	"time"
@@ -41,60 +40,25 @@ func TestClientlessAccounts_GetTheirOwnTokens(t *testing.T) {
 	})
 }
 
-func TestClientlessAccounts_KeepThePlainKeyUntilTheyDiffer(t *testing.T) {
-	account := &listAccount{"shared"}
-	a := clientlessServer("a", account)
-	m := mustOpen(t, Config{Backend: backend.NewMemory(nil)}, a, clientlessServer("b", account))
-	plain := a.credentialWithoutRoot()
-	plain.Root = m.roots.unshared
-	want, _ := plain.cacheKey()
-	for _, s := range m.Sources() {
-		if provenToken(t, m, s.Name()); s.Key() != want {
-			t.Errorf("server %s has the key %s, want %s", s.Name(), s.Key(), want)
+func TestClientlessAccounts_ShareATokenOnlyIfTheyAreEqual(t *testing.T) {
+	account := newFakeProvider(time.Hour)
+	m := mustOpen(t, Config{Backend: backend.NewMemory(nil)}, clientlessServer("a", account), clientlessServer("b", account))
+	expect := func(when, want string) {
+		t.Helper()
+		if got := provenToken(t, m, "a") + " " + provenToken(t, m, "b"); got != want {
+			t.Errorf("%s, the tokens are %s, want %s", when, got, want)
 		}
 	}
-	m.SetServer(clientlessServer("a", &listAccount{"own"}))
-	if got := provenToken(t, m, "a") + " " + provenToken(t, m, "b"); got != "own shared" {
-		t.Errorf("after a change of one account, the tokens are %s", got)
+	expect("at first", "tok-1 tok-1")
+	setServerOnAll(t, []*Manager{m}, clientlessServer("a", account))
+	expect("after a reload", "tok-1 tok-1")
+	for _, name := range []string{"alice", "bob"} {
+		setServerOnAll(t, []*Manager{m}, clientlessServer("a", &listAccount{name}))
+		expect("after a change of one account", name+" tok-1")
 	}
-}
-
-// Each step is an account and the host of the URL. No archive may get the token of an account that
-// was never configured for it.
-func TestClientlessAccounts_NewArchiveGetsItsOwnToken(t *testing.T) {
-	for _, steps := range [][]string{{"a1", "b2"}, {"a1", "b2", "c3"}, {"a1", "b1", "b2"}, {"a1", "a2", "b2", "c3", "d1"}} {
-		withEachBackend(t, func(t *testing.T, _ string, join func() backend.Backend) {
-			m := mustOpen(t, Config{Backend: join()})
-			accounts, configured := make(map[string]*listAccount), make(map[string]bool)
-			for _, step := range steps {
-				name, host := step[:1], step[1:]
-				accounts[name] = cmp.Or(accounts[name], &listAccount{name})
-				server := clientlessServer("archive", accounts[name])
-				server.URL = "https://host" + host
-				setServerOnAll(t, []*Manager{m}, server)
-				configured[step] = true
-				if token := provenToken(t, m, "archive"); !configured[token+host] {
-					t.Errorf("%v: host %s gets the token of account %s", steps, host, token)
-				}
-			}
-		})
+	if err := m.RemoveServer("a"); err != nil {
+		t.Fatal(err)
 	}
-}
-
-// A program may create an equal Account at each reload, or move an archive to another address.
-func TestClientlessAccounts_OneChangeKeepsTheKey(t *testing.T) {
-	for name, change := range map[string]func(*Server){
-		"Account": func(s *Server) { s.Account = &listAccount{"a"} },
-		"URL":     func(s *Server) { s.URL = "https://moved.example" },
-	} {
-		server := clientlessServer("archive", &listAccount{"a"})
-		m := mustOpen(t, Config{Backend: backend.NewMemory(nil)}, server)
-		provenToken(t, m, "archive")
-		before := m.cacheKeys()[0]
-		change(&server)
-		setServerOnAll(t, []*Manager{m}, server)
-		if m.cacheKeys()[0] != before {
-			t.Errorf("another %s has changed the key", name)
-		}
-	}
+	setServerOnAll(t, []*Manager{m}, clientlessServer("a", listAccount{"successor"}))
+	expect("after another account has taken the name", "successor tok-1")
 }

@@ -20,7 +20,7 @@ func (m *Manager) Client(server string) *http.Client {
 //
 // If the server rejects the token, the request is sent again with another one, at most
 // twice. A request with a body needs GetBody for that. The token is never sent along a redirect to
-// another origin and, if the server has a URL, only to that URL's origin.
+// another origin. If the server has a URL, requests to other origins are sent without the token.
 //
 // If a server rejects an upload after reading only its header and then closes the connection,
 // net/http may report a failed write instead of the 401. "Expect: 100-continue" helps if the

@@ -112,20 +112,14 @@ func ExampleMember_Serve() {
 	// Clear: <nil>
 }
 
-// cloudLibrary stands for any oauth2.TokenSource, such as google.DefaultTokenSource.
-type cloudLibrary struct{}
-
-func (cloudLibrary) Token() (*oauth2.Token, error) {
-	fmt.Println("the library requests a token")
-	return &oauth2.Token{AccessToken: "secret-token", Expiry: time.Now().Add(time.Hour)}, nil
-}
-
 // Two members share the token of a TokenSource. There is no client secret to encrypt it with, so they
 // need an EncryptionKey.
 func Example_tokenSource() {
 	gossipSecret, encryptionKey := []byte(rand.Text()+rand.Text()), []byte(rand.Text()) // A real fleet reads both from files.
 	var peers []string
-	for range 2 {
+	for _, name := range []string{"first", "second"} {
+		// A real program has a source such as google.DefaultTokenSource.
+		library := oauth2.StaticTokenSource(&oauth2.Token{AccessToken: "token-of-the-" + name, Expiry: time.Now().Add(time.Hour)})
 		member, err := gossip.NewMember(cluster.Config{BindAddr: "127.0.0.1", Peers: peers, Secrets: [][]byte{gossipSecret}})
 		if err != nil {
 			log.Fatal(err)
@@ -134,7 +128,7 @@ func Example_tokenSource() {
 		manager, err := tokens.Open(tokens.Config{Backend: member}, tokens.Server{
 			Name:          "archive",
 			URL:           "https://archive.example.org/dicom-web",
-			Account:       provider.FromTokenSource(cloudLibrary{}),
+			Account:       provider.FromTokenSource(library),
 			Client:        provider.Config{ClientID: "radiology@example.org"}, // the account's name
 			EncryptionKey: encryptionKey,
 		})
@@ -151,7 +145,6 @@ func Example_tokenSource() {
 		fmt.Println(token.Header(), err)
 	}
 	// Output:
-	// the library requests a token
-	// Bearer secret-token <nil>
-	// Bearer secret-token <nil>
+	// Bearer token-of-the-first <nil>
+	// Bearer token-of-the-first <nil>
 }

@@ -103,3 +103,16 @@ func (g *Gossip) findPeersWithKeys(ctx context.Context, p Peers, keys []string) 
 		}
 	}
 }
+
+// catchUpIfReturned asks the peers about a key that Serve lists again. While the key was not listed, this node
+// has heard neither of its deletes nor of the members that have it, so its stored entry cannot be trusted.
+func (g *Gossip) catchUpIfReturned(ctx context.Context, key string) {
+	if !g.returnedKeys.has(key) {
+		return
+	}
+	g.updateOrder(ctx, key)
+	g.peekPeers(ctx, key, unsatisfiable, peekToRead)
+	if ctx.Err() == nil {
+		g.returnedKeys.remove(key)
+	}
+}

@@ -79,7 +79,10 @@ func TestPlainValues_FailForAKeyThatCannotBeShared(t *testing.T) {
 			}
 		}
 		check(testKey)
-		if err := m.Serve([]string{testKey, "short"}, nil); err != nil {
+		if m.Serve([]string{testKey, "short"}, nil) == nil {
+			t.Error("Serve takes a key that cannot be shared")
+		}
+		if err := m.Serve([]string{testKey}, nil); err != nil {
 			t.Fatal(err)
 		}
 		check("short")
