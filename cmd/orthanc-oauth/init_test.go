@@ -322,6 +322,18 @@ func TestInit_SuspectsTheSecretOnlyIfTheArchiveRejectsASignature(t *testing.T) {
 	}
 }
 
+func TestInit_TakesAProviderOverHTTPIfTheFileAllowsIt(t *testing.T) {
+	t.Parallel()
+	for _, isAllowed := range []bool{false, true} {
+		n := newInitEnv(t)
+		n.writeFile("oauth.json", fmt.Sprintf(`{"DicomWebOAuth": {"AllowInsecure": %t}}`, isAllowed))
+		got := n.runInit(initSecret, "keycloak", "--realm-url", "http://keycloak:8080/realms/hospital", "--client-id", "orthanc", "--url", n.archive, "--dry-run")
+		if (got.code == 0) != isAllowed || !strings.Contains(got.errOut, "unencrypted") {
+			t.Errorf("with AllowInsecure %t: code %d\n%s", isAllowed, got.code, got.errOut)
+		}
+	}
+}
+
 // An error names the flag at fault, and init leaves no files behind.
 func TestInit_NamesTheFlagThatIsWrong(t *testing.T) {
 	t.Parallel()
@@ -334,7 +346,7 @@ func TestInit_NamesTheFlagThatIsWrong(t *testing.T) {
 		"--realm-url is not valid; expected: ":                           {"keycloak", "--realm-url", "https://kc.example.com/"},
 		"--client-secret-file is missing: ":                              append([]string{"generic"}, good...),
 		"--client-secret-file: ":                                         append([]string{"generic", "--client-secret-file", "/nowhere"}, good...),
-		"error: --token-endpoint: found ":                                append([]string{"generic"}, "--client-id", "x", "--url", n.archive, "--token-endpoint", "http://idp.example.com/"),
+		"error: --token-endpoint: the URL uses http":                     append([]string{"generic"}, "--client-id", "x", "--url", n.archive, "--token-endpoint", "http://idp.example.com/"),
 		"--profile cannot be used together with --with key":              {"aws", "--with", "keys", "--profile", "p"},
 		"--with \"x\" is not a known method; choose one of: secret, key": {"okta", "--with", "x"},
 		"belong to different authentication methods":                     {"aws", "--profile", "p", "--access-key-id", "a"},

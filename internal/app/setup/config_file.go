@@ -82,6 +82,12 @@ func (f ConfigFile) HasGossipSecret() bool {
 	return gossip.member("SecretKey") != nil || gossip.member("SecretKeyFile") != nil || gossip.member("SecretKeys") != nil
 }
 
+// AllowsInsecure reports whether the file sets AllowInsecure.
+func (f ConfigFile) AllowsInsecure() bool {
+	v := f.section().member("AllowInsecure")
+	return v != nil && f.text[v.start:v.end] == "true"
+}
+
 // SharedFiles returns the files that every instance of a fleet needs: those of the servers and of
 // Redis, the encryption key, the gossip secret and the gossip CA. An instance's own gossip
 // certificate is not among them. The names are as written in the file.

@@ -232,6 +232,11 @@ func (d *configDraft) warn(text string) {
 // renderAndValidate returns the text of a new configuration file and the parsed configuration. It
 // validates the text as the check command does.
 func (d *configDraft) renderAndValidate(section map[string]any) (string, *config.Config, error) {
+	if kept, err := configfile.Read(d.output); err == nil && !d.Force && kept.AllowsInsecure() {
+		if settings, ok := section["DicomWebOAuth"].(map[string]any); ok {
+			settings["AllowInsecure"] = true // The new server may need it.
+		}
+	}
 	var text strings.Builder
 	if err := terminal.WriteJSON(&text, section); err != nil {
 		return "", nil, err
