@@ -22,7 +22,7 @@ func TestParse_BadInputs(t *testing.T) {
 		{"missing comma", "{\n  \"A\": 1\n  \"B\": 2\n}", []string{`malformed JSON at line 3, column 3: a comma or a bracket is missing before '"'`}},
 		{"curly quotes around a key", `{“A”: 1}`, []string{`malformed JSON at line 1, column 2: expected a key in straight double quotes, but found '“'`}},
 		{"curly quotes around a value", `{"A": “1”}`, []string{`malformed JSON at line 1, column 7: expected a value, such as text in straight double quotes, but found '“'`}},
-		{"saved by PowerShell", "\xff\xfe{\x00}\x00", []string{`the file is UTF-16, which Orthanc cannot read; save it as UTF-8 (PowerShell: Set-Content -Encoding ascii)`}},
+		{"saved by PowerShell", "\xff\xfe{\x00}\x00", []string{`the file is UTF-16, which Orthanc cannot read; save it as UTF-8 (PowerShell: Set-Content -Encoding utf8)`}},
 		{"column counts characters", "{\"ä\": x}", []string{`malformed JSON at line 1, column 7: expected a value, such as text in straight double quotes, but found 'x'`}},
 		{"unquoted variable", `{"DicomWeb": {"OAuth": {"Redis": {"Port": ${PORT}}}}}`, []string{`malformed JSON at line 1, column 43: expected a value, such as text in straight double quotes, but found '$'`}},
 		{"unclosed comment", "{\n/* ", []string{`malformed JSON at line 2, column 1: a comment is not closed with */`}},

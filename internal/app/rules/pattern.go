@@ -261,12 +261,20 @@ func parseText(text string, ignoresCase bool) (func(string) bool, error) {
 
 // parseName tests the whole name, and each of its groups. DICOM adds a group for each further script, as in Yamada^Tarou=山田^太郎.
 func parseName(text string, ignoresCase bool) (func(string) bool, error) {
-	test, err := parseText(cleanName(text), ignoresCase)
-	isMatch := func(name string) bool { return name != "" && test(name) }
+	text = cleanName(text)
+	test, err := parseText(text, ignoresCase)
+	if err != nil {
+		return nil, err
+	}
+	// DICOM takes DOE for DOE^, so the pattern DOE^* matches both.
+	isOpenEnded := strings.HasSuffix(text, "^*")
+	isMatch := func(group string) bool { return group != "" && (test(group) || isOpenEnded && test(group+"^")) }
 	return func(name string) bool {
 		clean := cleanName(name)
-		return test(name) || test(clean) || slices.ContainsFunc(strings.Split(name+"="+clean, "="), isMatch)
-	}, err
+		groups := strings.Split(clean, "=")
+		firstTwo := strings.Join(groups[:min(len(groups), 2)], "=")
+		return test(name) || test(clean) || test(firstTwo) || slices.ContainsFunc(slices.Concat(groups, strings.Split(name, "=")), isMatch)
+	}, nil
 }
 
 // cleanName removes the spaces around components, and the empty components and groups at the end, as in DOE^JANE^^^==.

@@ -78,6 +78,9 @@ func TestJudge_ReadsOnlyWhatDecides(t *testing.T) {
 	corrected := []fakeSeries{{description: "head"}, {description: "research"}}
 	damaged := []fakeSeries{{}, {isMissing: true}, {description: "research"}}
 	latin9 := []fakeSeries{{characterSet: "ISO_IR 100"}, {characterSet: "ISO_IR 203", description: "tude", content: "\xc9tude"}}
+	const korean = "\x1b$)C\xbf\xac\xb1\xb8"
+	withEscapes := []fakeSeries{{characterSet: "ISO 2022 IR 149", description: "\x1b$)C연구", content: korean}}
+	damagedEscapes := []fakeSeries{{characterSet: "ISO_IR 100", description: "\x1b?", content: "\x1b?"}}
 	undecodable := []fakeSeries{{characterSet: `ISO 2022 IR 6\ISO 2022 IR 87`, content: "\x8e\xa1"}, {description: "étude"}}
 	for _, c := range []struct {
 		texts    Texts
@@ -110,6 +113,8 @@ func TestJudge_ReadsOnlyWhatDecides(t *testing.T) {
 		{exclude("StudyDescription=été"), latin9, "selected", 5},
 		{exclude("StudyDescription=research"), latin9, "selected", 4},
 		{exclude("PatientID=É*"), latin9, "selected", 4}, // The file lacks the tag.
+		{exclude("StudyDescription=연구"), withEscapes, "left out", 4},
+		{exclude("StudyDescription=été"), damagedEscapes, "selected", 4},
 		{exclude("StudyDescription=été"), damaged, "unreadable", 5},
 		{exclude("StudyDescription=été"), undecodable, "unreadable", 5},
 		{exclude("StudyDescription=étude"), undecodable, "left out", 5},

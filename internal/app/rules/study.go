@@ -188,7 +188,9 @@ func (s *Study) readFile(image string) (imageValues, error) {
 func (s *Study) readBytes(image string, t *tag) (imageValues, error) {
 	file := s.cache[image][fromFiles]
 	sets := declaredSets(file[characterSetNumber])
-	if _, hasTag := file[t.name]; !hasTag || !isGarbledByOrthanc(sets) {
+	value, hasTag := file[t.name]
+	isGarbled := isGarbledByOrthanc(sets)
+	if !hasTag || !isGarbled && !strings.Contains(value, escape) { // With a single set, Orthanc leaves escape sequences in the text.
 		return nil, nil
 	}
 	var content []byte
@@ -196,5 +198,8 @@ func (s *Study) readBytes(image string, t *tag) (imageValues, error) {
 		return nil, err
 	}
 	text, err := decodeValue(content, sets, t.name == nameTag)
+	if !isGarbled { // Orthanc's own text stands beside this one, so the value is readable.
+		err = nil
+	}
 	return imageValues{t.name: text}, err
 }

@@ -233,7 +233,10 @@ func (t *table) toList(path string) *StudyList {
 			list.rowCount++
 			list.lastLine = r.line
 		}
-		hasExtraCells := width > 1 && len(r.cells) > width
+		hasExtraCells := width > 0 && len(r.cells) > width
+		if width == 1 { // Spreadsheets pad a single column with any number of empty cells.
+			hasExtraCells = slices.ContainsFunc(r.cells[min(1, len(r.cells)):], isFilled)
+		}
 		switch {
 		case t.hidesRows(r):
 			list.faults[r.line] = faultHiddenRows
@@ -280,7 +283,8 @@ func (t *table) hidesRows(r row) bool {
 	}
 	for line := range strings.Lines(strings.Join(onlyMultiline, string(t.separator))) {
 		cells := strings.Split(line, string(t.separator))
-		if len(cells) >= max(len(r.cells), t.column+1) && identifierPattern.MatchString(trimCell(cells[t.column])) {
+		extra := len(cells) - max(len(r.cells), t.column+1) // A separator within a hidden cell shifts the column.
+		if extra >= 0 && slices.ContainsFunc(cells[t.column:t.column+extra+1], isIdentifier) {
 			return true
 		}
 	}
@@ -304,6 +308,8 @@ func simplifyHeading(text string) string {
 	words := strings.FieldsFunc(text, func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
 	return strings.ToLower(strings.Join(words, ""))
 }
+
+func isIdentifier(cell string) bool { return identifierPattern.MatchString(trimCell(cell)) }
 
 func isUIDOrID(value string) bool {
 	return uidPattern.MatchString(value) || orthancIDPattern.MatchString(value)

@@ -192,7 +192,8 @@ func (l *StudyList) checkFound(isForSending bool) (canGoOn bool, err error) {
 	for _, fault := range slices.Sorted(maps.Keys(linesByFault)) {
 		errs = append(errs, fmt.Errorf("%s of %s: %s", formatLines(linesByFault[fault]), l.path, fault))
 	}
-	if len(faults) == 1 && faults[l.lastLine] != "" && l.rowCount > 1 {
+	namesStudy := faults[l.lastLine] == faultSeveralPatients || faults[l.lastLine] == faultMayLackZeros
+	if len(faults) == 1 && faults[l.lastLine] != "" && !namesStudy && l.rowCount > 1 {
 		errs = append(errs, errors.New("only the last row is bad, so it may be a total; if it is, delete it"))
 	}
 	canGoOn = !isForSending && len(linesByFault[faultUnknown])+len(linesByFault[faultUnknownLetters]) == len(faults)

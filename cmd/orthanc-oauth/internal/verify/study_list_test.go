@@ -124,6 +124,8 @@ func TestStudyList_RefusesADoubtfulFileWithoutQuotingIt(t *testing.T) {
 		{"Nr;Remark\n0471;\"Canary\n0472;\"\n", "Nr", "further rows"},
 		{"Name,Nr\n\"Canary,0471\nRoe\",0472\n", "Nr", "further rows"},
 		{"Name,Nr,Remark\n\"Canary, Jane\",0471,\"a\nRoe,CT 77,b\"\n", "Nr", "further rows"},
+		{"Name,Nr,Remark\nCanary,0471,\"a\nRoe, Jane,0472,b\"\n", "Nr", "further rows"},
+		{"Nr\n0471\n0472,0473\n", "Nr", "more cells"},
 		{"Nr;\"Remark\n0471;Canary\"\n0472;\n", "Nr", "further rows"},
 		{"0471\n\"0472\n0473\"\n", "", "further rows"},
 		{strings.Repeat("Canary\n0471\n", 60), "", "97, 99, and 10 more of"},
