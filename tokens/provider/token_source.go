@@ -88,7 +88,7 @@ func responseFromToken(token *oauth2.Token) (Response, error) {
 // because the secrets that this text may repeat are unknown here.
 func errorFromTokenSource(err error) *Error {
 	if refusal, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
-		resp := cmp.Or(refusal.Response, new(http.Response))
+		resp := cmp.Or(refusal.Response, new(http.Response)) //nolint:bodyclose // x/oauth2 has read and closed it.
 		parsed := parseErrorResponse(resp.Header, refusal.Body)
 		e := errorFromResponse(resp, &parsed, new(url.URL))
 		e.rule = matchHintRule(e, &parsed, new(url.URL))
