@@ -10,6 +10,7 @@ import (
 	"orthanc-oauth/backend"
 	"orthanc-oauth/backend/redis"
 	"orthanc-oauth/tokens"
+	"orthanc-oauth/tokens/provider"
 )
 
 func TestResync_ReadsEachKeyOncePerRoundInSmallSteps(t *testing.T) {
@@ -42,7 +43,7 @@ func TestResync_CountsAsNeitherHitNorMiss(t *testing.T) {
 	withDistantFleet(t, 10*time.Millisecond, redis.Options{}, func(t *testing.T, f *distantFleet) {
 		registry := prometheus.NewRegistry()
 		manager, err := tokens.Open(tokens.Config{Backend: f.a, Registerer: registry}, tokens.Server{
-			Name: "pacs", Account: grantingProvider{}, Root: func() []byte { return make([]byte, 32) },
+			Name: "pacs", Account: grantingProvider{}, Client: provider.Config{ClientID: "pacs"}, Root: func() []byte { return make([]byte, 32) },
 		})
 		if err != nil {
 			t.Fatal(err)
