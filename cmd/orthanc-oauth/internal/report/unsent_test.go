@@ -59,3 +59,12 @@ func TestUnsent_OffersNoResendForARemovedServer(t *testing.T) {
 		t.Errorf("the commands are %q", commands)
 	}
 }
+
+func TestUnsent_OffersToDropOnlyTheRejectedImagesOfAStudy(t *testing.T) {
+	for hold, want := range map[resend.Hold]string{resend.HoldRefused: "--study STUDY --state held", resend.HoldCancelled: "--study STUDY"} {
+		commands := actionsOn(diagnosis.UnsentStudy{Server: "pacs", Study: "s", State: resend.StateHeld, Hold: hold})
+		if got := commands[len(commands)-1]; got != "orthanc-oauth unsent drop --server pacs "+want {
+			t.Errorf("the command for %s is %q", hold, got)
+		}
+	}
+}

@@ -346,7 +346,8 @@ func TestUnsent_ShowsTheCommandWhereTheInstanceCannotResend(t *testing.T) {
 		others := func(server string) string {
 			commands := "|orthanc-oauth unsent --details --server " + server + flag
 			if isSidecar {
-				commands += "|orthanc-oauth unsent drop --server " + server + " --study STUDY --sidecar|--force"
+				onlyRefused := map[string]string{"research": " --state held"}[server]
+				commands += "|orthanc-oauth unsent drop --server " + server + " --study STUDY" + onlyRefused + " --sidecar|--force"
 			}
 			return commands
 		}
