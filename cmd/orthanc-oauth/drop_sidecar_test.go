@@ -84,7 +84,7 @@ func TestDrop_AtASidecarKeepsTheScriptFromSendingDroppedImages(t *testing.T) {
 	}
 	l.failWith(nil)
 	l.wantList(withheld+" 1", givenUp+" 1 refused", droppedTwice+" 1 refused")
-	l.run("unsent drop --all", exitOK, 0, "dropped 3 studies", "6 other images of the same studies")
+	l.run("unsent drop --all", exitOK, 0, "dropped 3 studies: ", "6 other images of the same studies", "unsent drop --server pacs --study STUDY")
 	l.run("unsent drop --server pacs --study "+droppedTwice, exitOK, 0, "withheld the whole study (4 images) from cloud")
 
 	l.expectImages("the script", 3+3, func() {

@@ -42,7 +42,7 @@ func TestDrop_GivesUpARejectedImageAndWithholdsTheStudyOnlyTheSecondTime(t *test
 	wantTexts(t, l.operate("unsent drop --state held --study "+givenUp), exitFailed, "no unsent study matches")
 	wantTexts(t, l.operate("unsent drop --server other --study "+givenUp), exitFailed)
 	withheld := rejectFirstImage(2, 3)
-	wantTexts(t, l.operate("unsent drop --all"), exitOK, "2 other images of the study can still be sent", "unsent drop --study "+withheld)
+	wantTexts(t, l.operate("unsent drop --all"), exitOK, "2 other images of the study can still be sent", "unsent drop --server archive --study "+withheld)
 	wantTexts(t, l.operate("unsent drop --server archive --study "+withheld), exitOK, "withheld the whole study (3 images) from archive")
 	wantTexts(t, l.operate("unsent drop --study "+withheld), exitFailed, "no unsent study matches")
 	rejectFirstImage(3, 1)

@@ -23,12 +23,25 @@ func DescribeOtherImages(givenUp []resend.StudyName, count int) (text, advice st
 	}
 	studies := "the same studies"
 	study := "STUDY"
-	if len(givenUp) == 1 {
+	if !slices.ContainsFunc(givenUp, func(name resend.StudyName) bool { return name.Study != givenUp[0].Study }) {
 		studies = "the study"
 		study = givenUp[0].Study
 	}
+	servers := map[string]bool{}
+	for _, name := range givenUp {
+		servers[name.Server] = true
+	}
 	return "only the rejected images were given up, so " + images + " of " + studies + " can still be sent",
-		"to withhold them, drop the study a second time: orthanc-oauth unsent drop --study " + study
+		"to withhold them, drop the study a second time: " + describeDrops(servers, study)
+}
+
+// describeDrops returns a command for each server. Without --server, a drop would also take the entries of other servers.
+func describeDrops(servers map[string]bool, study string) string {
+	var commands []string
+	for _, server := range slices.Sorted(maps.Keys(servers)) {
+		commands = append(commands, "orthanc-oauth unsent drop --server "+diagnosis.ServerArgument(server)+" --study "+study)
+	}
+	return strings.Join(commands, ", then ")
 }
 
 // noteWhatGetsThrough names the images that may reach an archive although their study has been dropped.
@@ -72,7 +85,7 @@ func (r *UnsentResult) noteStillListed(ctx context.Context, backlog Backlog, sel
 	if len(servers) > 0 {
 		names := strings.Join(slices.Sorted(maps.Keys(servers)), ", ")
 		r.addNote(diagnosis.Count(len(studies), "dropped study is", "dropped studies are")+" still unsent for "+names+", and can be sent there",
-			"to withhold a study from every server, run orthanc-oauth unsent drop --study STUDY")
+			"to drop a study for every server, run orthanc-oauth unsent drop --study STUDY")
 	}
 }
 

@@ -103,3 +103,15 @@ func TestDrop_AtASidecarIsRefusedUnlessRecordedOrForced(t *testing.T) {
 		}
 	}
 }
+
+func TestDescribeOtherImages_NamesEachServerInACommandOfItsOwn(t *testing.T) {
+	const drop = "orthanc-oauth unsent drop "
+	for want, givenUp := range map[string][]resend.StudyName{
+		drop + "--server pacs --study a":                                              {{Server: "pacs", Study: "a"}},
+		drop + "--server pacs --study STUDY":                                          {{Server: "pacs", Study: "a"}, {Server: "pacs", Study: "b"}},
+		drop + "--server offsite --study a, then " + drop + "--server pacs --study a": {{Server: "pacs", Study: "a"}, {Server: "offsite", Study: "a"}},
+	} {
+		_, advice := DescribeOtherImages(givenUp, 3)
+		wantEqual(t, "the advice", advice, "to withhold them, drop the study a second time: "+want)
+	}
+}

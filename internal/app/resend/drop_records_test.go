@@ -1,6 +1,7 @@
 package resend
 
 import (
+	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -169,4 +170,39 @@ func TestDrop_GivesUpOnlyRejectedImagesDespiteARestart(t *testing.T) {
 		m.wantRecorded("pacs", "both.1", "both.2", "rejected.1", "waiting.1")
 		m.wantRecorded("pacs/given_up", "rejected.1")
 	})
+}
+
+// withhold does what the command's second drop of a study does.
+func (m *member) withhold(study string) (Selected, error) {
+	m.Helper()
+	if _, err := droprecord.WithholdStudy(m.engine.rt.Client, study, "pacs"); err != nil {
+		m.Fatal(err)
+	}
+	return m.engine.Drop(m.Context(), Selection{Study: study})
+}
+
+func TestDrop_ForwardSendsNoWithheldImageButTheLaterOnes(t *testing.T) {
+	for name, test := range map[string]struct {
+		age     time.Duration
+		dropped int
+	}{"unread": {0, 0}, "not due": {stableAge / 2, 0}, "in a queued job": {time.Minute, 2}} {
+		t.Run(name, func(t *testing.T) {
+			withForwarder(t, orthancOptions{}, func(m *member) {
+				m.wait(time.Second)
+				release := m.occupyWorkers(2)
+				m.receive("a.1", "a.2")
+				m.wait(test.age)
+				if _, err := m.engine.Drop(m.Context(), Selection{Study: "a"}); !errors.Is(err, ErrNoMatch) {
+					m.Errorf("a drop without a record returns %v", err)
+				}
+				if selected, _ := m.withhold("a"); selected.Instances != test.dropped {
+					m.Errorf("the drop returns %+v", selected)
+				}
+				m.receive("a.later", "a.2") // The second one overwrites a withheld image.
+				release()
+				m.wantArrivals(time.Minute, "a.2", "a.later")
+				m.wantBacklog()
+			})
+		})
+	}
 }

@@ -56,7 +56,7 @@ func (d Drop) withholdRest(ctx context.Context, c *apiclient.Client, result acti
 		return withFailure(result, "earlier drops of the study cannot be read: "+err.Error())
 	}
 	for _, name := range names {
-		images, err := droprecord.Withhold(api, d.Selection.Study, name)
+		images, err := droprecord.WithholdStudy(api, d.Selection.Study, name)
 		if result.IsUnlisted {
 			result = action.Result{URL: result.URL, OK: true}
 		}
@@ -65,6 +65,16 @@ func (d Drop) withholdRest(ctx context.Context, c *apiclient.Client, result acti
 		}
 		result.Studies = max(result.Studies, 1)
 		result.Summary = joinClauses(result.Summary, fmt.Sprintf("withheld the whole study (%s) from %s", diagnosis.Count(images, "image", "images"), name))
+	}
+	if len(names) == 0 {
+		return result
+	}
+	// Forward reads the record only when images become due, so the instance has to drop those that are due already.
+	switch due := d.dropAt(ctx, c, result.URL); {
+	case due.OK:
+		result.Summary = joinClauses(result.Summary, due.Summary)
+	case !due.IsUnlisted:
+		return withFailure(result, "Forward may still send the images that are due, so repeat this command: "+due.Error)
 	}
 	return result
 }
@@ -192,6 +202,7 @@ type dropRecords struct {
 	recorded, absent []*entry
 	whyAbsent        error
 	givenUp          []resend.StudyName // These are Orthanc's names.
+	givenUpAsListed  []resend.StudyName // These are the sidecar's names, which --server takes.
 	otherImages      int                // See resend.Selected.
 	isUnreachable    bool
 }
@@ -199,7 +210,7 @@ type dropRecords struct {
 // noteGivenUp adds what a sidecar cannot count by itself.
 func (r dropRecords) noteGivenUp(result action.Result) action.Result {
 	result.HasGivenUp = result.HasGivenUp || len(r.givenUp) > 0
-	if text, advice := admin.DescribeOtherImages(r.givenUp, r.otherImages); result.OK && text != "" {
+	if text, advice := admin.DescribeOtherImages(r.givenUpAsListed, r.otherImages); result.OK && text != "" {
 		result.Summary += "; " + text + " (" + advice + ")"
 	}
 	return result
@@ -246,6 +257,7 @@ func (s *site) recordDrop(e *entry, records *dropRecords) (whyAbsent, err error)
 	if isGivenUp {
 		write = droprecord.GiveUp
 		records.givenUp = append(records.givenUp, resend.StudyName{Server: names[0], Study: study})
+		records.givenUpAsListed = append(records.givenUpAsListed, resend.StudyName{Server: e.Server, Study: study})
 	}
 	for _, name := range names {
 		if err := write(s.locator.API, study, name, images); err != nil {
