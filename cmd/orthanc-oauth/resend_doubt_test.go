@@ -81,12 +81,20 @@ func studyOfSize(number, images int) []idptest.Instance {
 // failPartly runs a job that fails before the sidecar has read more than its first images.
 func (l *doubtLab) failPartly(request map[string]any) {
 	l.t.Helper()
+	l.failPartlyWith(http.StatusInsufficientStorage, request)
+}
+
+func (l *doubtLab) failPartlyWith(status int, request map[string]any) {
+	l.t.Helper()
 	l.stallsAfter.Store(stallingLine)
 	defer l.stallsAfter.Store(0)
-	l.failWith(func(w http.ResponseWriter, _ *http.Request) {
+	l.failWith(func(w http.ResponseWriter, r *http.Request) {
 		http.NewResponseController(w).EnableFullDuplex()
+		if status == http.StatusBadRequest { // A response before the first byte cannot be about the images.
+			io.CopyN(io.Discard, r.Body, 1)
+		}
 		w.Header().Set("Connection", "close")
-		w.WriteHeader(http.StatusInsufficientStorage)
+		w.WriteHeader(status)
 	})
 	defer l.failWith(nil)
 	if l.orthanc.Post(l.t.Context(), "/dicom-web/servers/cloud/stow", request, nil) == nil {
@@ -472,14 +480,14 @@ func TestDrop_WithholdsAStudyThatOnlyAFailedJobNames(t *testing.T) {
 	l := startDoubtLab(t)
 	_, second, third := l.failJobOfThreeStudies()
 	unrelated := l.store(l.orthanc, proctest.SyntheticStudy(4, 1))
-	l.run("unsent drop --study "+unrelated, exitFailed, 0, "probably been sent")
+	l.run("unsent drop --study "+unrelated, exitFailed, 0, "is not in the list")
 	if !l.jobsNameImages() {
 		return
 	}
 	wantTexts(t, runCommand(t, "", "unsent", "drop", "--study", second, "--sidecar="+l.fleet.Dir()+"/sidecar.json", "--orthanc", l.orthanc.Base), exitFailed, "nothing was dropped", "requires a login")
 	l.run("unsent drop --study "+second, exitOK, 0, "dropped 1 study")
 	l.must(l.orthanc.Post(t.Context(), "/dicom-web/servers/cloud/stow", resources(third), nil))
-	l.run("unsent drop --study "+third, exitFailed, 0, "probably been sent")
+	l.run("unsent drop --study "+third, exitFailed, 0, "is not in the list")
 	l.run("resend", exitOK, 20, "1 study has arrived")
 	l.wantList()
 	l.must(l.orthanc.AwaitStable(t.Context(), unrelated))

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/droprecord"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/runloop"
@@ -200,7 +201,10 @@ func (l *List) remove(ctx context.Context, entries []*entry, fate upload.Fate) (
 		if isGivenUp {
 			selected.GivenUp = append(selected.GivenUp, name)
 		}
-		// An incomplete entry stands for all images that its job had of the study, even if the archive has rejected them.
+		if fate == upload.FateDropped && isGivenUp && e.IsIncomplete {
+			l.addLocked(e.withoutRejected(), "")
+		}
+		// The failed job of an incomplete entry may have further studies, and resend asks about them after any drop.
 		if fate == upload.FateDropped && (!isGivenUp || e.IsIncomplete) {
 			dropped[e.To.Hash] = append(dropped[e.To.Hash], SeenStudy{Study: e.Study, StudyUID: e.StudyUID, IsDropped: true})
 		}
@@ -219,6 +223,16 @@ func (l *List) remove(ctx context.Context, entries []*entry, fate upload.Fate) (
 	}
 	selected.Studies = len(selected.Names)
 	return selected, removed
+}
+
+// withoutRejected returns what stays listed of an incomplete record whose rejected images are given up. The images that
+// the proxy has not seen are neither given up nor withheld, so they wait for a resend or a second drop.
+func (r *Record) withoutRejected() Record {
+	rest := *r
+	rest.Images = nil
+	rest.Hold = ""
+	rest.Cause = cause.Text("the rejected images were given up")
+	return rest
 }
 
 // Record returns the entry that has an ID, or the zero value.

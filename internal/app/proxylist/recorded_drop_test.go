@@ -38,3 +38,19 @@ func TestDrop_OfARejectedImageLeavesTheRestOfAnotherJobToBeResent(t *testing.T) 
 		}
 	})
 }
+
+func TestDrop_OfAPartlyReadRejectionKeepsTheRestOfTheStudyListed(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.upload(attempt{outcome: upload.OutcomeRefused, isIncomplete: true}, "partly-read.1")
+		s.upload(attempt{outcome: upload.OutcomeRefused}, "report.1")
+		s.Acknowledge(s.Context(), resend.Selection{})
+		s.Drop(s.Context(), resend.Selection{})
+		if _, rest := s.recordOf("partly-read"); !rest.IsIncomplete || rest.Hold != "" || rest.Images.Len() > 0 {
+			s.Errorf("the rest of the study is %+v", rest)
+		}
+		if second, _ := s.Drop(s.Context(), resend.Selection{}); second.Studies != 1 || len(second.GivenUp) > 0 {
+			s.Errorf("the second drop has selected %+v", second)
+		}
+		s.want()
+	})
+}
