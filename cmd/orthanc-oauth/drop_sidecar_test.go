@@ -96,6 +96,58 @@ func TestDrop_AtASidecarKeepsTheScriptFromSendingDroppedImages(t *testing.T) {
 	l.expect("cloud --dropped", exitOK, givenUp+" dropped 0 of 5, and 1 dropped", withheld+" dropped 0 of 5, and 4 dropped")
 }
 
+func TestDrop_AtASidecarLetsTheScriptSendACorrectedImage(t *testing.T) {
+	t.Parallel()
+	l := startSidecarLabWith(t, map[string]any{"LuaScripts": []string{writeScriptFor(t, "cloud")}})
+	l.failWith(rejectImages)
+	images := proctest.SyntheticStudy(1, 3)
+	rejected, err := l.orthanc.ImportInstances(t.Context(), images[:2])
+	l.must(err)
+	study := rejected[0].ParentStudy
+	l.awaitJobs("Failure", 1)
+	l.wantList(study + " 2 refused")
+	l.run("unsent drop --study "+study, exitOK, 0, "dropped 1 study")
+	correct := func() {
+		_, err := l.orthanc.Do(t.Context(), http.MethodDelete, "/instances/"+rejected[0].ID, "", nil)
+		l.must(err)
+		l.store(l.orthanc, images[:1])
+	}
+
+	l.failWith(nil)
+	l.expectImages("the script after a correction", 1, func() {
+		correct()
+		l.awaitJobs("Success", 1)
+	})
+
+	l.failWith(isFull)
+	correct()
+	l.awaitJobs("Failure", 2)
+	l.wantList(study + " 1")
+	l.failWith(nil)
+	l.run("resend --yes", exitOK, 1, "1 study has arrived")
+
+	l.run("unsent drop --study "+study, exitOK, 0, "withheld the whole study")
+	l.expectImages("the script after the study was withheld", 1, func() {
+		l.store(l.orthanc, images[2:])
+		l.awaitJobs("Success", 3)
+	})
+}
+
+func TestDrop_OfAPartlyReadRejectionLeavesTheRestToBeSentOrWithheld(t *testing.T) {
+	t.Parallel()
+	l := startDoubtLab(t)
+	sent, withheld := l.store(l.orthanc, studyOfSize(1, 20)), l.store(l.orthanc, studyOfSize(2, 20))
+	l.failPartlyWith(http.StatusBadRequest, resources(sent))
+	l.failPartlyWith(http.StatusBadRequest, resources(withheld))
+	var list struct{ Data admin.UnsentList }
+	l.must(l.sidecar.Get(t.Context(), "/dicomweb-oauth/unsent?study="+sent, &list))
+	l.run("unsent drop --all", exitOK, 0, "only the rejected images were given up")
+	l.wantList("0", sent+" 0", withheld+" 0")
+	l.run("unsent drop --study "+withheld, exitOK, 0, "dropped 1 study")
+	l.run("resend --yes", exitOK, 20-list.Data.Studies[0].Instances, "1 study has arrived")
+	l.wantList()
+}
+
 func TestDrop_AtASidecarLetsResendSendOnlyTheLaterImages(t *testing.T) {
 	t.Parallel()
 	for _, resend := range []string{"resend --yes", "unsent resend --yes --study STUDY"} {

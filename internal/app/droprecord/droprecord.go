@@ -31,6 +31,9 @@ const (
 	// givenUpSuffix follows a server's name in the key of its second list, which repeats the images that were only given
 	// up. No server's name has a slash. Version 1.11.0 keeps this list, and takes all dropped images for withheld.
 	givenUpSuffix = "/given_up"
+	// givenUpAtSuffix is the same for a third list. Each element has a given-up image, a space, and the study's LastUpdate
+	// at the drop. forward.lua takes an image that Orthanc has received after its latest time for a corrected copy.
+	givenUpAtSuffix = "/given_up_at"
 	// maxWrites bounds the attempts of one change. Each conflict means that another writer has succeeded.
 	maxWrites = 10
 )
@@ -92,14 +95,26 @@ func Add(api API, study, server string, imageIDs []string) error {
 	return update(api, study, func(r *Record) bool {
 		_, hadGivenUp := r.ids[server+givenUpSuffix]
 		delete(r.ids, server+givenUpSuffix)
+		delete(r.ids, server+givenUpAtSuffix)
 		return len(r.add(server, imageIDs)) > 0 || hadGivenUp
 	})
 }
 
 // GiveUp is like Add, but leaves the study's other images free to be sent. An image that is withheld stays so.
 func GiveUp(api API, study, server string, imageIDs []string) error {
+	lastUpdate, err := api.Do(orthanc.Request{Method: http.MethodGet, URI: "/studies/" + study + "/metadata/LastUpdate"})
+	if err != nil && !errors.Is(err, orthanc.ErrNotFound) {
+		return fmt.Errorf("read the last update of study %s: %w", study, err)
+	}
 	return update(api, study, func(r *Record) bool {
-		return len(r.add(server+givenUpSuffix, r.add(server, imageIDs))) > 0
+		r.add(server+givenUpSuffix, r.add(server, imageIDs))
+		var times []string
+		for _, id := range imageIDs {
+			if r.IsGivenUp(server, id) {
+				times = append(times, shorten(id)+" "+string(lastUpdate.Body))
+			}
+		}
+		return r.insert(server+givenUpAtSuffix, times)
 	})
 }
 
@@ -176,16 +191,23 @@ func (r *Record) add(key string, imageIDs []string) (added []string) {
 			added = append(added, shorten(id))
 		}
 	}
-	if len(added) == 0 {
-		return nil
+	r.insert(key, added)
+	return added
+}
+
+// insert reports whether a list has grown.
+func (r *Record) insert(key string, elements []string) bool {
+	if len(elements) == 0 {
+		return false
 	}
 	if r.ids == nil {
 		r.ids = map[string][]string{}
 	}
-	ids := slices.Concat(r.ids[key], added)
-	slices.Sort(ids)
-	r.ids[key] = slices.Compact(ids)
-	return added
+	before := len(r.ids[key])
+	list := slices.Concat(r.ids[key], elements)
+	slices.Sort(list)
+	r.ids[key] = slices.Compact(list)
+	return len(r.ids[key]) > before
 }
 
 func shorten(imageID string) string { return imageID[:min(len(imageID), idLength)] }

@@ -3,8 +3,10 @@ package droprecord
 import (
 	"errors"
 	"net/http"
+	"path"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 
 	"orthanc-oauth/internal/app/orthanc"
@@ -17,7 +19,7 @@ const (
 
 // fakeStudy stores one record with revisions, as Orthanc does, and lets a test act around a write.
 type fakeStudy struct {
-	text                    string
+	text, lastUpdate        string
 	revision, writes        int
 	beforeWrite, afterWrite func()
 	readError, writeError   error
@@ -29,6 +31,9 @@ func (s *fakeStudy) store(text string) {
 }
 
 func (s *fakeStudy) Do(request orthanc.Request) (orthanc.Response, error) {
+	if path.Base(request.URI) == "LastUpdate" {
+		return orthanc.Response{Body: []byte(s.lastUpdate)}, nil
+	}
 	if request.Method == http.MethodGet {
 		if s.revision == 0 && s.readError == nil {
 			return orthanc.Response{}, orthanc.ErrNotFound
@@ -125,7 +130,7 @@ func TestAdd_FailsUnlessTheImagesAreRecordedOrTheStudyIsGone(t *testing.T) {
 }
 
 func TestGiveUp_NamesItsImagesInASecondListUntilTheStudyIsWithheld(t *testing.T) {
-	study := &fakeStudy{}
+	study := &fakeStudy{lastUpdate: "20270101T000000"}
 	giveUp := func(server string, imageIDs ...string) {
 		t.Helper()
 		if err := GiveUp(study, "study", server, imageIDs); err != nil {
@@ -136,16 +141,20 @@ func TestGiveUp_NamesItsImagesInASecondListUntilTheStudyIsWithheld(t *testing.T)
 	giveUp("archive", first, second)
 	giveUp("offsite", first)
 	giveUp("offsite", first)
+	study.lastUpdate = "20270102T000000" // A corrected copy is rejected too.
+	giveUp("offsite", first)
 	// Version 1.11.0 takes the record for empty unless each value is a list.
 	const want = `{"archive":["11111111-aaaaaaaa","22222222-bbbbbbbb"],"archive/given_up":["22222222-bbbbbbbb"],` +
-		`"offsite":["11111111-aaaaaaaa"],"offsite/given_up":["11111111-aaaaaaaa"]}`
-	if study.text != want || study.writes != 3 {
+		`"archive/given_up_at":["22222222-bbbbbbbb 20270101T000000"],` +
+		`"offsite":["11111111-aaaaaaaa"],"offsite/given_up":["11111111-aaaaaaaa"],` +
+		`"offsite/given_up_at":["11111111-aaaaaaaa 20270101T000000","11111111-aaaaaaaa 20270102T000000"]}`
+	if study.text != want || study.writes != 4 {
 		t.Errorf("after %d writes, the record is %s", study.writes, study.text)
 	}
 
 	mustAdd(t, study, "archive", second)
 	record := Parse(study.text)
-	if record.IsGivenUp("archive", second) || !record.Has("archive", second) || !slices.Equal(record.ServersWithGivenUp(), []string{"offsite"}) {
+	if strings.Contains(study.text, "archive/") || !record.Has("archive", second) || !slices.Equal(record.ServersWithGivenUp(), []string{"offsite"}) {
 		t.Errorf("after the study was withheld, the record is %s", study.text)
 	}
 }

@@ -71,11 +71,17 @@ func (c *Comparison) checkChosenStudy(ctx context.Context, f *Finding, s *snapsh
 		}
 	}
 	absent = slices.Concat(absent, anyway)
+	dropped := c.droppedIn(f, s.meta)
 	if f.choice.OnCompared != nil {
-		f.choice.OnCompared(absent)
+		f.choice.OnCompared(slices.DeleteFunc(slices.Clone(absent), func(i Image) bool { return f.isGivenUp(i, dropped) }))
 	}
-	f.setCompared(absent, c.droppedIn(f, s.meta))
+	f.setCompared(absent, dropped)
 	return nil
+}
+
+// isGivenUp reports whether an image was given up, and has not failed again since, as a corrected copy can.
+func (f *Finding) isGivenUp(i Image, dropped drops) bool {
+	return dropped.IsGivenUp(dropped.server, i.ID) && (f.choice == nil || f.choice.HasFailed == nil || !f.choice.HasFailed(i))
 }
 
 // hasFailedOnlyAfter reports whether images of a chosen study have failed, but none that was dropped. The failure is then

@@ -90,9 +90,9 @@ func (f *Finding) setAbsent(absent []Image, dropped drops) {
 	f.MissingBytes = 0
 	for _, i := range absent {
 		switch {
-		case dropped.IsGivenUp(dropped.server, i.ID):
+		case f.isGivenUp(i, dropped):
 			f.givenUpImageIDs = append(f.givenUpImageIDs, i.ID)
-		case dropped.has(i):
+		case dropped.has(i) && !dropped.IsGivenUp(dropped.server, i.ID):
 			f.DroppedImageIDs = append(f.DroppedImageIDs, i.ID)
 		default:
 			f.Missing = append(f.Missing, i)
