@@ -19,13 +19,21 @@ func (a *adminHandler) adviseOnNoMatch(r *http.Request, s resend.Selection) stri
 	if !orthancIDPattern.MatchString(s.Study) {
 		return "run orthanc-oauth unsent to see the studies and their states; select a study by the Orthanc ID in its column STUDY, not by its accession number; " + rule
 	}
+	isUnchecked := false
 	for _, e := range a.cfg.Backlog.List(r.Context()) {
-		if e.Study == s.Study && (s.Server == "" || s.Server == e.Server) {
+		if s.Server != "" && s.Server != e.Server {
+			continue
+		}
+		if e.Study == s.Study {
 			return "study " + s.Study + " is " + string(e.State) + "; " + rule
 		}
+		isUnchecked = isUnchecked || e.State == resend.StateUnchecked && e.Study == ""
 	}
 	if path.Base(r.URL.Path) == "acknowledge" {
 		return "if study " + s.Study + " was lost, somebody has acknowledged it already"
+	}
+	if isUnchecked {
+		return "study " + s.Study + " is not in the list, but the list has an unchecked entry, so a failed job may have had the study; check the archive, and read what resend and send offer before you consent"
 	}
 	return "if study " + s.Study + " was unsent, it has probably been sent in the meantime, unless somebody has dropped it; check the archive"
 }
