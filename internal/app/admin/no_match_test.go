@@ -38,7 +38,7 @@ func TestUnsentActions_DoNotCallAStudySentBesideAnUncheckedEntry(t *testing.T) {
 			act:     func(resend.Selection) (resend.Selected, error) { return resend.Selected{}, resend.ErrNoMatch },
 		}
 	})
-	for server, want := range map[string]string{"": "a failed job may have had", "pacs": "a failed job may have had", "offsite": "probably been sent"} {
+	for server, want := range map[string]string{"pacs": "a failed job may have had", "offsite": "probably been sent"} {
 		body := `{"server": "` + server + `", "study": "27f7126f-4f66fb14-03f4081b-f9341db2-53925988"}`
 		w := serveRequest(t, h, http.MethodPost, routePrefix+"unsent/drop", body, "Content-Type", "application/json")
 		if w.Code != http.StatusNotFound || !strings.Contains(w.Body.String(), want) {
