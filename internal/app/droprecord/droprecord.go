@@ -118,15 +118,6 @@ func GiveUp(api API, study, server string, imageIDs []string) error {
 	})
 }
 
-// Withhold adds all images that a study has now, and returns their number.
-func Withhold(api API, study, server string) (int, error) {
-	images, err := readImages(api, study)
-	if err != nil {
-		return 0, err
-	}
-	return len(images), Add(api, study, server, images)
-}
-
 // CountOthers counts the images of a study that were not dropped for a server. It returns 0 for a withheld study.
 func CountOthers(api API, study, server string) (int, error) {
 	record, err := Read(api, study)
