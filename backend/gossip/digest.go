@@ -59,7 +59,7 @@ type digestRecord struct {
 // beginDigest returns the start of a digest from the node with the given ID. Append records to it
 // with appendTo.
 func beginDigest(id string) []byte {
-	return append([]byte{protocolVersion, byte(len(id))}, id...)
+	return append([]byte{protocolVersion, byte(len(id))}, id...) //nolint:gosec // An instance ID has 16 digits.
 }
 
 func appendMillis(b []byte, d time.Duration) []byte {
