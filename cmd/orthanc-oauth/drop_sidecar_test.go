@@ -135,7 +135,7 @@ func TestDrop_AtASidecarLetsTheScriptSendACorrectedImage(t *testing.T) {
 
 func TestDrop_OfAPartlyReadRejectionLeavesTheRestToBeSentOrWithheld(t *testing.T) {
 	t.Parallel()
-	l := startDoubtLab(t)
+	l := startUncheckedLab(t)
 	sent, withheld := l.store(l.orthanc, studyOfSize(1, 20)), l.store(l.orthanc, studyOfSize(2, 20))
 	l.failPartlyWith(http.StatusBadRequest, resources(sent))
 	l.failPartlyWith(http.StatusBadRequest, resources(withheld))
@@ -151,7 +151,7 @@ func TestDrop_OfAPartlyReadRejectionLeavesTheRestToBeSentOrWithheld(t *testing.T
 func TestDrop_AtASidecarLetsResendSendOnlyTheLaterImages(t *testing.T) {
 	t.Parallel()
 	for _, resend := range []string{"resend --yes", "unsent resend --yes --study STUDY"} {
-		l := startDoubtLab(t)
+		l := startUncheckedLab(t)
 		images := studyOfSize(1, 24)
 		study := l.store(l.orthanc, images[:12])
 		l.failPartly(resources(study))

@@ -389,7 +389,10 @@ var verdictCases = map[string]verdictCase{
 	"held":            {func(s *scriptedSite) { s.unsent.Held = oneStudy }, diagnosis.StateSending, diagnosis.NoticeHeld, false, false},
 	"lost":            {func(s *scriptedSite) { s.unsent.Lost = oneStudy }, diagnosis.StateSending, diagnosis.NoticeLost, false, false},
 	"unchecked": {
-		func(s *scriptedSite) { s.unsent.Unchecked = oneStudy; s.unsent.DoubtCause = cause.Text("partly read") }, diagnosis.StateSending, diagnosis.NoticeUnchecked, false, false,
+		func(s *scriptedSite) {
+			s.unsent.Unchecked = oneStudy
+			s.unsent.UncheckedCause = cause.Text("partly read")
+		}, diagnosis.StateSending, diagnosis.NoticeUnchecked, false, false,
 	},
 	"Forward may skip":   {func(s *scriptedSite) { s.queue.Problem.Text = "no identifier" }, diagnosis.StateSending, diagnosis.NoticeForwardAtRisk, false, false},
 	"Forward is overdue": {func(s *scriptedSite) { s.queue.DueAt = time.Now().Add(-time.Hour) }, diagnosis.StateSending, diagnosis.NoticeForwardOverdue, false, false},

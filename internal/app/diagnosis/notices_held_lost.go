@@ -82,7 +82,7 @@ func (f serverFacts) describeUnchecked() *Notice {
 		return nil
 	}
 	n := &Notice{Kind: NoticeUnchecked, Text: "It is not yet known whether all images have reached " + f.name() + "."}
-	if cause := f.unsent.DoubtCause; !cause.IsZero() {
+	if cause := f.unsent.UncheckedCause; !cause.IsZero() {
 		n.Text += " " + asSentence(cause.Text)
 	}
 	steps := stepsForUnchecked(f.server.Name, f.list)

@@ -219,7 +219,7 @@ func (l *List) remove(ctx context.Context, entries []*entry, fate upload.Fate) (
 		}
 	}
 	for hash, studies := range dropped { // Even a drop that Orthanc has no record of must keep resend from sending a job's study.
-		l.noteInDoubtLocked(hash, studies...)
+		l.noteInUncheckedLocked(hash, studies...)
 	}
 	selected.Studies = len(selected.Names)
 	return selected, removed
@@ -245,7 +245,7 @@ func (l *List) Record(id string) Record {
 	return Record{}
 }
 
-// Confirm removes a study or a doubt after a comparison with the archive. FailedAt is that of the record which was
+// Confirm removes a study or an unchecked entry after a comparison with the archive. FailedAt is that of the record which was
 // compared. If another upload has failed since, the entry stays and the error is resend.ErrNoMatch.
 func (l *List) Confirm(id string, failedAt time.Time) error {
 	l.mu.Lock()

@@ -5,8 +5,8 @@
 // The list never sends anything. The command resend submits the jobs, and their uploads clear the entries like any
 // others. Nothing else removes an entry, except a comparison with the archive, a drop or an acknowledgement.
 //
-// Two entries of a destination have no study. Its loss says that unknown studies have probably not arrived. Its doubt
-// says only that this cannot be ruled out; see doubt.go.
+// Two entries of a destination have no study. Its loss says that unknown studies have probably not arrived. Its unchecked entry
+// says only that this cannot be ruled out; see unchecked.go.
 //
 // A List is the only list that its node knows. In an Orthanc whose jobs can be followed, it passes every call on to the
 // engine, and moves its own entries there.

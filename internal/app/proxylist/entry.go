@@ -17,7 +17,7 @@ import (
 type Record struct {
 	To archives.Destination `json:"to"`
 	// Study is Orthanc's id, as the proxy has derived it. It is empty in the two records of a destination that stand
-	// for unknown studies: its loss and its doubt.
+	// for unknown studies: its loss and its unchecked entry.
 	Study string      `json:"study,omitempty"`
 	Hold  resend.Hold `json:"hold,omitempty"`
 	Cause cause.Cause `json:"cause"`
@@ -28,9 +28,9 @@ type Record struct {
 	IsIncomplete bool `json:"incomplete,omitempty"`
 	// Confirmed has the images of an incomplete study that the archive has confirmed since.
 	Confirmed ImageSet `json:"confirmed,omitempty"`
-	// PartialUploads has the uploads that have made the study incomplete, or have caused the doubt.
+	// PartialUploads has the uploads that have made the study incomplete, or have caused the unchecked entry.
 	PartialUploads []PartialUpload `json:"partial_uploads,omitempty"`
-	// Seen is set only in a doubt.
+	// Seen is set only in an unchecked entry.
 	Seen []SeenStudy `json:"seen,omitempty"`
 
 	// StudyUID is set if Orthanc may have derived another id for the study; see dicomweb.Image.Uncertain.
@@ -72,16 +72,18 @@ func (r *Record) UnmarshalJSON(text []byte) error {
 	if len(r.Images) == 0 && len(stored.UIDs) > 0 {
 		r.Images = ImageSet{anySeries: stored.UIDs}
 	}
-	if len(r.PartialUploads) == 0 && (r.IsIncomplete || r.IsDoubt()) {
+	if len(r.PartialUploads) == 0 && (r.IsIncomplete || r.IsUnchecked()) {
 		r.PartialUploads = untraceable()
 	}
 	return err
 }
 
-// IsDoubt reports whether the record says that unknown studies may be unsent, although no loss is known.
-func (r *Record) IsDoubt() bool { return r.Study == "" && r.Cause.Is(cause.PartlyRead|cause.NotClosed) }
+// IsUnchecked reports whether the record says that unknown studies may be unsent, although no loss is known.
+func (r *Record) IsUnchecked() bool {
+	return r.Study == "" && r.Cause.Is(cause.PartlyRead|cause.NotClosed)
+}
 
-func (r *Record) isLoss() bool { return r.Study == "" && !r.IsDoubt() }
+func (r *Record) isLoss() bool { return r.Study == "" && !r.IsUnchecked() }
 
 // shownStudy returns the id under which operators know the study.
 func (r *Record) shownStudy() string { return cmp.Or(r.OrthancID, r.Study) }

@@ -58,7 +58,7 @@ func (s *site) kill(meanwhile ...func()) {
 	s.start()
 }
 
-// killAndCheck is like kill, and then ends the doubts that every kill leaves.
+// killAndCheck is like kill, and then ends the unchecked entries that every kill leaves.
 func (s *site) killAndCheck(meanwhile ...func()) {
 	s.kill(meanwhile...)
 	s.Acknowledge(s.Context(), resend.Selection{State: resend.StateUnchecked})

@@ -110,7 +110,7 @@ func (l *List) addLocked(failure Record, headers string) *entry {
 	}
 	if e == nil {
 		id := journal.Key(failure.To.Hash, failure.Study)
-		if headers != "" || failure.IsDoubt() {
+		if headers != "" || failure.IsUnchecked() {
 			id = journal.Key(id, rand.Text())
 		}
 		e = l.createLocked(id, failure)
@@ -123,7 +123,7 @@ func (l *List) addLocked(failure Record, headers string) *entry {
 // findLocked returns the entry to which an upload with these headers adds a record, or nil.
 func (l *List) findLocked(r Record, headers string) *entry {
 	for _, e := range l.byStudy[r.key()] {
-		if e.isFor(headers) && e.IsDoubt() == r.IsDoubt() {
+		if e.isFor(headers) && e.IsUnchecked() == r.IsUnchecked() {
 			return e
 		}
 	}

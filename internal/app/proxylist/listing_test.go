@@ -32,7 +32,7 @@ func TestListing_FollowsTheStudiesOfItsOwnUpload(t *testing.T) {
 		want("[a:arrived b:dropped :unsent :unsent]")
 		s.Drop(s.Context(), resend.Selection{Study: "c"})
 		s.Acknowledge(s.Context(), resend.Selection{})
-		s.upload(failure, "a.3") // It changes none of the earlier failures, although it leaves a new doubt.
+		s.upload(failure, "a.3") // It changes none of the earlier failures, although it leaves a new unchecked entry.
 		want("[a:arrived b:dropped :dropped :acknowledged a:unsent]")
 	})
 }

@@ -112,7 +112,7 @@ func TestPlugin_OrthancsOnOneDatabaseKeepTheirOwnEntries(t *testing.T) {
 	})
 }
 
-func TestPlugin_HasADoubtOnlyAfterAnOrthancWasKilled(t *testing.T) {
+func TestPlugin_HasAnUncheckedEntryOnlyAfterAnOrthancWasKilled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &database{properties: map[int]string{}, dicomWeb: "1.7"}
 		north, _ := d.startPlugin(t, "north")
@@ -132,7 +132,7 @@ func TestPlugin_HasADoubtOnlyAfterAnOrthancWasKilled(t *testing.T) {
 	})
 }
 
-func TestPlugin_HasNoDoubtIfTheEngineFollowsTheJobs(t *testing.T) {
+func TestPlugin_HasNoUncheckedEntryIfTheEngineFollowsTheJobs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &database{properties: map[int]string{}, dicomWeb: "1.20"}
 		_, kill := d.startPlugin(t, "north")

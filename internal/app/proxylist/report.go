@@ -40,7 +40,7 @@ func (d destinations) describe(e *entry) resend.Entry {
 	}
 	hash, isConfigured := d[e.To.Server]
 	switch {
-	case e.IsDoubt():
+	case e.IsUnchecked():
 		return resend.Entry{ID: e.id, Server: e.To.Server, State: resend.StateUnchecked, Cause: e.Cause, Since: e.Since, PartialUploads: e.Uploads, IsGap: true}
 	case e.isLoss():
 		return resend.Entry{Server: e.To.Server, State: resend.StateLost, Cause: e.Cause, Since: e.Since, UnknownJobs: e.Uploads, IsGap: true}

@@ -19,6 +19,6 @@ func TestList_NamesNoStudyForAnUnidentifiedImageAndClearsNothingWithIt(t *testin
 func TestDeliveredStudies_LeavesOutAnUnidentifiedImage(t *testing.T) {
 	result := upload.Result{Images: map[dicomweb.Image]upload.Outcome{{UID: "1.2", Uncertain: true}: upload.OutcomeStored}}
 	if studies := deliveredStudies(result); len(studies) > 0 {
-		t.Errorf("a doubt would note the studies %+v", studies)
+		t.Errorf("an unchecked entry would note the studies %+v", studies)
 	}
 }

@@ -131,7 +131,7 @@ func (l *List) record(request upload.Request, result upload.Result, beganAt time
 	if result.IsInterrupted {
 		unknown = l.addLossLocked(failure, causeInterrupted)
 	} else if !result.IsComplete {
-		unknown = l.addDoubtLocked(failure, causePartlyRead, seen)
+		unknown = l.addUncheckedLocked(failure, causePartlyRead, seen)
 	}
 	// Later failures share the entry for unknown studies, so it stands only for an upload that has no entry of its own.
 	if len(entries) == 0 && unknown != nil {
@@ -230,6 +230,6 @@ func (l *List) confirmLocked(to archives.Destination, headers string, confirmed 
 		})
 	}
 	if hasRepeatedJob && headers == "" {
-		l.noteInDoubtLocked(to.Hash, deliveredStudies(result)...)
+		l.noteInUncheckedLocked(to.Hash, deliveredStudies(result)...)
 	}
 }

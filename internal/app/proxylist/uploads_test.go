@@ -71,10 +71,10 @@ func TestConfirm_EndsOnlyWhatWasComparedAndNoLoss(t *testing.T) {
 		s.upload(attempt{isIncomplete: true}, "a.1", "b.1")
 		s.upload(attempt{isBrokenOff: true})
 		study, comparedStudy := s.recordOf("b")
-		doubt, comparedDoubt := s.recordOf("")
+		uncheckedEntry, comparedUnchecked := s.recordOf("")
 		time.Sleep(time.Second)
 		s.upload(attempt{isIncomplete: true}, "b.2")
-		for _, err := range []error{s.Confirm(study, comparedStudy.FailedAt), s.Confirm(doubt, comparedDoubt.FailedAt), s.Confirm(comparedDoubt.To.Hash+"/", comparedDoubt.FailedAt)} {
+		for _, err := range []error{s.Confirm(study, comparedStudy.FailedAt), s.Confirm(uncheckedEntry, comparedUnchecked.FailedAt), s.Confirm(comparedUnchecked.To.Hash+"/", comparedUnchecked.FailedAt)} {
 			if !errors.Is(err, resend.ErrNoMatch) {
 				s.Errorf("a loss, or a comparison from before the last failure: %v", err)
 			}

@@ -18,12 +18,12 @@ type delivery struct {
 	script  *scriptRecorder
 
 	// findJobs sets these fields.
-	jobImages map[string]map[string]bool // It has the IDs of the images that the failed jobs name, by their study.
-	jobsOf    map[string][]*job          // These are the same jobs, by study.
-	hasJob    map[uploadKey]bool
-	doubt     *entry                         // This is the selected unchecked entry for the present Url, or nil.
-	seen      map[string]proxylist.SeenStudy // It has the studies of that entry, by Orthanc's ID.
-	deleted   int                            // It counts the images of that entry's jobs that Orthanc no longer has.
+	jobImages      map[string]map[string]bool // It has the IDs of the images that the failed jobs name, by their study.
+	jobsOf         map[string][]*job          // These are the same jobs, by study.
+	hasJob         map[uploadKey]bool
+	uncheckedEntry *entry                         // This is the selected unchecked entry for the present Url, or nil.
+	seen           map[string]proxylist.SeenStudy // It has the studies of that entry, by Orthanc's ID.
+	deleted        int                            // It counts the images of that entry's jobs that Orthanc no longer has.
 
 	mu         sync.Mutex      // Jobs run beside the checks of other studies.
 	arrived    map[string]bool // A job of the resend has delivered the images with these IDs.

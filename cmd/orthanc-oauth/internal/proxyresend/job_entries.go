@@ -17,7 +17,7 @@ import (
 // listJobStudy has the list remember that failed jobs had images of a study. The resend's own jobs are about to push
 // those jobs out of Orthanc's history, and the resend may fail or be killed. With a reason, the study is held.
 func (s *site) listJobStudy(ctx context.Context, d *delivery, e *entry, id, whyHeld string) (proxylist.Record, error) {
-	body := proxylist.JobStudy{Doubt: d.doubt.ID, Study: e.record.Study, Host: e.record.Host, WhyHeld: whyHeld}
+	body := proxylist.JobStudy{UncheckedID: d.uncheckedEntry.ID, Study: e.record.Study, Host: e.record.Host, WhyHeld: whyHeld}
 	for _, j := range d.jobsOf[id] {
 		if !e.hasUpload(j.upload) {
 			body.Uploads = append(body.Uploads, j.upload)
@@ -46,22 +46,22 @@ func (s *site) listNamedStudy(ctx context.Context, selection admin.UnsentSelecti
 	if err != nil {
 		return entries, err
 	}
-	doubts := slices.DeleteFunc(unchecked.doubts, func(doubt *entry) bool {
-		return slices.ContainsFunc(entries, func(e *entry) bool { return e.Server == doubt.Server })
+	uncheckedEntries := slices.DeleteFunc(unchecked.uncheckedEntries, func(uncheckedEntry *entry) bool {
+		return slices.ContainsFunc(entries, func(e *entry) bool { return e.Server == uncheckedEntry.Server })
 	})
-	if len(doubts) == 0 {
+	if len(uncheckedEntries) == 0 {
 		return entries, nil
 	}
 	if err := s.connect(ctx); err != nil {
 		return entries, err
 	}
 	s.history = readJobHistory(ctx, s.orthanc)
-	for _, doubt := range doubts {
-		d, err := s.newDelivery(ctx, doubt.Server)
+	for _, uncheckedEntry := range uncheckedEntries {
+		d, err := s.newDelivery(ctx, uncheckedEntry.Server)
 		if err != nil {
 			return entries, err
 		}
-		further, err := s.findJobs(ctx, d, nil, []*entry{doubt})
+		further, err := s.findJobs(ctx, d, nil, []*entry{uncheckedEntry})
 		if i := slices.IndexFunc(further, func(e *entry) bool { return e.Study == selection.Study }); i >= 0 && !d.wasRetried(selection.Study, s.history) {
 			further[i].record, err = s.listJobStudy(ctx, d, further[i], selection.Study, "its drop has not been completed")
 			entries = append(entries, further[i])

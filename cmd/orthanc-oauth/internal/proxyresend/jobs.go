@@ -139,13 +139,13 @@ func withoutJobs(jobs []*job, matched map[uploadKey]*job) []*job {
 // findJobs tells a delivery what the failed jobs of the selected entries were to send. It returns entries for those
 // studies of the unchecked entry's jobs that the list lacks. A study that the list has is sent only if its own entry is,
 // so its hold applies.
-func (s *site) findJobs(ctx context.Context, d *delivery, entries, doubts []*entry) (further []*entry, err error) {
-	if i := slices.IndexFunc(doubts, d.isFor); i >= 0 { // No job was meant for a new Url.
-		d.doubt = doubts[i]
-		if d.seen, err = s.locateSeen(d.doubt.record); err != nil {
+func (s *site) findJobs(ctx context.Context, d *delivery, entries, uncheckedEntries []*entry) (further []*entry, err error) {
+	if i := slices.IndexFunc(uncheckedEntries, d.isFor); i >= 0 { // No job was meant for a new Url.
+		d.uncheckedEntry = uncheckedEntries[i]
+		if d.seen, err = s.locateSeen(d.uncheckedEntry.record); err != nil {
 			return nil, err
 		}
-		entries = append(slices.Clone(entries), d.doubt)
+		entries = append(slices.Clone(entries), d.uncheckedEntry)
 	}
 	selected := listUploads(entries)
 	jobs := slices.DeleteFunc(slices.Clone(s.history.named), func(j *job) bool {
@@ -165,8 +165,8 @@ func (s *site) findJobs(ctx context.Context, d *delivery, entries, doubts []*ent
 	for _, id := range slices.Sorted(maps.Keys(d.jobImages)) {
 		if len(listed[id]) == 0 && !d.seen[id].IsDropped {
 			further = append(further, &entry{
-				Server: d.server, Study: id, State: resend.StateWaiting, ID: journal.Key(d.doubt.record.To.Hash, id),
-				record: proxylist.Record{To: d.doubt.record.To, Study: id, Host: d.doubt.record.Host},
+				Server: d.server, Study: id, State: resend.StateWaiting, ID: journal.Key(d.uncheckedEntry.record.To.Hash, id),
+				record: proxylist.Record{To: d.uncheckedEntry.record.To, Study: id, Host: d.uncheckedEntry.record.Host},
 			})
 		}
 	}
@@ -215,14 +215,14 @@ func (s *site) readJobs(ctx context.Context, d *delivery, jobs []*job, listed ma
 		if j := matched[keyOfUpload(u)]; j != nil {
 			j.upload = u
 			j.source = sourceStudy
-			if d.doubt != nil && d.doubt.hasUpload(u) {
+			if d.uncheckedEntry != nil && d.uncheckedEntry.hasUpload(u) {
 				j.source = sourceUnchecked
 			}
 			d.addJob(j, s.history, listed)
 		}
 	}
 	for _, j := range withoutJobs(jobs, matched) {
-		if gapName != "" && j.server == gapName && slices.ContainsFunc(d.doubt.record.PartialUploads, j.hasFailedIn) {
+		if gapName != "" && j.server == gapName && slices.ContainsFunc(d.uncheckedEntry.record.PartialUploads, j.hasFailedIn) {
 			j.upload = proxylist.PartialUpload{FailedAt: j.to}
 			for uid := range j.uids {
 				j.upload.Image = max(j.upload.Image, uid) // Any image will do.
@@ -237,14 +237,14 @@ func (s *site) readJobs(ctx context.Context, d *delivery, jobs []*job, listed ma
 // findNameForGap returns Orthanc's name for the server of the unchecked entry, or "". After a crash, that entry lacks
 // the host which leads to this name, so the function adds it for the studies that get an entry.
 func (s *site) findNameForGap(ctx context.Context, d *delivery) string {
-	if d.doubt == nil {
+	if d.uncheckedEntry == nil {
 		return ""
 	}
-	name, _ := s.findName(ctx, d, d.doubt) // The comparison reports an error.
+	name, _ := s.findName(ctx, d, d.uncheckedEntry) // The comparison reports an error.
 	if u, err := url.Parse(s.serverURLs[name]); err == nil && s.isSidecar {
-		d.doubt.record.Host = cmp.Or(d.doubt.record.Host, u.Host)
+		d.uncheckedEntry.record.Host = cmp.Or(d.uncheckedEntry.record.Host, u.Host)
 	}
-	if chosen, _ := s.chooseName(d.doubt); chosen != name {
+	if chosen, _ := s.chooseName(d.uncheckedEntry); chosen != name {
 		return ""
 	}
 	return name
@@ -273,10 +273,10 @@ func (d *delivery) addJob(j *job, history jobHistory, listed map[string][]*entry
 	}
 }
 
-// locateSeen returns the studies of a doubt by Orthanc's IDs.
-func (s *site) locateSeen(doubt proxylist.Record) (map[string]proxylist.SeenStudy, error) {
+// locateSeen returns the studies of an unchecked entry by Orthanc's IDs.
+func (s *site) locateSeen(uncheckedEntry proxylist.Record) (map[string]proxylist.SeenStudy, error) {
 	seen := map[string]proxylist.SeenStudy{}
-	for _, study := range doubt.Seen {
+	for _, study := range uncheckedEntry.Seen {
 		id, err := s.locator.FindStudy(proxylist.Record{Study: study.Study, StudyUID: study.StudyUID})
 		if err != nil {
 			return nil, err
@@ -300,5 +300,5 @@ func (s *site) readListedStudies(ctx context.Context, server string) (listed map
 		}
 		listed[id] = append(listed[id], e)
 	}
-	return listed, now.doubts, nil
+	return listed, now.uncheckedEntries, nil
 }

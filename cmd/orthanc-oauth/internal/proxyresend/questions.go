@@ -43,7 +43,7 @@ func (r *Resend) decide(ctx context.Context, d *delivery, to route, studies []*s
 	studies = r.askAboutUnwanted(d, r.askAboutImagesInArchive(d, studies), reasons)
 	for _, s := range compared { // This follows the questions, because the next resend would not ask about a waiting study.
 		isCovered := s.record.IsIncomplete && s.whyHeld == "" || s.hasOnlyFailedImages()
-		if d.doubt == nil || isCovered || s.record.Hold == resend.HoldOwnHeaders {
+		if d.uncheckedEntry == nil || isCovered || s.record.Hold == resend.HoldOwnHeaders {
 			continue
 		}
 		if s.record, err = r.site.listJobStudy(ctx, d, s.entry, s.id, s.whyHeld); err != nil {

@@ -42,8 +42,8 @@ type Resend struct {
 	site    *site
 	others  *send.OtherRuns
 	results results
-	checked []string // These servers have no doubt any more.
-	caveats []string // They say what the end of a doubt rests on.
+	checked []string // These servers have no unchecked entry any more.
+	caveats []string // They say what the end of an unchecked entry rests on.
 	errs    []error
 }
 
@@ -97,7 +97,7 @@ func (r *Resend) run(ctx context.Context, c *apiclient.Client, instance string) 
 	if r.site.isSidecar && r.others == nil {
 		terminal.NoteSidecar(r.Text)
 	}
-	if entries = slices.DeleteFunc(entries, r.leavesHeld); len(entries)+len(r.site.doubts) == 0 {
+	if entries = slices.DeleteFunc(entries, r.leavesHeld); len(entries)+len(r.site.uncheckedEntries) == 0 {
 		return nil
 	}
 	if err := r.site.connect(ctx); err != nil {
@@ -112,14 +112,14 @@ func (r *Resend) run(ctx context.Context, c *apiclient.Client, instance string) 
 	}
 	r.site.history = readJobHistory(ctx, r.site.orthanc)
 	var servers []string
-	for _, e := range slices.Concat(entries, r.site.doubts) {
+	for _, e := range slices.Concat(entries, r.site.uncheckedEntries) {
 		if !slices.Contains(servers, e.Server) {
 			servers = append(servers, e.Server)
 		}
 	}
 	for _, server := range servers { // An archive that is still down must not keep the studies from the others.
 		isForOther := func(e *entry) bool { return e.Server != server }
-		err := r.resendTo(ctx, server, slices.DeleteFunc(slices.Clone(entries), isForOther), slices.DeleteFunc(slices.Clone(r.site.doubts), isForOther))
+		err := r.resendTo(ctx, server, slices.DeleteFunc(slices.Clone(entries), isForOther), slices.DeleteFunc(slices.Clone(r.site.uncheckedEntries), isForOther))
 		if ctx.Err() != nil {
 			break
 		}
@@ -130,14 +130,14 @@ func (r *Resend) run(ctx context.Context, c *apiclient.Client, instance string) 
 	return nil
 }
 
-// resendTo sends the entries of one server and the rest of their jobs, and then tries to end its doubts.
-func (r *Resend) resendTo(ctx context.Context, server string, entries, doubts []*entry) error {
+// resendTo sends the entries of one server and the rest of their jobs, and then tries to end its unchecked entries.
+func (r *Resend) resendTo(ctx context.Context, server string, entries, uncheckedEntries []*entry) error {
 	d, err := r.site.newDelivery(ctx, server)
 	if err != nil {
 		return err
 	}
 	d.script = r.site.newScriptRecorder(ctx, d)
-	further, err := r.site.findJobs(ctx, d, entries, doubts)
+	further, err := r.site.findJobs(ctx, d, entries, uncheckedEntries)
 	if err != nil {
 		return err
 	}
@@ -170,16 +170,16 @@ func (r *Resend) resendTo(ctx context.Context, server string, entries, doubts []
 			return err
 		}
 	}
-	added, err := r.readAddedDoubts(ctx, server, doubts)
+	added, err := r.readAddedUncheckedEntries(ctx, server, uncheckedEntries)
 	if err != nil {
 		return err
 	}
-	for _, doubt := range slices.Concat(doubts, added) {
-		if err := r.endDoubt(ctx, d, doubt); err != nil {
+	for _, uncheckedEntry := range slices.Concat(uncheckedEntries, added) {
+		if err := r.endUncheckedEntry(ctx, d, uncheckedEntry); err != nil {
 			return fmt.Errorf("%s stays unchecked: %w", server, err)
 		}
 	}
-	if len(doubts) > 0 {
+	if len(uncheckedEntries) > 0 {
 		r.checked = append(r.checked, server)
 	}
 	return nil
@@ -308,7 +308,7 @@ func (r *Resend) compare(ctx context.Context, name string, studies []*study, sel
 	return comparison, err
 }
 
-// isNamed reports whether the operator has named a study. The word for a doubt names none of its jobs' studies.
+// isNamed reports whether the operator has named a study. The word for an unchecked entry names none of its jobs' studies.
 func (r *Resend) isNamed(s *study) bool {
 	return r.Selection.Study != "" && r.Selection.Study == s.Study
 }

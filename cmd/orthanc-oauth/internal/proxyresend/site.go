@@ -27,11 +27,11 @@ import (
 
 // site is an instance together with its Orthanc.
 type site struct {
-	client    *apiclient.Client
-	instance  string
-	isSidecar bool
-	servers   int      // This counts the instance's servers.
-	doubts    []*entry // They belong to the selection of readEntries.
+	client           *apiclient.Client
+	instance         string
+	isSidecar        bool
+	servers          int      // This counts the instance's servers.
+	uncheckedEntries []*entry // They belong to the selection of readEntries.
 
 	// connect sets these fields.
 	orthanc    orthancrest.API
@@ -67,8 +67,8 @@ func readEntries(ctx context.Context, c *apiclient.Client, instance string, sele
 		}
 		if record.Study != "" {
 			entries = append(entries, &entry{study.UnsentStudy, record, readAt})
-		} else if record.IsDoubt() {
-			s.doubts = append(s.doubts, &entry{study.UnsentStudy, record, readAt})
+		} else if record.IsUnchecked() {
+			s.uncheckedEntries = append(s.uncheckedEntries, &entry{study.UnsentStudy, record, readAt})
 		}
 	}
 	return s, entries, nil
@@ -94,7 +94,7 @@ func (s *site) connect(ctx context.Context) (err error) {
 }
 
 // namesInOrthanc returns the DICOMweb servers through which Orthanc may have sent an entry. With a sidecar, their
-// names say nothing: a server with the same name may lead to another archive. Only the doubt after a crash has no host.
+// names say nothing: a server with the same name may lead to another archive. Only the unchecked entry after a crash has no host.
 func (s *site) namesInOrthanc(e *entry) ([]string, error) {
 	if !s.isSidecar {
 		return []string{e.Server}, nil

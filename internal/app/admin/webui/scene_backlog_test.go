@@ -81,7 +81,7 @@ func countEntry(server *resend.ServerSummary, e resend.Entry) {
 		server.Failed.Studies++
 	}
 	if e.IsGap && e.State == resend.StateUnchecked {
-		server.DoubtCause = e.Cause
+		server.UncheckedCause = e.Cause
 	} else if e.IsGap {
 		server.GapCause = e.Cause
 	}

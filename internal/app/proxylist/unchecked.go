@@ -12,10 +12,10 @@ import (
 	"orthanc-oauth/internal/app/resend/upload"
 )
 
-// A doubt says that a job may have had studies which the proxy has not seen. No upload ends it, because an upload cannot
-// show that it belongs to the same job. This file has what a doubt remembers, so that the command resend can end it.
+// An unchecked entry says that a job may have had studies which the proxy has not seen. No upload ends it, because an upload cannot
+// show that it belongs to the same job. This file has what an unchecked entry remembers, so that the command resend can end it.
 
-// These are the causes of a doubt.
+// These are the causes of an unchecked entry.
 var (
 	causePartlyRead = cause.Cause{Kind: cause.PartlyRead, Text: "failed uploads were only partly read, so their jobs may have had further studies"}
 	causeNotClosed  = cause.Cause{Kind: cause.NotClosed, Text: "Orthanc or the sidecar has ended without closing the list of unsent studies, so that list may lack failed uploads"}
@@ -41,7 +41,7 @@ type PartialUpload struct {
 
 func untraceable() []PartialUpload { return []PartialUpload{{}} }
 
-// SeenStudy is a study that has been listed beside a doubt.
+// SeenStudy is a study that has been listed beside an unchecked entry.
 type SeenStudy struct {
 	Study    string `json:"study"` // This field and the next are those of a Record.
 	StudyUID Hash   `json:"study_uid,omitempty"`
@@ -74,8 +74,8 @@ func (r *Record) addSeen(later []SeenStudy) {
 	}
 }
 
-// addDoubtLocked notes that the job of a failure may have had other studies than those that were seen.
-func (l *List) addDoubtLocked(failure Record, cause cause.Cause, seen []SeenStudy) *entry {
+// addUncheckedLocked notes that the job of a failure may have had other studies than those that were seen.
+func (l *List) addUncheckedLocked(failure Record, cause cause.Cause, seen []SeenStudy) *entry {
 	return l.addLocked(Record{
 		To: failure.To, Cause: cause, Since: failure.Since, FailedAt: failure.FailedAt, Uploads: 1,
 		Host: failure.Host, PartialUploads: failure.PartialUploads, Seen: seen,
@@ -89,32 +89,32 @@ func (l *List) addGapLocked(server resend.Server, since time.Time) {
 		To: archives.NewDestination(server.Name, server.URL), Since: since, FailedAt: now,
 		PartialUploads: []PartialUpload{{FailedAt: now, GapSince: since}},
 	}
-	l.addDoubtLocked(gap, causeNotClosed, nil)
+	l.addUncheckedLocked(gap, causeNotClosed, nil)
 }
 
 // JobStudy says that the jobs of some partly read uploads had more images of a study than the list knows.
 type JobStudy struct {
-	Doubt   string          `json:"doubt"` // This is the ID of the doubt of those uploads.
-	Study   string          `json:"study"` // This is the field of its Record, or else Orthanc's id.
-	Uploads []PartialUpload `json:"partial_uploads"`
-	Host    string          `json:"host,omitempty"` // It is needed after a crash, which leaves the unchecked entry without one.
+	UncheckedID string          `json:"doubt"` // This is the ID of the unchecked entry of those uploads.
+	Study       string          `json:"study"` // This is the field of its Record, or else Orthanc's id.
+	Uploads     []PartialUpload `json:"partial_uploads"`
+	Host        string          `json:"host,omitempty"` // It is needed after a crash, which leaves the unchecked entry without one.
 	// WhyHeld, if it is set, holds the study until an operator selects it.
 	WhyHeld string `json:"why_held,omitempty"`
 }
 
 // Extend gives a study an incomplete entry, which still names it when Orthanc has forgotten the jobs. The error is
-// resend.ErrNoMatch if the doubt has left the list.
+// resend.ErrNoMatch if the unchecked entry has left the list.
 func (l *List) Extend(ctx context.Context, s JobStudy) error {
 	defer l.flushSoon(ctx)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	doubt := l.entries[s.Doubt]
-	if doubt == nil || !doubt.IsDoubt() {
+	uncheckedEntry := l.entries[s.UncheckedID]
+	if uncheckedEntry == nil || !uncheckedEntry.IsUnchecked() {
 		return resend.ErrNoMatch
 	}
 	failure := Record{
-		To: doubt.To, Study: s.Study, Cause: causeOfJob, Since: doubt.Since, FailedAt: doubt.FailedAt, Uploads: 1,
-		Host: cmp.Or(doubt.Host, s.Host), IsIncomplete: true, PartialUploads: s.Uploads,
+		To: uncheckedEntry.To, Study: s.Study, Cause: causeOfJob, Since: uncheckedEntry.Since, FailedAt: uncheckedEntry.FailedAt, Uploads: 1,
+		Host: cmp.Or(uncheckedEntry.Host, s.Host), IsIncomplete: true, PartialUploads: s.Uploads,
 	}
 	e := l.findLocked(failure, "")
 	isNew := e == nil
@@ -137,10 +137,10 @@ func (l *List) Extend(ctx context.Context, s JobStudy) error {
 	return nil
 }
 
-// noteInDoubtLocked tells the doubt of a destination, if there is one, what has become of some studies.
-func (l *List) noteInDoubtLocked(hash string, studies ...SeenStudy) {
+// noteInUncheckedLocked tells the unchecked entry of a destination, if there is one, what has become of some studies.
+func (l *List) noteInUncheckedLocked(hash string, studies ...SeenStudy) {
 	for _, e := range l.byStudy[studyKey{hash: hash}] {
-		if e.IsDoubt() {
+		if e.IsUnchecked() {
 			e.addSeen(studies)
 			l.journal.Put(e.id, e.Record)
 		}

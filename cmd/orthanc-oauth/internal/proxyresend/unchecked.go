@@ -21,22 +21,22 @@ import (
 	"orthanc-oauth/internal/app/proxylist"
 )
 
-// This file ends a doubt, after the entries and the known jobs have been sent. It never sends anything.
+// This file ends an unchecked entry, after the entries and the known jobs have been sent. It never sends anything.
 
 // clockPrecision covers the whole seconds in which the instance and Orthanc tell their times.
 const clockPrecision = 3 * time.Second
 
 var errUnknownKind = errors.New("Orthanc has anonymized copies, and nothing says whether this archive gets those or the originals") //nolint:staticcheck // Orthanc is a name.
 
-// readAddedDoubts returns the doubts that have arisen during the resend, as they were before their first upload.
-func (r *Resend) readAddedDoubts(ctx context.Context, server string, known []*entry) ([]*entry, error) {
+// readAddedUncheckedEntries returns the unchecked entries that have arisen during the resend, as they were before their first upload.
+func (r *Resend) readAddedUncheckedEntries(ctx context.Context, server string, known []*entry) ([]*entry, error) {
 	selection := r.Selection
 	selection.Server = server
 	now, _, err := readEntries(ctx, r.site.client, r.site.instance, selection)
 	if err != nil {
 		return nil, err
 	}
-	added := slices.DeleteFunc(now.doubts, func(e *entry) bool {
+	added := slices.DeleteFunc(now.uncheckedEntries, func(e *entry) bool {
 		return slices.ContainsFunc(known, func(other *entry) bool { return other.ID == e.ID })
 	})
 	for _, e := range added {
@@ -45,13 +45,13 @@ func (r *Resend) readAddedDoubts(ctx context.Context, server string, known []*en
 	return added, nil
 }
 
-// endDoubt removes a doubt from the list, or says why it stays.
-func (r *Resend) endDoubt(ctx context.Context, d *delivery, doubt *entry) error {
+// endUncheckedEntry removes an unchecked entry from the list, or says why it stays.
+func (r *Resend) endUncheckedEntry(ctx context.Context, d *delivery, uncheckedEntry *entry) error {
 	acknowledge := terminal.CommandLine("unsent", "acknowledge", "--server", terminal.ShellArg(d.server, "server"), "--state", "unchecked")
 	if d.url == "" {
 		return errors.New("the server has been removed; add it again, or, if its archive needs no more studies, run " + acknowledge)
 	}
-	latest, err := r.site.readRecord(ctx, doubt.ID)
+	latest, err := r.site.readRecord(ctx, uncheckedEntry.ID)
 	if err != nil || latest.Uploads == 0 {
 		return err
 	}
@@ -63,9 +63,9 @@ func (r *Resend) endDoubt(ctx context.Context, d *delivery, doubt *entry) error 
 	switch {
 	case isOpen:
 		return errors.New("a failed job has further images, which have not arrived; resend or drop the studies that orthanc-oauth unsent lists, and then repeat this command")
-	case d.isFor(doubt) && d.knowsJobsOf(doubt.record) && !d.hasOthersUploads(doubt.record, latest) && !isTakenOut:
+	case d.isFor(uncheckedEntry) && d.knowsJobsOf(uncheckedEntry.record) && !d.hasOthersUploads(uncheckedEntry.record, latest) && !isTakenOut:
 	default:
-		search := &search{Resend: r, delivery: d, doubt: doubt, latest: latest, listed: listed}
+		search := &search{Resend: r, delivery: d, uncheckedEntry: uncheckedEntry, latest: latest, listed: listed}
 		missing, err := search.findMissing(ctx)
 		if errors.Is(err, errUnknownKind) {
 			compare := terminal.CommandLine("verify", terminal.ShellArg(search.name, "server"), "--since", search.since.Format(time.DateOnly))
@@ -83,7 +83,7 @@ func (r *Resend) endDoubt(ctx context.Context, d *delivery, doubt *entry) error 
 		return fmt.Errorf("Orthanc no longer has %s of a failed job; unless they were withheld, have them sent again from their source, and then run %s", //nolint:staticcheck // Orthanc is a name.
 			terminal.Pluralize(d.deleted, "image"), acknowledge)
 	}
-	return r.site.confirm(ctx, doubt.ID, latest)
+	return r.site.confirm(ctx, uncheckedEntry.ID, latest)
 }
 
 // checkJobStudies reports whether a study of the unchecked entry's jobs has neither arrived nor been dropped, and whether
@@ -101,13 +101,13 @@ func (d *delivery) checkJobStudies(listed map[string][]*entry) (isOpen, isTakenO
 	return isOpen, isTakenOut
 }
 
-// search looks for the studies that the unknown jobs of a doubt may have had.
+// search looks for the studies that the unknown jobs of an unchecked entry may have had.
 type search struct {
 	*Resend
-	delivery *delivery
-	doubt    *entry
-	latest   proxylist.Record
-	listed   map[string][]*entry
+	delivery       *delivery
+	uncheckedEntry *entry
+	latest         proxylist.Record
+	listed         map[string][]*entry
 
 	name      string // This is Orthanc's name for the server.
 	since     time.Time
@@ -116,10 +116,10 @@ type search struct {
 	hasKind   map[bool]bool   // It says whether those uploads had anonymized copies, and whether they had originals.
 }
 
-// findMissing compares the period before the doubt, and the other studies of the same patients, because a job often has priors.
+// findMissing compares the period before the unchecked entry, and the other studies of the same patients, because a job often has priors.
 func (s *search) findMissing(ctx context.Context) (missing []*verify.Finding, err error) {
 	defer s.Bar.Clear()
-	if s.name, err = s.site.findName(ctx, s.delivery, &entry{UnsentStudy: s.doubt.UnsentStudy, record: s.latest}); err != nil {
+	if s.name, err = s.site.findName(ctx, s.delivery, &entry{UnsentStudy: s.uncheckedEntry.UnsentStudy, record: s.latest}); err != nil {
 		return nil, err
 	}
 	since, until, err := s.findPeriod(ctx)
@@ -170,18 +170,18 @@ func (s *search) describe(leftOut int) string {
 	return text
 }
 
-// findName returns Orthanc's name for the server. The doubt after a crash does not say how Orthanc calls the sidecar, so
+// findName returns Orthanc's name for the server. The unchecked entry after a crash does not say how Orthanc calls the sidecar, so
 // each server with the right path is asked whether it leads to a sidecar with this archive.
-func (s *site) findName(ctx context.Context, d *delivery, doubt *entry) (string, error) {
-	if !s.isSidecar || doubt.record.Host != "" {
-		return s.chooseName(doubt)
+func (s *site) findName(ctx context.Context, d *delivery, uncheckedEntry *entry) (string, error) {
+	if !s.isSidecar || uncheckedEntry.record.Host != "" {
+		return s.chooseName(uncheckedEntry)
 	}
 	archive, err := url.Parse(d.url)
 	if err != nil {
 		return "", err
 	}
 	archive = &url.URL{Scheme: archive.Scheme, Host: archive.Host, Path: archive.Path}
-	names, err := s.namesInOrthanc(doubt)
+	names, err := s.namesInOrthanc(uncheckedEntry)
 	for _, name := range names {
 		config := verify.Config{Orthanc: s.orthanc, Server: name, Progress: func(string, int, int) {}}
 		comparison, _ := verify.CompareChosen(ctx, config, nil) // The question below fails too.
@@ -193,14 +193,14 @@ func (s *site) findName(ctx context.Context, d *delivery, doubt *entry) (string,
 	return "", cmp.Or(err, fmt.Errorf("no DICOMweb server of the Orthanc at %s leads to this sidecar; give the right address with --orthanc", s.orthanc.BaseURL))
 }
 
-// findPeriod returns, on Orthanc's clock, when the comparison begins, and when the last upload of the doubt has failed.
+// findPeriod returns, on Orthanc's clock, when the comparison begins, and when the last upload of the unchecked entry has failed.
 func (s *search) findPeriod(ctx context.Context) (since, until time.Time, err error) {
 	orthancNow, err := verify.Now(ctx, s.site.orthanc)
 	if err != nil {
 		return since, until, fmt.Errorf("cannot read Orthanc's time: %w", err)
 	}
-	age := time.Duration(s.doubt.AgeSeconds)*time.Second + time.Since(s.doubt.readAt)
-	ahead := orthancNow.Sub(s.doubt.Since.Add(age))
+	age := time.Duration(s.uncheckedEntry.AgeSeconds)*time.Second + time.Since(s.uncheckedEntry.readAt)
+	ahead := orthancNow.Sub(s.uncheckedEntry.Since.Add(age))
 	return s.latest.Since.Add(ahead - diagnosis.VerifyMargin), s.latest.FailedAt.Add(ahead + clockPrecision), nil
 }
 
@@ -264,7 +264,7 @@ func (s *search) isAccountedFor(id string) bool {
 
 // selectImages leaves out the images that the archive has confirmed, and those that are listed anyway.
 func (s *search) selectImages(id string, all []verify.Image) []verify.Image {
-	if s.delivery.isFor(s.doubt) && s.seen[id].Confirmed >= len(all) {
+	if s.delivery.isFor(s.uncheckedEntry) && s.seen[id].Confirmed >= len(all) {
 		return nil
 	}
 	sent := s.delivery.studies[id]

@@ -24,9 +24,9 @@ import (
 
 // This file tests the resend after uploads that the sidecar has read only in part.
 
-// doubtLab is a sidecarLab whose Orthanc reaches the sidecar over a line that can stall. Whether an upload of
+// uncheckedLab is a sidecarLab whose Orthanc reaches the sidecar over a line that can stall. Whether an upload of
 // real size is read to its end would otherwise depend on the machine's speed.
-type doubtLab struct {
+type uncheckedLab struct {
 	*sidecarLab
 	stallsAfter atomic.Int64 // It is 0 while the line works.
 }
@@ -34,9 +34,9 @@ type doubtLab struct {
 // stallingLine passes on so much of a stalling upload that the sidecar sees its first images.
 const stallingLine = 3 << 20
 
-func startDoubtLab(t *testing.T) *doubtLab {
+func startUncheckedLab(t *testing.T) *uncheckedLab {
 	t.Helper()
-	l := &doubtLab{sidecarLab: startSidecarLab(t)}
+	l := &uncheckedLab{sidecarLab: startSidecarLab(t)}
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	l.must(err)
 	var relays sync.WaitGroup
@@ -53,7 +53,7 @@ func startDoubtLab(t *testing.T) *doubtLab {
 	return l
 }
 
-func (l *doubtLab) relay(near net.Conn, address string) {
+func (l *uncheckedLab) relay(near net.Conn, address string) {
 	defer near.Close()
 	far, err := new(net.Dialer).DialContext(l.t.Context(), "tcp", address)
 	if err != nil {
@@ -79,12 +79,12 @@ func studyOfSize(number, images int) []idptest.Instance {
 }
 
 // failPartly runs a job that fails before the sidecar has read more than its first images.
-func (l *doubtLab) failPartly(request map[string]any) {
+func (l *uncheckedLab) failPartly(request map[string]any) {
 	l.t.Helper()
 	l.failPartlyWith(http.StatusInsufficientStorage, request)
 }
 
-func (l *doubtLab) failPartlyWith(status int, request map[string]any) {
+func (l *uncheckedLab) failPartlyWith(status int, request map[string]any) {
 	l.t.Helper()
 	l.stallsAfter.Store(stallingLine)
 	defer l.stallsAfter.Store(0)
@@ -103,14 +103,14 @@ func (l *doubtLab) failPartlyWith(status int, request map[string]any) {
 }
 
 // jobsNameImages reports whether this Orthanc's DICOMweb plugin is 1.18 or newer.
-func (l *doubtLab) jobsNameImages() bool {
+func (l *uncheckedLab) jobsNameImages() bool {
 	var jobs []orthanc.Job
 	l.must(l.orthanc.Get(l.t.Context(), "/jobs?expand", &jobs))
 	return slices.ContainsFunc(jobs, func(j orthanc.Job) bool { return len(j.Content.Resources.Instances) > 0 })
 }
 
 // forgetJobs pushes all jobs out of Orthanc's history.
-func (l *doubtLab) forgetJobs(study string) {
+func (l *uncheckedLab) forgetJobs(study string) {
 	for range 11 {
 		_, err := l.orthanc.Do(l.t.Context(), http.MethodGet, "/studies/"+study+"/archive", "", nil)
 		l.must(err)
@@ -131,7 +131,7 @@ func (l *sidecarLab) answer(typed string, code, images int, texts ...string) {
 
 func TestResend_EndsAnOutageOfRealSizeAndSendsNothingThatNobodyChose(t *testing.T) {
 	t.Parallel()
-	l := startDoubtLab(t)
+	l := startUncheckedLab(t)
 	large := l.store(l.orthanc, studyOfSize(1, 300))
 	further, err := l.orthanc.ImportInstances(t.Context(), proctest.SyntheticStudy(2, 3))
 	l.must(err)
@@ -154,7 +154,7 @@ func TestResend_EndsAnOutageOfRealSizeAndSendsNothingThatNobodyChose(t *testing.
 
 func TestResend_GivesNoAllClearWhileADeclinedStudyIsUnsent(t *testing.T) {
 	t.Parallel()
-	l := startDoubtLab(t)
+	l := startUncheckedLab(t)
 	study := l.store(l.orthanc, studyOfSize(1, 20))
 	l.failPartly(resources(study))
 	l.forgetJobs(study)
@@ -172,7 +172,7 @@ func TestResend_KeepsToTheImagesOfAJobAfterARunThatSentNothing(t *testing.T) {
 	for name, selectsStudy := range map[string]bool{"all studies": false, "one study": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l := startDoubtLab(t)
+			l := startUncheckedLab(t)
 			images := studyOfSize(1, 22)
 			stored, err := l.orthanc.ImportInstances(t.Context(), images)
 			l.must(err)
@@ -200,7 +200,7 @@ func TestResend_KeepsToTheImagesOfAJobAfterARunThatSentNothing(t *testing.T) {
 
 func TestResend_OfOneStudySendsNothingOfItsDroppedJob(t *testing.T) {
 	t.Parallel()
-	l := startDoubtLab(t)
+	l := startUncheckedLab(t)
 	stored, err := l.orthanc.ImportInstances(t.Context(), studyOfSize(1, 41))
 	l.must(err)
 	var ids []string
@@ -225,7 +225,7 @@ func TestResend_OfOneStudySendsNothingOfItsDroppedJob(t *testing.T) {
 
 func TestResend_ComparesPriorsButNoStudyThatArrivedAfterTheFailure(t *testing.T) {
 	t.Parallel()
-	l := startDoubtLab(t)
+	l := startUncheckedLab(t)
 	study := l.store(l.orthanc, studyOfSize(1, 20))
 	prior := l.store(l.orthanc, withPatient(proctest.SyntheticStudy(2, 1), "Canary1"))
 	other := l.store(l.orthanc, proctest.SyntheticStudy(3, 1))
@@ -247,7 +247,7 @@ func TestResend_ComparesPriorsButNoStudyThatArrivedAfterTheFailure(t *testing.T)
 
 func TestResend_SendsNoStudyOfAJobThatIsDroppedOrHeld(t *testing.T) {
 	t.Parallel()
-	l := startDoubtLab(t)
+	l := startUncheckedLab(t)
 	dropped := l.store(l.orthanc, studyOfSize(1, 20))
 	held := l.store(l.orthanc, proctest.SyntheticStudy(2, 1))
 	l.failPartly(resources(dropped, held))
@@ -265,7 +265,7 @@ func TestResend_BelievesAConfirmedJobWhateverTheArchiveLists(t *testing.T) {
 	for name, status := range map[string]int{"lists nothing": http.StatusNoContent, "forbids queries": http.StatusForbidden} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l := startDoubtLab(t)
+			l := startUncheckedLab(t)
 			l.queryStatus.Store(int64(status))
 			study := l.store(l.orthanc, studyOfSize(1, 20))
 			l.failPartly(resources(study))
@@ -293,7 +293,7 @@ func TestResend_AsksBeforeItRepeatsImagesThatTheArchiveLists(t *testing.T) {
 	l.wantList()
 }
 
-func TestResend_EndsTheDoubtAfterAKill(t *testing.T) {
+func TestResend_EndsTheUncheckedEntryAfterAKill(t *testing.T) {
 	t.Parallel()
 	l := startSidecarLab(t)
 	study := l.store(l.orthanc, proctest.SyntheticStudy(1, 1))
@@ -329,7 +329,7 @@ func TestCommands_FindAStudyThatIsListedUnderAnotherID(t *testing.T) {
 
 func TestResend_RemembersTheStudiesOfAJobThatOrthancForgets(t *testing.T) {
 	t.Parallel()
-	l := startDoubtLab(t)
+	l := startUncheckedLab(t)
 	first := l.store(l.orthanc, studyOfSize(1, 20))
 	second := l.store(l.orthanc, proctest.SyntheticStudy(2, 3))
 	l.failPartly(resources(first, second))
@@ -397,7 +397,7 @@ func TestResend_AfterAKillAsksForNoOriginalIfTheArchiveMayGetOnlyCopies(t *testi
 
 func TestResend_OfTheUnknownStudySendsNoStudyThatWasDroppedEarlier(t *testing.T) {
 	t.Parallel()
-	l := startDoubtLab(t)
+	l := startUncheckedLab(t)
 	dropped := l.store(l.orthanc, proctest.SyntheticStudy(2, 1))
 	l.failJob(resources(dropped))
 	l.run("unsent drop --study "+dropped, exitOK, 0)
@@ -411,7 +411,7 @@ func TestResend_OfTheUnknownStudySendsNoStudyThatWasDroppedEarlier(t *testing.T)
 }
 
 // failJobOfThreeStudies returns the studies of a job of which the list has only the first. The others have 3 and 2 images.
-func (l *doubtLab) failJobOfThreeStudies() (listed, second, third string) {
+func (l *uncheckedLab) failJobOfThreeStudies() (listed, second, third string) {
 	l.t.Helper()
 	listed = l.store(l.orthanc, studyOfSize(1, 20))
 	second = l.store(l.orthanc, proctest.SyntheticStudy(2, 3))
@@ -422,7 +422,7 @@ func (l *doubtLab) failJobOfThreeStudies() (listed, second, third string) {
 
 func TestResend_HoldsTheRestOfADroppedJobWithoutAYes(t *testing.T) {
 	t.Parallel()
-	l := startDoubtLab(t)
+	l := startUncheckedLab(t)
 	_, second, third := l.failJobOfThreeStudies()
 	l.run("unsent drop --all", exitOK, 0, "dropped 1 study")
 	if !l.jobsNameImages() {
@@ -440,7 +440,7 @@ func TestResend_HoldsTheRestOfADroppedJobWithoutAYes(t *testing.T) {
 
 func TestResend_SendsTheRestOfADroppedJobAfterAYes(t *testing.T) {
 	t.Parallel()
-	l := startDoubtLab(t)
+	l := startUncheckedLab(t)
 	l.failJobOfThreeStudies()
 	l.run("unsent drop --all", exitOK, 0)
 	if l.jobsNameImages() {
@@ -453,7 +453,7 @@ func TestResend_SendsTheRestOfADroppedJobAfterAYes(t *testing.T) {
 
 func TestResend_AsksAboutTheRestOfAJobWhoseDroppedStudyHasFailedAgain(t *testing.T) {
 	t.Parallel()
-	l := startDoubtLab(t)
+	l := startUncheckedLab(t)
 	dropped, _, _ := l.failJobOfThreeStudies()
 	l.run("unsent drop --all", exitOK, 0)
 	l.failPartly(resources(dropped))
@@ -462,7 +462,7 @@ func TestResend_AsksAboutTheRestOfAJobWhoseDroppedStudyHasFailedAgain(t *testing
 
 func TestResend_AsksNothingAboutAJobWithoutADroppedStudy(t *testing.T) {
 	t.Parallel()
-	l := startDoubtLab(t)
+	l := startUncheckedLab(t)
 	dropped := l.store(l.orthanc, studyOfSize(4, 20))
 	l.failPartly(resources(dropped))
 	l.failJobOfThreeStudies()
@@ -477,7 +477,7 @@ func TestResend_AsksNothingAboutAJobWithoutADroppedStudy(t *testing.T) {
 
 func TestDrop_WithholdsAStudyThatOnlyAFailedJobNames(t *testing.T) {
 	t.Parallel()
-	l := startDoubtLab(t)
+	l := startUncheckedLab(t)
 	_, second, third := l.failJobOfThreeStudies()
 	unrelated := l.store(l.orthanc, proctest.SyntheticStudy(4, 1))
 	l.run("unsent drop --study "+unrelated, exitFailed, 0, "is not in the list")
@@ -498,7 +498,7 @@ func TestDrop_WithholdsAStudyThatOnlyAFailedJobNames(t *testing.T) {
 
 func TestResend_KeepsToTheImagesOfAJobAfterItsUncheckedEntryIsAcknowledged(t *testing.T) {
 	t.Parallel()
-	l := startDoubtLab(t)
+	l := startUncheckedLab(t)
 	stored, err := l.orthanc.ImportInstances(t.Context(), studyOfSize(1, 22))
 	l.must(err)
 	var chosen []string
@@ -528,7 +528,7 @@ func TestResend_OffersAJobThatHasFailedWhileTheSidecarWasDown(t *testing.T) {
 	for name, consents := range map[string]bool{"yes": true, "no answer": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l := &doubtLab{sidecarLab: startSidecarLab(t)}
+			l := &uncheckedLab{sidecarLab: startSidecarLab(t)}
 			images, err := l.orthanc.ImportInstances(t.Context(), proctest.SyntheticStudy(1, 3))
 			l.must(err)
 			study := images[0].ParentStudy
@@ -552,7 +552,7 @@ func TestResend_OffersAJobThatHasFailedWhileTheSidecarWasDown(t *testing.T) {
 
 func TestResend_AfterAKillOffersNoJobThatTheSidecarHasSeen(t *testing.T) {
 	t.Parallel()
-	l := startDoubtLab(t)
+	l := startUncheckedLab(t)
 	ordinary := l.store(l.orthanc, proctest.SyntheticStudy(1, 2))
 	tenant := l.store(l.orthanc, studyOfSize(2, 20))
 	unseen := l.store(l.orthanc, proctest.SyntheticStudy(3, 1))

@@ -12,17 +12,17 @@ import (
 	"orthanc-oauth/internal/app/resend"
 )
 
-// wantTraces checks how many uploads of the doubt a job can explain, and whether it has any other.
+// wantTraces checks how many uploads of the unchecked entry a job can explain, and whether it has any other.
 func (s *site) wantTraces(count int, hasOthers bool) {
 	s.Helper()
-	_, doubt := s.recordOf("")
-	traces := slices.DeleteFunc(slices.Clone(doubt.PartialUploads), func(u PartialUpload) bool { return u.Image == 0 })
-	if len(traces) != count || len(traces) < len(doubt.PartialUploads) != hasOthers {
-		s.Errorf("the doubt has the uploads %v, want %d with a trace", doubt.PartialUploads, count)
+	_, uncheckedEntry := s.recordOf("")
+	traces := slices.DeleteFunc(slices.Clone(uncheckedEntry.PartialUploads), func(u PartialUpload) bool { return u.Image == 0 })
+	if len(traces) != count || len(traces) < len(uncheckedEntry.PartialUploads) != hasOthers {
+		s.Errorf("the unchecked entry has the uploads %v, want %d with a trace", uncheckedEntry.PartialUploads, count)
 	}
 }
 
-func TestDoubt_IsKeptApartFromEveryLoss(t *testing.T) {
+func TestUncheckedEntry_IsKeptApartFromEveryLoss(t *testing.T) {
 	withSite(t, func(s *site) {
 		s.upload(attempt{isIncomplete: true}, "a.1")
 		s.NoteOwnHeaders(s.servers[0].Name, s.servers[0].URL)
@@ -32,8 +32,8 @@ func TestDoubt_IsKeptApartFromEveryLoss(t *testing.T) {
 		s.upload(stored, "a.1", "a.2")
 		s.want("pacs unchecked", "pacs unknown")
 		server := s.Summary().Servers["pacs"]
-		if server.GapCause.Kind != cause.WrongLogin|cause.BrokenOff || server.DoubtCause != causePartlyRead {
-			s.Errorf("the loss has the cause %#v, and the doubt %#v", server.GapCause, server.DoubtCause)
+		if server.GapCause.Kind != cause.WrongLogin|cause.BrokenOff || server.UncheckedCause != causePartlyRead {
+			s.Errorf("the loss has the cause %#v, and the unchecked entry %#v", server.GapCause, server.UncheckedCause)
 		}
 		s.Drop(s.Context(), resend.Selection{})
 		s.Acknowledge(s.Context(), resend.Selection{State: resend.StateLost})
@@ -43,7 +43,7 @@ func TestDoubt_IsKeptApartFromEveryLoss(t *testing.T) {
 	})
 }
 
-func TestDoubt_HasNoTraceOfAHeldUploadOrACrash(t *testing.T) {
+func TestUncheckedEntry_HasNoTraceOfAHeldUploadOrACrash(t *testing.T) {
 	for name, event := range map[string]func(*site){
 		"headers": func(s *site) { s.upload(attempt{isIncomplete: true, headers: "tenant"}, "b.1") },
 		"cancel": func(s *site) {
@@ -65,43 +65,43 @@ func TestDoubt_HasNoTraceOfAHeldUploadOrACrash(t *testing.T) {
 	}
 }
 
-func TestDoubt_IsBoundedWithoutClaimingToKnowAllUploads(t *testing.T) {
-	var doubt Record
+func TestUncheckedEntry_IsBoundedWithoutClaimingToKnowAllUploads(t *testing.T) {
+	var uncheckedEntry Record
 	for i := range maxPartialUploads + 1 {
-		doubt.addPartialUploads([]PartialUpload{{FailedAt: time.Unix(int64(i), 0)}})
+		uncheckedEntry.addPartialUploads([]PartialUpload{{FailedAt: time.Unix(int64(i), 0)}})
 	}
-	if len(doubt.PartialUploads) != maxPartialUploads || !doubt.PartialUploads[0].FailedAt.IsZero() {
-		t.Errorf("the doubt has %d uploads, and the first is %v", len(doubt.PartialUploads), doubt.PartialUploads[0])
+	if len(uncheckedEntry.PartialUploads) != maxPartialUploads || !uncheckedEntry.PartialUploads[0].FailedAt.IsZero() {
+		t.Errorf("the unchecked entry has %d uploads, and the first is %v", len(uncheckedEntry.PartialUploads), uncheckedEntry.PartialUploads[0])
 	}
 	seen := make([]SeenStudy, maxSeenStudies+1)
 	for i := range seen {
 		seen[i].Study = fmt.Sprint(i)
 	}
-	if doubt.addSeen(seen); len(doubt.Seen) != maxSeenStudies || len(doubt.PartialUploads) != 1 {
-		t.Errorf("the doubt has %d studies and %d uploads", len(doubt.Seen), len(doubt.PartialUploads))
+	if uncheckedEntry.addSeen(seen); len(uncheckedEntry.Seen) != maxSeenStudies || len(uncheckedEntry.PartialUploads) != 1 {
+		t.Errorf("the unchecked entry has %d studies and %d uploads", len(uncheckedEntry.Seen), len(uncheckedEntry.PartialUploads))
 	}
 }
 
-func TestDoubt_RemembersWhatHasBecomeOfItsStudies(t *testing.T) {
+func TestUncheckedEntry_RemembersWhatHasBecomeOfItsStudies(t *testing.T) {
 	withSite(t, func(s *site) {
 		s.upload(attempt{isIncomplete: true}, "a.1", "b.1", "c.1")
 		s.upload(stored, "a.1", "a.2", "d.1")
 		s.upload(stored, "e.1")
 		s.Drop(s.Context(), resend.Selection{Study: "b"})
 		s.restart()
-		_, doubt := s.recordOf("")
+		_, uncheckedEntry := s.recordOf("")
 		var got []string
-		for _, seen := range doubt.Seen {
+		for _, seen := range uncheckedEntry.Seen {
 			got = append(got, fmt.Sprint(seen.Study, " ", seen.Confirmed, " ", seen.IsDropped))
 		}
 		if slices.Sort(got); strings.Join(got, "|") != "a 2 false|b 0 true|c 0 false|d 1 false" {
-			s.Errorf("the doubt has seen %q", got)
+			s.Errorf("the unchecked entry has seen %q", got)
 		}
 	})
 }
 
 // Version 1.10.0 keeps only the last cause, so its entry may hide a crash.
-func TestDoubt_OfTheFirstFormatHasNoTrace(t *testing.T) {
+func TestUncheckedEntry_OfTheFirstFormatHasNoTrace(t *testing.T) {
 	withSite(t, func(s *site) {
 		hash := s.servers[0].Hash()
 		s.Close(s.Context())
@@ -115,15 +115,15 @@ func TestDoubt_OfTheFirstFormatHasNoTrace(t *testing.T) {
 	})
 }
 
-func TestDoubt_FollowsAKillOrAStopThatCannotWrite(t *testing.T) {
+func TestUncheckedEntry_FollowsAKillOrAStopThatCannotWrite(t *testing.T) {
 	withSite(t, func(s *site) {
 		s.restart()
 		s.want()
 		time.Sleep(12 * time.Hour)
 		s.kill()
 		s.want("pacs unchecked", "other unchecked")
-		if _, doubt := s.recordOf(""); time.Since(doubt.Since) > 2*time.Hour {
-			s.Errorf("the doubt goes back %v, so a comparison would too", time.Since(doubt.Since))
+		if _, uncheckedEntry := s.recordOf(""); time.Since(uncheckedEntry.Since) > 2*time.Hour {
+			s.Errorf("the unchecked entry goes back %v, so a comparison would too", time.Since(uncheckedEntry.Since))
 		}
 		s.Acknowledge(s.Context(), resend.Selection{})
 		time.Sleep(time.Second)
@@ -142,7 +142,7 @@ func TestExtend_AJobsStudyStillWaitsAfterOneOfItsImagesHasArrived(t *testing.T) 
 	withSite(t, func(s *site) {
 		s.upload(attempt{isIncomplete: true}, "a.1")
 		id, _ := s.recordOf("")
-		if err := s.Extend(s.Context(), JobStudy{Doubt: id, Study: "b"}); err != nil {
+		if err := s.Extend(s.Context(), JobStudy{UncheckedID: id, Study: "b"}); err != nil {
 			s.Fatal(err)
 		}
 		s.upload(stored, "b.1")
@@ -159,7 +159,7 @@ func TestExtend_HoldsAStudyOnlyWithAReason(t *testing.T) {
 		s.upload(attempt{isIncomplete: true}, "a.1")
 		for study, whyHeld := range map[string]string{"listed": "a reason", "new": "a reason", "wanted": ""} {
 			id, _ := s.recordOf("")
-			if err := s.Extend(s.Context(), JobStudy{Doubt: id, Study: study, WhyHeld: whyHeld}); err != nil {
+			if err := s.Extend(s.Context(), JobStudy{UncheckedID: id, Study: study, WhyHeld: whyHeld}); err != nil {
 				s.Fatal(err)
 			}
 			s.upload(attempt{}, study+".2")
