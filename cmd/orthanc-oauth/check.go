@@ -11,6 +11,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/util/sanitize"
+	"orthanc-oauth/internal/util/wording"
 	"orthanc-oauth/tokens/provider/aws"
 )
 
@@ -169,7 +170,7 @@ func printCheck(cmd *cobra.Command, name string, conf *config.Config, problems c
 	}
 	if len(problems) > 0 {
 		terminal.PrintErrors(cmd, problems)
-		cmd.PrintErrf("%s: %s\n", name, terminal.Pluralize(len(problems), "error"))
+		cmd.PrintErrf("%s: %s\n", name, wording.Count(len(problems), "error", "errors"))
 		return nil
 	}
 	if withConfiguration {
@@ -179,13 +180,13 @@ func printCheck(cmd *cobra.Command, name string, conf *config.Config, problems c
 	}
 	isAtTerminal := terminal.Width(cmd.OutOrStdout()) > 0 || terminal.Width(cmd.ErrOrStderr()) > 0
 	if conf.IdleByMistake && isAtTerminal {
-		cmd.PrintErrf("%s: the plugin stays idle, %s\n", name, terminal.Pluralize(len(conf.Warnings), "warning"))
+		cmd.PrintErrf("%s: the plugin stays idle, %s\n", name, wording.Count(len(conf.Warnings), "warning", "warnings"))
 		return nil
 	}
 	if conf.IdleReason != "" {
 		cmd.PrintErrf("%s: ok, the plugin stays idle: %s\n", name, sanitize.Line(conf.IdleReason))
 		return nil
 	}
-	cmd.PrintErrf("%s: ok, %s, %s\n", name, terminal.Pluralize(len(conf.Servers), "server"), terminal.Pluralize(len(conf.Warnings), "warning"))
+	cmd.PrintErrf("%s: ok, %s, %s\n", name, wording.Count(len(conf.Servers), "server", "servers"), wording.Count(len(conf.Warnings), "warning", "warnings"))
 	return nil
 }

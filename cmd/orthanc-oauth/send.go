@@ -14,6 +14,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/send"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
+	"orthanc-oauth/internal/util/wording"
 )
 
 var (
@@ -231,7 +232,7 @@ func (r *sendRun) confirm(ctx context.Context) bool {
 	if !r.json && !terminal.IsOutputTerminal(r.cmd) { // The plan has gone into a file, but the user must see it.
 		r.report.WritePlan(r.cmd.ErrOrStderr(), r.address(r.cmd))
 	}
-	return terminal.Confirm(ctx, r.cmd, fmt.Sprintf("Send %s to %s?", verify.CountStudies(r.report.ToSend.Studies), r.config.Server))
+	return terminal.Confirm(ctx, r.cmd, fmt.Sprintf("Send %s to %s?", wording.Studies(r.report.ToSend.Studies), r.config.Server))
 }
 
 func (r *sendRun) showPlan() error {

@@ -8,6 +8,7 @@ import (
 
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // This file tells the operator in which ways a dropped study can still reach an archive.
@@ -19,7 +20,7 @@ func DescribeOtherImages(givenUp []resend.StudyName, count int) (text, advice st
 	}
 	images := "any other images"
 	if count != resend.Uncounted {
-		images = diagnosis.Count(count, "other image", "other images")
+		images = wording.Count(count, "other image", "other images")
 	}
 	studies := "the same studies"
 	study := "STUDY"
@@ -47,10 +48,10 @@ func describeDrops(servers map[string]bool, study string) string {
 // noteWhatGetsThrough names the images that may reach an archive although their study has been dropped.
 func (r *UnsentResult) noteWhatGetsThrough(selected resend.Selected) {
 	if names := selected.Uploading; len(names) > 0 {
-		r.addNote(diagnosis.Count(len(names), "study was already being uploaded, so its", "studies were already being uploaded, so their")+" images may still arrive", adviseToCheck(names))
+		r.addNote(wording.Count(len(names), "study was already being uploaded, so its", "studies were already being uploaded, so their")+" images may still arrive", adviseToCheck(names))
 	}
 	if names := selected.SentElsewhere; len(names) > 0 {
-		r.addNote("another Orthanc has a job for "+diagnosis.Count(len(names), "study", "studies")+", whose images may still arrive if the upload has begun", adviseToCheck(names))
+		r.addNote("another Orthanc has a job for "+wording.Studies(len(names))+", whose images may still arrive if the upload has begun", adviseToCheck(names))
 	}
 	if len(selected.StillQueuedFor) > 0 {
 		r.addNote("Forward will still send images of this study to "+strings.Join(selected.StillQueuedFor, ", ")+", because they are queued, and not among the unsent studies", "to withhold them, delete the study in Orthanc")
@@ -84,14 +85,14 @@ func (r *UnsentResult) noteStillListed(ctx context.Context, backlog Backlog, sel
 	}
 	if len(servers) > 0 {
 		names := strings.Join(slices.Sorted(maps.Keys(servers)), ", ")
-		r.addNote(diagnosis.Count(len(studies), "dropped study is", "dropped studies are")+" still unsent for "+names+", and can be sent there",
+		r.addNote(wording.Count(len(studies), "dropped study is", "dropped studies are")+" still unsent for "+names+", and can be sent there",
 			"to drop a study for every server, run orthanc-oauth unsent drop --study STUDY")
 	}
 }
 
 // noteUnrecorded warns that verify does not know of a drop, because Orthanc has no record of it.
 func (r *UnsentResult) noteUnrecorded(selected resend.Selected) {
-	studies := diagnosis.Count(selected.Unrecorded, "study", "studies")
+	studies := wording.Studies(selected.Unrecorded)
 	switch {
 	case selected.Unrecorded == 0:
 	case selected.IsReadOnly:

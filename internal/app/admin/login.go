@@ -4,9 +4,9 @@ import (
 	"net/http"
 	"strings"
 
-	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/netx/httpauth"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // serveLoginLink returns a single-use login link to a caller that has the admin token.
@@ -26,7 +26,7 @@ func (a *adminHandler) serveLogin(w http.ResponseWriter, r *http.Request) {
 	}
 	if !a.cfg.Auth.logIn(w, r) {
 		const reason = "this login link has already been used or is more than a minute old"
-		a.denyPage(w, r, loginProblem(reason), diagnosis.Capitalize(reason)+".")
+		a.denyPage(w, r, loginProblem(reason), wording.Capitalize(reason)+".")
 		return
 	}
 	a.cfg.Log.Info("browser logged in with a login link", "event", "session_began", "address", httpauth.Address(r))
@@ -58,5 +58,5 @@ func (a *adminHandler) denyPage(w http.ResponseWriter, r *http.Request, f *probl
 	}
 	a.denials.Record(a.cfg.Log, r, f.SafeMessage())
 	w.Header().Set("Cache-Control", "no-store")
-	http.Error(w, sentence+"\n\n"+diagnosis.Capitalize(loginAdvice), f.StatusCode())
+	http.Error(w, sentence+"\n\n"+wording.Capitalize(loginAdvice), f.StatusCode())
 }

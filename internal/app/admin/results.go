@@ -3,8 +3,8 @@ package admin
 import (
 	"strings"
 
-	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // This file defines the JSON data of the routes that package diagnosis does not supply.
@@ -30,7 +30,7 @@ func (r ReloadResult) String() string {
 		names []string
 	}{{"added", r.Added}, {"changed", r.Changed}, {"removed", r.Removed}, {"applied", r.Settings}} {
 		if len(part.names) > 0 {
-			parts = append(parts, part.label+": "+diagnosis.AbbreviateNames(part.names))
+			parts = append(parts, part.label+": "+wording.AbbreviateNames(part.names))
 		}
 	}
 	if len(parts) == 0 {

@@ -10,6 +10,7 @@ import (
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // Assessment is the situation of all servers at one moment.
@@ -120,10 +121,10 @@ func addNotice(notices []Notice, n Notice) []Notice {
 	if n.at.After(same.at) {
 		same.at = n.at
 	}
-	if len(same.Commands) < maxNamesShown {
+	if len(same.Commands) < wording.MaxNamesShown {
 		same.Commands = append(same.Commands, n.Commands...)
 	}
-	same.Text = same.textFor(AbbreviateNames(same.Servers), same.at)
+	same.Text = same.textFor(wording.AbbreviateNames(same.Servers), same.at)
 	return notices
 }
 

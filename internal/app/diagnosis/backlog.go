@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // This file defines the JSON data about unsent studies. It identifies a study only by Orthanc's ID.
@@ -133,12 +134,12 @@ func RelevantLimitations(c resend.Capabilities, summary resend.Summary) (relevan
 
 // DescribeJobsBeingRead says that failed jobs are not in the list yet.
 func DescribeJobsBeingRead(count int) string {
-	return Count(count, "failed job is", "failed jobs are") + " still being read"
+	return wording.Count(count, "failed job is", "failed jobs are") + " still being read"
 }
 
 // DescribeJobCounts says that users or scripts have uploads under way, which are not in the list.
 func DescribeJobCounts(jobs resend.JobCounts) string {
-	text := "Orthanc has " + Count(jobs.Total, "unfinished upload job", "unfinished upload jobs")
+	text := "Orthanc has " + wording.Count(jobs.Total, "unfinished upload job", "unfinished upload jobs")
 	if jobs.Paused > 0 {
 		text += fmt.Sprintf(" (%d paused)", jobs.Paused)
 	}
@@ -154,7 +155,7 @@ func CountsOf(c resend.Counts) BacklogCounts {
 // not counted, because one such entry can stand for many studies. The noun gets the given prefix.
 func DescribeStudies(prefix string, studies, unknown int) string {
 	const unknownText = "images from unknown studies"
-	known := Count(studies-unknown, prefix+"study", prefix+"studies")
+	known := wording.Count(studies-unknown, prefix+"study", prefix+"studies")
 	switch unknown {
 	case 0:
 		return known
@@ -203,7 +204,7 @@ func ProgressOf(b Backlog) *ResendProgress {
 func (p *ResendProgress) String() string {
 	var parts []string
 	if p.Requested > 0 {
-		parts = append(parts, fmt.Sprintf("%d of %s confirmed", p.Confirmed, Count(p.Requested, "image", "images")))
+		parts = append(parts, fmt.Sprintf("%d of %s confirmed", p.Confirmed, wording.Count(p.Requested, "image", "images")))
 	}
 	for _, part := range []struct {
 		count int
@@ -220,12 +221,4 @@ func (p *ResendProgress) String() string {
 		parts = append(parts, "the queue of Forward is still being read")
 	}
 	return strings.Trim(strings.Join(parts, ", ")+"; "+p.Error, "; ")
-}
-
-// Count formats a number with its noun, as in "1 study" or "2 studies".
-func Count(n int, singular, plural string) string {
-	if n == 1 {
-		return "1 " + singular
-	}
-	return fmt.Sprintf("%d %s", n, plural)
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // This file describes the other instances.
@@ -65,10 +66,10 @@ func (a Assessment) CompareForwarding() (notices []Notice) {
 		}.judged())
 	}
 	if names := PeerNames(a.fleet.selectPeers(func(m MemberStatus) bool { return forwardsMore(m.Flags, &own) })); len(names) > 0 {
-		add(WithVerb(names, "has", "have")+" Forward, but this instance does not forward to "+AbbreviateNames(a.serversWithoutForward())+".", "here too", ServerArgument(a.serversWithoutForward()...))
+		add(wording.WithVerb(names, "has", "have")+" Forward, but this instance does not forward to "+wording.AbbreviateNames(a.serversWithoutForward())+".", "here too", ServerArgument(a.serversWithoutForward()...))
 	}
 	if names := PeerNames(a.fleet.selectPeers(func(m MemberStatus) bool { return forwardsMore(&own, m.Flags) })); len(names) > 0 {
-		add("This instance forwards, but "+WithVerb(names, "has", "have")+" a server without Forward.", "there too", a.ServerArgument())
+		add("This instance forwards, but "+wording.WithVerb(names, "has", "have")+" a server without Forward.", "there too", a.ServerArgument())
 	}
 	return notices
 }
@@ -189,7 +190,7 @@ func (f Fleet) describePeers(server string) (notices []Notice) {
 	if len(idle) > 0 {
 		notices = append(notices, Notice{
 			Kind: NoticePeerMayBeOver, Peers: idle,
-			Text:   "No study is waiting on " + AbbreviateNames(PeerNames(idle)) + ", but the last request there failed.",
+			Text:   "No study is waiting on " + wording.AbbreviateNames(PeerNames(idle)) + ", but the last request there failed.",
 			Advice: "to check whether that is over, run orthanc-oauth test " + server + " there",
 		})
 	}
@@ -201,8 +202,8 @@ func DescribePeerTrouble(peers []doctor.Peer) Notice {
 	names := PeerNames(peers)
 	return Notice{
 		Kind: NoticePeerTrouble, Peers: peers,
-		Text:   WithVerb(names, "needs", "need") + " attention: " + peers[0].Attention + ".",
-		Advice: "for the cause, run orthanc-oauth status on " + AbbreviateNames(names) + ", or open the web page there",
+		Text:   wording.WithVerb(names, "needs", "need") + " attention: " + peers[0].Attention + ".",
+		Advice: "for the cause, run orthanc-oauth status on " + wording.AbbreviateNames(names) + ", or open the web page there",
 	}
 }
 
@@ -270,16 +271,16 @@ func (f Fleet) describeOffline() []Notice {
 		if len(offline) == 1 {
 			return offline[0].Describe(term)
 		}
-		text := AbbreviateNames(PeerNames(n.Peers)) + " are " + term + "."
+		text := wording.AbbreviateNames(PeerNames(n.Peers)) + " are " + term + "."
 		if len(withStudies) > 0 {
-			text += " " + AbbreviateNames(withStudies) + " had unsent studies."
+			text += " " + wording.AbbreviateNames(withStudies) + " had unsent studies."
 		}
 		return text
 	}
 	n.Text = describe(Offline)
 	n.IfRunning = describe(Disconnected)
 	if len(withStudies) > 0 {
-		n.Advice = "start " + AbbreviateNames(withStudies) + " again, so that those studies can be sent; if that does not help, " + check
+		n.Advice = "start " + wording.AbbreviateNames(withStudies) + " again, so that those studies can be sent; if that does not help, " + check
 	}
 	return []Notice{n}
 }
@@ -300,7 +301,7 @@ func (f Fleet) describeMissing() (notices []Notice) {
 		}
 		n := &notices[i]
 		n.Peers = append(n.Peers, doctor.Peer{Name: PeerEntryName(m.Peer, m.Address), Address: f.Cluster.MemberAddress(m.Address)})
-		n.Text = "No response from " + AbbreviateNames(PeerNames(n.Peers)) + " in Gossip.Peers."
+		n.Text = "No response from " + wording.AbbreviateNames(PeerNames(n.Peers)) + " in Gossip.Peers."
 		if m.Cause != "" {
 			n.Text += " " + asSentence(m.Cause)
 		}
@@ -355,7 +356,7 @@ func (f Fleet) describeOldPeers() []Notice {
 	}
 	return []Notice{{
 		Kind: NoticePeerUnknown, Peers: old, IsAboutOldPeers: true,
-		Text: WithVerb(PeerNames(old), "is", "are") + " too old to work with this instance, and may not report all problems. " +
+		Text: wording.WithVerb(PeerNames(old), "is", "are") + " too old to work with this instance, and may not report all problems. " +
 			"Upgrade every instance to " + PreviousRelease + " or newer.",
 	}}
 }
@@ -371,7 +372,7 @@ func (f Fleet) describeUnknownPeers() []Notice {
 	case f.HasUnseenPeers:
 		n.Text = "With Redis, this instance does not know the state of the others, so ask any that you have not listed."
 	case len(n.Peers) > 0:
-		n.Text = WithVerb(PeerNames(n.Peers), "does", "do") + " not report unsent studies to this instance, so ask there too."
+		n.Text = wording.WithVerb(PeerNames(n.Peers), "does", "do") + " not report unsent studies to this instance, so ask there too."
 	default:
 		return nil
 	}
@@ -387,14 +388,6 @@ func (f Fleet) describeSilentPeers() []Notice {
 	}
 	return []Notice{{
 		Kind: NoticePeerUnknown, Peers: silent,
-		Text: WithVerb(PeerNames(silent), "reports", "report") + " no state, which is normal for a Go program or just after a start.",
+		Text: wording.WithVerb(PeerNames(silent), "reports", "report") + " no state, which is normal for a Go program or just after a start.",
 	}}
-}
-
-// WithVerb lists names, followed by the form of a verb that agrees with their number.
-func WithVerb(names []string, singular, plural string) string {
-	if len(names) == 1 {
-		return names[0] + " " + singular
-	}
-	return AbbreviateNames(names) + " " + plural
 }

@@ -5,6 +5,7 @@ import (
 
 	"orthanc-oauth/internal/app/forward"
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // ForwardStatus describes forwarding to a server that has the setting Forward.
@@ -45,7 +46,7 @@ func StatusOfForwarding(s forward.Status) *ForwardStatus {
 	}
 	status.Text = status.describe()
 	if status.Working && status.isOverdue() {
-		status.Problem = "forwarding is overdue by " + FormatSeconds(status.OverdueSeconds)
+		status.Problem = "forwarding is overdue by " + wording.Seconds(status.OverdueSeconds)
 		status.Advice = "run orthanc-oauth status to see why" // Assess replaces this if it knows the cause.
 	}
 	return status
@@ -54,7 +55,7 @@ func StatusOfForwarding(s forward.Status) *ForwardStatus {
 func (s *ForwardStatus) isOverdue() bool { return s.OverdueSeconds > int64(OverdueAfter/time.Second) }
 
 func (s *ForwardStatus) describe() string {
-	queued := Count(s.Instances, "image is", "images are") + " queued (oldest: " + FormatSeconds(s.OldestSeconds) + ")"
+	queued := wording.Count(s.Instances, "image is", "images are") + " queued (oldest: " + wording.Seconds(s.OldestSeconds) + ")"
 	if s.More {
 		queued = "at least " + queued
 	}
@@ -82,11 +83,11 @@ func (a Assessment) DescribeQueued(server string) string {
 			continue
 		}
 		if studies := s.Forward.ArrivingStudies + a.Backlog.Servers[s.Name].Unlisted.Studies; studies > 0 {
-			parts = append(parts, Count(studies, "study", "studies")+" for "+s.Name)
+			parts = append(parts, wording.Studies(studies)+" for "+s.Name)
 		}
 	}
 	if len(parts) == 0 {
 		return ""
 	}
-	return "still queued by Forward, and will be sent automatically: " + AbbreviateNames(parts)
+	return "still queued by Forward, and will be sent automatically: " + wording.AbbreviateNames(parts)
 }

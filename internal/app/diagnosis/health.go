@@ -7,6 +7,7 @@ import (
 
 	"orthanc-oauth/internal/app/resend/upload"
 	"orthanc-oauth/internal/util/hint"
+	"orthanc-oauth/internal/util/wording"
 	"orthanc-oauth/tokens"
 )
 
@@ -49,7 +50,7 @@ func (s *Status) AddSharingProblem(backend string, isAlone bool) {
 		n.Text += effect
 		n.Reasons = []string{s.Backend.Summary}
 	}
-	text := "token sharing through " + backend + " has a problem. " + Capitalize(cmp.Or(s.Backend.Reason, s.Backend.State))
+	text := "token sharing through " + backend + " has a problem. " + wording.Capitalize(cmp.Or(s.Backend.Reason, s.Backend.State))
 	s.addOther(Notice{Kind: NoticeSharing, Text: text}, s.Backend.Summary)
 }
 

@@ -1,24 +1,10 @@
 package diagnosis
 
 import (
-	"fmt"
 	"slices"
-	"strings"
 
 	"orthanc-oauth/internal/util/sanitize"
 )
-
-// maxNamesShown is how many names AbbreviateNames lists.
-const maxNamesShown = 5
-
-// AbbreviateNames joins the first few names, and adds how many are left out.
-func AbbreviateNames(names []string) string {
-	text := strings.Join(names[:min(len(names), maxNamesShown)], ", ")
-	if more := len(names) - maxNamesShown; more > 0 {
-		text += fmt.Sprintf(" and %d more", more)
-	}
-	return text
-}
 
 // NameGroup is a list of names to which the same text applies.
 type NameGroup struct {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // NoticeKind names the subject of a Notice for programs. Its values are part of the API.
@@ -118,7 +119,7 @@ const noneWaitingFor = "No study is waiting for "
 
 // DescribeNoneWaiting says that no study is waiting for some servers, in words that are the same on all instances.
 func DescribeNoneWaiting(servers []string) string {
-	return noneWaitingFor + AbbreviateNames(servers) + "."
+	return noneWaitingFor + wording.AbbreviateNames(servers) + "."
 }
 
 // HasWaitingStudies reports whether a notice about a failing server also counts the studies that wait for it.

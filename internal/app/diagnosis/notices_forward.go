@@ -1,6 +1,10 @@
 package diagnosis
 
-import "time"
+import (
+	"time"
+
+	"orthanc-oauth/internal/util/wording"
+)
 
 // This file describes what concerns only the setting Forward.
 
@@ -45,7 +49,7 @@ func (f serverFacts) describeDeleted() *Notice {
 	}
 	n := &Notice{
 		Kind: NoticeSomeDeleted,
-		Text: "Since Orthanc started, " + Count(queue.DeletedInstances, "new image was", "new images were") + " deleted before being forwarded to " + f.name() + ".",
+		Text: "Since Orthanc started, " + wording.Count(queue.DeletedInstances, "new image was", "new images were") + " deleted before being forwarded to " + f.name() + ".",
 	}
 	if !queue.hasForwarded {
 		n.Kind = NoticeDeleted
@@ -58,6 +62,6 @@ func (f serverFacts) describeDeleted() *Notice {
 func describeForwardOff(servers []string) Notice {
 	return Notice{
 		Servers: servers, Kind: NoticeForwardOff,
-		Text: "Forward is off for " + AbbreviateNames(servers) + ", so only the studies that a user or a script sends are uploaded.",
+		Text: "Forward is off for " + wording.AbbreviateNames(servers) + ", so only the studies that a user or a script sends are uploaded.",
 	}
 }

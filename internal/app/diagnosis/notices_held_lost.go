@@ -8,6 +8,7 @@ import (
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/util/sanitize"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // This file describes the studies that are not sent without an operator's decision.
@@ -46,7 +47,7 @@ func (f serverFacts) describeLost() *Notice {
 	}
 	subject, verb := amountOf(lost).String(), amountOf(lost).verb("is", "are")
 	if lost.UnknownStudies > 0 {
-		subject = Capitalize(DescribeStudies("", lost.Studies, lost.UnknownStudies))
+		subject = wording.Capitalize(DescribeStudies("", lost.Studies, lost.UnknownStudies))
 		verb = "are"
 	}
 	if lost.UnknownStudies == lost.Studies && lost.Instances == 0 { // Images that are counted were deleted, so verify cannot see them.

@@ -8,6 +8,7 @@ import (
 
 	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // This file describes a server whose requests fail.
@@ -48,7 +49,7 @@ func (f serverFacts) describeProblem() *Notice {
 	switch {
 	case p.StillWorks:
 		n.Kind = NoticeTokenAtRisk
-		headline = "Uploads to %s will fail in " + FormatSeconds(f.server.ExpiresIn) + ". "
+		headline = "Uploads to %s will fail in " + wording.Seconds(f.server.ExpiresIn) + ". "
 	case p.QueriesOnly:
 		n.Kind = NoticeQueriesFail
 		headline = "Queries to %s fail. "
@@ -65,7 +66,7 @@ func (f serverFacts) describeProblem() *Notice {
 	case p.MayBeOver:
 		f.describeLastRequest(n)
 	case f.uploadsFail() && f.hasWaitingStudies():
-		n.Text = describe(f.name(), n.at) + " " + Capitalize(f.waiting().are()) + " waiting"
+		n.Text = describe(f.name(), n.at) + " " + wording.Capitalize(f.waiting().are()) + " waiting"
 		f.addWhoResends(n, " when uploads work again")
 		n.Text += f.describeSilence()
 		n.ListCommand = f.listCommand(f.unsent.Waiting)

@@ -8,6 +8,7 @@ import (
 
 	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // This file describes the studies that wait for a server.
@@ -38,24 +39,24 @@ func (f serverFacts) describeQueue() *Notice {
 	switch {
 	case !u.SilentSince.IsZero():
 		n.Kind = NoticeNoResponse
-		n.Text = fmt.Sprintf("An upload to %s has had no response for %s. %s waiting", f.name(), f.since(u.SilentSince), Capitalize(left.are()))
+		n.Text = fmt.Sprintf("An upload to %s has had no response for %s. %s waiting", f.name(), f.since(u.SilentSince), wording.Capitalize(left.are()))
 		n.Advice = "if this happens again, ask the archive's operator; orthanc-oauth doctor says whether Orthanc needs more job workers, so that other studies can pass"
 		f.addWhoResends(n, " when that upload ends or times out")
 	case u.PausedJobs > 0:
 		n.Kind = NoticeWaiting
-		n.Text = fmt.Sprintf("%s waiting for %s. %s paused in Orthanc.", Capitalize(left.are()), f.name(), Count(u.PausedJobs, "of the plugin's jobs is", "of the plugin's jobs are"))
+		n.Text = fmt.Sprintf("%s waiting for %s. %s paused in Orthanc.", wording.Capitalize(left.are()), f.name(), wording.Count(u.PausedJobs, "of the plugin's jobs is", "of the plugin's jobs are"))
 		n.Advice = "resume or cancel it on the Jobs page of Orthanc Explorer"
 	case u.HasFormerQueue && u.Waiting.Studies == u.Stuck.Studies: // These studies are being listed, not sent.
 		return nil
 	case awaitsRequest(u) || f.isResendBroken:
 		n.Kind = NoticeWaiting
-		n.Text = Capitalize(left.are()) + " waiting for " + f.name()
+		n.Text = wording.Capitalize(left.are()) + " waiting for " + f.name()
 		f.addWhoResends(n, "")
 	case haveAllFailed, u.Outage != nil && !u.NextAttemptAt.IsZero(): // The pause after an outage can outlast its cause.
 		n.Kind = NoticeRetrying
-		n.Text = fmt.Sprintf("%s for %s failed earlier, and will be sent again automatically.", Capitalize(left.String()), f.name())
+		n.Text = fmt.Sprintf("%s for %s failed earlier, and will be sent again automatically.", wording.Capitalize(left.String()), f.name())
 		if !haveAllFailed {
-			n.Text = fmt.Sprintf("%s waiting for %s, and will be sent automatically.", Capitalize(left.are()), f.name())
+			n.Text = fmt.Sprintf("%s waiting for %s, and will be sent automatically.", wording.Capitalize(left.are()), f.name())
 		}
 		n.Text += f.describeNextAttempt()
 		n.Advice = "no action is needed unless the next attempt fails too"
@@ -63,7 +64,7 @@ func (f serverFacts) describeQueue() *Notice {
 	case u.IsNotShrinking && f.waitingTime() >= trendPeriod:
 		n.Kind = NoticeNotShrinking
 		n.Text = fmt.Sprintf("Uploads to %s work, but are too slow: the backlog has not shrunk for %s. %s waiting",
-			f.name(), FormatSeconds(int64(trendPeriod/time.Second)), Capitalize(left.are()))
+			f.name(), wording.Seconds(int64(trendPeriod/time.Second)), wording.Capitalize(left.are()))
 		n.Advice = "check the speed of the network and of the archive"
 		f.addWhoResends(n, "")
 	case isOnlyNew:
@@ -93,7 +94,7 @@ func (f serverFacts) describeNextAttempt() string {
 	if f.unsent.NextAttemptAt.IsZero() {
 		return ""
 	}
-	return " The next attempt is in " + FormatSeconds(max(1, int64(f.unsent.NextAttemptAt.Sub(f.now)/time.Second))) + "."
+	return " The next attempt is in " + wording.Seconds(max(1, int64(f.unsent.NextAttemptAt.Sub(f.now)/time.Second))) + "."
 }
 
 // unlistedTime returns how long the oldest due study that is not listed has waited.
@@ -115,11 +116,11 @@ func (f serverFacts) describeEmptyQueue() *Notice {
 	case f.isQueueOverdue(): // The images have not even become a job.
 		return &Notice{
 			Kind: NoticeForwardOverdue, Advice: "check Orthanc's database and its log",
-			Text: "Forwarding to " + f.name() + " is overdue by " + FormatSeconds(queue.OverdueSeconds) + ", although no upload is waiting.",
+			Text: "Forwarding to " + f.name() + " is overdue by " + wording.Seconds(queue.OverdueSeconds) + ", although no upload is waiting.",
 		}
 	case isForwarding && queue.ArrivingStudies > 0:
 		arriving := amount{studies: queue.ArrivingStudies, images: queue.ArrivingInstances, isPartial: queue.More}
-		n.Text = Capitalize(arriving.are()) + " arriving in Orthanc, and will then be forwarded to " + f.name()
+		n.Text = wording.Capitalize(arriving.are()) + " arriving in Orthanc, and will then be forwarded to " + f.name()
 		if f.server.Rules != nil {
 			n.Text += " as far as its rules allow"
 		}
@@ -220,6 +221,6 @@ func (f serverFacts) describeFullList() *Notice {
 	omitted.isPartial = f.waiting().isPartial
 	return &Notice{
 		Kind: NoticeListFull,
-		Text: fmt.Sprintf("The list of unsent studies is full for %s. %s not shown, but will be sent automatically too.", f.name(), Capitalize(omitted.are())),
+		Text: fmt.Sprintf("The list of unsent studies is full for %s. %s not shown, but will be sent automatically too.", f.name(), wording.Capitalize(omitted.are())),
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/rules"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // manyUnmatched is the number of studies from which a Match that has passed none may be misspelt.
@@ -36,10 +37,10 @@ func StatusOfRules(set rules.Set, counts rules.Counts, isIgnoredByScript bool) *
 func (s RulesStatus) withHeld(held int) *RulesStatus {
 	var counts []string
 	if s.LeftOutStudies > 0 || held == 0 {
-		counts = append(counts, "left out "+Count(s.LeftOutStudies, "new study", "new studies")+" since Orthanc started")
+		counts = append(counts, "left out "+wording.Count(s.LeftOutStudies, "new study", "new studies")+" since Orthanc started")
 	}
 	if held > 0 {
-		counts = append(counts, "held "+Count(held, "unsent study", "unsent studies"))
+		counts = append(counts, "held "+wording.Count(held, "unsent study", "unsent studies"))
 	}
 	s.Text = describePatterns("Match", s.Match) + describePatterns("Exclude", s.Exclude) + "The rules have " + strings.Join(counts, ", and have ") + "."
 	return &s
@@ -75,7 +76,7 @@ func (f serverFacts) describeUnmatched() *Notice {
 	}
 	return &Notice{
 		Kind: NoticeNothingMatches,
-		Text: "The Match of " + f.name() + " has left out " + Count(f.server.Rules.unmatched, "new study", "new studies") + ", and none has passed.",
+		Text: "The Match of " + f.name() + " has left out " + wording.Count(f.server.Rules.unmatched, "new study", "new studies") + ", and none has passed.",
 		Advice: "if that is not intended, correct Match and reload; to find the studies that were left out by mistake, then run orthanc-oauth send " +
 			f.argument() + " --since 7d --dry-run",
 	}

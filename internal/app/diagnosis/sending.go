@@ -4,10 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
-	"unicode/utf8"
 
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // DetailsFollow separates a cause from details that differ between instances, such as times.
@@ -152,7 +151,7 @@ func summarizeFailing(state SendingState, headline string, servers []ServerStatu
 		causes = AddToGroup(causes, s.Name, s.Problem.Cause)
 	}
 	first, names := servers[0].Problem, causes[0].Names
-	text := fmt.Sprintf(headline, AbbreviateNames(names)) + " " + Capitalize(first.Cause) + "."
+	text := fmt.Sprintf(headline, wording.AbbreviateNames(names)) + " " + wording.Capitalize(first.Cause) + "."
 	switch others := len(servers) - len(names); {
 	case others == 1:
 		text += " 1 more server fails for another reason."
@@ -165,25 +164,5 @@ func summarizeFailing(state SendingState, headline string, servers []ServerStatu
 // describeFirstExpiry says when the first of the servers' tokens expires, as in "in 57 min".
 func describeFirstExpiry(servers []ServerStatus) string {
 	first := slices.MinFunc(servers, func(a, b ServerStatus) int { return cmp.Compare(a.ExpiresIn, b.ExpiresIn) })
-	return "in " + FormatSeconds(first.ExpiresIn)
-}
-
-// FormatSeconds formats a duration in the largest unit that is still precise enough for a reader.
-func FormatSeconds(seconds int64) string {
-	const minute, hour, day = 60, 3600, 86400
-	switch {
-	case seconds < 2*minute:
-		return fmt.Sprintf("%d s", seconds)
-	case seconds < 2*hour:
-		return fmt.Sprintf("%d min", seconds/minute)
-	case seconds < 2*day:
-		return fmt.Sprintf("%d h", seconds/hour)
-	}
-	return fmt.Sprintf("%d days", seconds/day)
-}
-
-// Capitalize converts the first letter of a text to upper case.
-func Capitalize(text string) string {
-	_, size := utf8.DecodeRuneInString(text)
-	return strings.ToUpper(text[:size]) + text[size:]
+	return "in " + wording.Seconds(first.ExpiresIn)
 }

@@ -8,6 +8,7 @@ import (
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/util/sanitize"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // serverFacts is all that is known about one server.
@@ -33,7 +34,7 @@ func amountOf(c resend.Counts) amount { return amount{studies: c.Studies, images
 
 // String formats an amount, as in "2 studies (6 images)".
 func (a amount) String() string {
-	text := Count(a.studies, "study", "studies") + " (" + Count(a.images, "image", "images") + ")"
+	text := wording.Studies(a.studies) + " (" + wording.Count(a.images, "image", "images") + ")"
 	if a.isPartial {
 		return "at least " + text
 	}
@@ -119,7 +120,7 @@ func (f serverFacts) isOlderThanLimit(c resend.Counts) bool {
 }
 
 func (f serverFacts) since(t time.Time) string {
-	return FormatSeconds(max(0, int64(f.now.Sub(t)/time.Second)))
+	return wording.Seconds(max(0, int64(f.now.Sub(t)/time.Second)))
 }
 
 func (f serverFacts) uploadsFail() bool {
@@ -139,4 +140,4 @@ func (f serverFacts) cannotSend() bool { return f.uploadsFail() && !f.onlyStuckS
 // formatMinute names the time zone, because the reader may be in another one than the instance.
 func formatMinute(t time.Time) string { return t.Local().Format("2006-01-02 15:04 MST") }
 
-func asSentence(text string) string { return Capitalize(strings.TrimSuffix(text, ".")) + "." }
+func asSentence(text string) string { return wording.Capitalize(strings.TrimSuffix(text, ".")) + "." }

@@ -9,6 +9,7 @@ import (
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // loadExpiries reads the expiry times of the server's credentials. They are cached, so that the
@@ -46,7 +47,7 @@ func describeExpiry(server string, e config.CredentialExpiry, now time.Time) dia
 		Server: server, Kind: string(e.Kind), Expires: e.Time.UTC(),
 		DaysLeft: int(left / (24 * time.Hour)), Soon: e.IsDue(now),
 	}
-	when := "expires in " + diagnosis.Count(status.DaysLeft, "day", "days") + ", on " + date
+	when := "expires in " + wording.Count(status.DaysLeft, "day", "days") + ", on " + date
 	switch {
 	case left <= 0:
 		when = "expired on " + date

@@ -13,6 +13,7 @@ import (
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // An operator who has replaced a secret tests it and then deletes the old one. The functions in this
@@ -123,7 +124,7 @@ func (n *Node) compareConfigFiles() doctor.Finding {
 		return failed(notInUse+strings.Join(change.Restart, ", "), "restart Orthanc (or the sidecar), or undo the changes")
 	case !change.IsZero():
 		servers := slices.Concat(change.Added, change.Changed, change.Removed)
-		return failed(notInUse+"server "+diagnosis.AbbreviateNames(servers), "").WithSteps(reload)
+		return failed(notInUse+"server "+wording.AbbreviateNames(servers), "").WithSteps(reload)
 	case conf.Resend != inUse.Resend:
 		return failed(notInUse+"Resend", "").WithSteps(reload)
 	}

@@ -12,6 +12,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/machine"
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/util/safefile"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // The systemd service reads copies of its files, and may not open the originals. A command that runs as root
@@ -31,7 +32,7 @@ type ServiceCopies struct {
 
 // Problem describes the changed files.
 func (s ServiceCopies) Problem() string {
-	return diagnosis.WithVerb(s.Changed, "has", "have") + " changed since the service started, and the service still uses systemd's earlier copy"
+	return wording.WithVerb(s.Changed, "has", "have") + " changed since the service started, and the service still uses systemd's earlier copy"
 }
 
 // Advice says how to make the service use the changed files.

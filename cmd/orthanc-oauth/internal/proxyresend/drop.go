@@ -12,10 +12,10 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/droprecord"
 	"orthanc-oauth/internal/app/proxylist"
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // entriesPerDrop keeps a request below the 64 KiB that an instance accepts.
@@ -64,7 +64,7 @@ func (d Drop) withholdRest(ctx context.Context, c *apiclient.Client, result acti
 			return withFailure(result, "the study was not withheld: "+err.Error())
 		}
 		result.Studies = max(result.Studies, 1)
-		result.Summary = joinClauses(result.Summary, fmt.Sprintf("withheld the whole study (%s) from %s", diagnosis.Count(images, "image", "images"), name))
+		result.Summary = joinClauses(result.Summary, fmt.Sprintf("withheld the whole study (%s) from %s", wording.Count(images, "image", "images"), name))
 	}
 	if len(names) == 0 {
 		return result
@@ -144,7 +144,7 @@ func (d Drop) dropAt(ctx context.Context, c *apiclient.Client, instance string) 
 		return result
 	}
 	result.Advice = append(result.Advice, "if no Orthanc has these images any more, drop them without a record: "+d.Repeat(instance, "force"))
-	return withFailure(result, fmt.Sprintf("%s not dropped, because %v", diagnosis.Count(countStudies(records.absent), "study was", "studies were"), records.whyAbsent))
+	return withFailure(result, fmt.Sprintf("%s not dropped, because %v", wording.Count(countStudies(records.absent), "study was", "studies were"), records.whyAbsent))
 }
 
 // dropRecorded drops these entries and no others.
@@ -167,7 +167,7 @@ func (d Drop) dropRecorded(ctx context.Context, s *site, entries []*entry) actio
 		total.Summary = joinClauses(total.Summary, result.Summary)
 	}
 	if left := countStudies(entries) - total.Studies; left > 0 {
-		return withFailure(total, diagnosis.Count(left, "study has", "studies have")+" failed again or left the list meanwhile; repeat this command, and check the archive")
+		return withFailure(total, wording.Count(left, "study has", "studies have")+" failed again or left the list meanwhile; repeat this command, and check the archive")
 	}
 	return total
 }

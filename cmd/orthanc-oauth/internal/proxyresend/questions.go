@@ -12,6 +12,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // This file decides which images of the entries are sent, and asks the operator where that is not clear.
@@ -147,7 +148,7 @@ func (r *Resend) askAboutImagesInArchive(d *delivery, studies []*study) []*study
 	table := terminal.NewTable(r.Text, "STUDY", "ACCESSION", "DATE", "ALREADY IN THE ARCHIVE", "MISSING")
 	for _, s := range undecided {
 		table.AddRow(s.id, s.finding.AccessionNumber, verify.FormatDate(s.finding.Date),
-			terminal.Pluralize(s.countUndecided(), "image"), terminal.Pluralize(len(s.isMissing), "image"))
+			wording.Count(s.countUndecided(), "image", "images"), wording.Count(len(s.isMissing), "image", "images"))
 	}
 	table.AddNote("The uploads of these studies have failed, but the archive has images with the same UIDs. " +
 		"Those have probably arrived before the failure, or in another way. Send them again only if they were changed in Orthanc. " +
@@ -200,12 +201,12 @@ func (r *Resend) askAboutUnwanted(d *delivery, studies []*study, reasons map[*st
 			continue
 		}
 		asked = append(asked, s)
-		table.AddRow(s.id, s.finding.AccessionNumber, verify.FormatDate(s.finding.Date), terminal.Pluralize(len(s.isMissing), "image"), strings.Join(reasons[s], "; "))
+		table.AddRow(s.id, s.finding.AccessionNumber, verify.FormatDate(s.finding.Date), wording.Count(len(s.isMissing), "image", "images"), strings.Join(reasons[s], "; "))
 	}
 	if len(asked) == 0 {
 		return studies
 	}
-	isYes, isAnswered := r.askToSend(table, fmt.Sprintf("Send %s to %s (%s)?", verify.CountStudies(len(asked)), d.server, d.url))
+	isYes, isAnswered := r.askToSend(table, fmt.Sprintf("Send %s to %s (%s)?", wording.Studies(len(asked)), d.server, d.url))
 	for _, s := range asked {
 		if isYes {
 			s.whyHeld = ""

@@ -16,8 +16,8 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
 	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // listingWait is how long an archive may take to list what it has stored of a failed job. It is the default of send.
@@ -59,15 +59,15 @@ func (r *Resend) Run(ctx context.Context, c *apiclient.Client, instance string) 
 	var parts []string
 	arrived := r.results.count(resultArrived)
 	if arrived > 0 || len(r.checked) == 0 {
-		parts = append(parts, diagnosis.Count(arrived, "study has", "studies have")+" arrived")
+		parts = append(parts, wording.Count(arrived, "study has", "studies have")+" arrived")
 	}
 	if held := r.results.count(resultHeld); held > 0 {
-		parts = append(parts, diagnosis.Count(held, "held study was", "held studies were")+" not sent (see orthanc-oauth unsent)")
+		parts = append(parts, wording.Count(held, "held study was", "held studies were")+" not sent (see orthanc-oauth unsent)")
 	}
 	unsent := r.results.describeUnsent()
 	parts = append(parts, unsent...)
 	if len(r.checked) > 0 && len(unsent) == 0 {
-		parts = append(parts, "no further study has to be sent to "+diagnosis.AbbreviateNames(r.checked))
+		parts = append(parts, "no further study has to be sent to "+wording.AbbreviateNames(r.checked))
 	}
 	parts = append(parts, r.caveats...)
 	for _, err := range r.errs {

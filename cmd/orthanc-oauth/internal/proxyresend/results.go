@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // resultKind says what has become of a study. The output has this order.
@@ -62,7 +62,7 @@ func (r results) count(kind resultKind) int { return r[kind][""] }
 func (r results) describeUnsent() (clauses []string) {
 	for _, kind := range slices.Sorted(maps.Keys(whyUnsent)) {
 		for _, detail := range slices.Sorted(maps.Keys(r[kind])) {
-			studies := diagnosis.Count(r[kind][detail], "study has not", "studies have not")
+			studies := wording.Count(r[kind][detail], "study has not", "studies have not")
 			clauses = append(clauses, fmt.Sprintf("%s arrived (%s%s)", studies, whyUnsent[kind], detail))
 		}
 	}

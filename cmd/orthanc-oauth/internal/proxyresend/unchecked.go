@@ -19,6 +19,7 @@ import (
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/proxylist"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // This file ends an unchecked entry, after the entries and the known jobs have been sent. It never sends anything.
@@ -75,13 +76,13 @@ func (r *Resend) endUncheckedEntry(ctx context.Context, d *delivery, uncheckedEn
 			return fmt.Errorf("%w; repeat this command later; if the archive can never be asked, compare it with your RIS, and then run %s", err, acknowledge)
 		}
 		if len(missing) > 0 && !search.askWhetherNoneBelongs(missing) {
-			return fmt.Errorf("it lacks %s that a failed job may have had, and none of them was sent", verify.CountStudies(len(missing)))
+			return fmt.Errorf("it lacks %s that a failed job may have had, and none of them was sent", wording.Studies(len(missing)))
 		}
 		r.caveats = append(r.caveats, search.describe(len(missing)))
 	}
 	if d.deleted > 0 {
 		return fmt.Errorf("Orthanc no longer has %s of a failed job; unless they were withheld, have them sent again from their source, and then run %s", //nolint:staticcheck // Orthanc is a name.
-			terminal.Pluralize(d.deleted, "image"), acknowledge)
+			wording.Count(d.deleted, "image", "images"), acknowledge)
 	}
 	return r.site.confirm(ctx, uncheckedEntry.ID, latest)
 }
@@ -165,7 +166,7 @@ func (s *search) describe(leftOut int) string {
 	text := fmt.Sprintf("Orthanc does not say what the failed jobs had, so the studies since %s and those of the same patients were compared; "+
 		"if older ones of other patients were sent to %s, check them with verify", s.since.Format(time.DateOnly), s.delivery.server)
 	if leftOut > 0 {
-		text = diagnosis.Count(leftOut, "missing study stays", "missing studies stay") + " out of the archive, as you have answered; " + text
+		text = wording.Count(leftOut, "missing study stays", "missing studies stay") + " out of the archive, as you have answered; " + text
 	}
 	return text
 }
@@ -297,7 +298,7 @@ func (s *search) askWhetherNoneBelongs(missing []*verify.Finding) bool {
 		if s.ofPatient[f.ID] {
 			patient = "as in a failed upload"
 		}
-		table.AddRow(f.ID, f.AccessionNumber, verify.FormatDate(f.Date), terminal.Pluralize(f.MissingImages, "image"), patient)
+		table.AddRow(f.ID, f.AccessionNumber, verify.FormatDate(f.Date), wording.Count(f.MissingImages, "image", "images"), patient)
 	}
 	table.AddNote("The archive lacks these studies. A failed job may have had some of them, or nobody has meant to send them. This command sends none of them.")
 	if table.Print(nil) != nil {

@@ -7,6 +7,7 @@ import (
 
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // AcceptExtraServers turns the failure about a server that other members do not have into a note. An instance
@@ -24,7 +25,7 @@ func AcceptExtraServers(results []DoctorResult) {
 			}
 			*f = doctor.Finding{
 				Name: "servers", State: doctor.StateNote,
-				Observed: diagnosis.AbbreviateNames(diagnosis.PeerNames(f.Peers)) + " cannot send to " + server.Name + ", because that server is not configured there",
+				Observed: wording.AbbreviateNames(diagnosis.PeerNames(f.Peers)) + " cannot send to " + server.Name + ", because that server is not configured there",
 			}
 			result.OK = !slices.ContainsFunc(findings, func(f *doctor.Finding) bool { return f.State == doctor.StateFailed })
 		}

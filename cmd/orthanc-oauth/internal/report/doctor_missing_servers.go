@@ -6,6 +6,7 @@ import (
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // FlagMissingServers adds a finding to the report of each instance that lacks an archive of the others. With
@@ -25,7 +26,7 @@ func FlagMissingServers(results []DoctorResult) {
 		if len(missing) == 0 {
 			continue
 		}
-		names := diagnosis.AbbreviateNames(missing)
+		names := wording.AbbreviateNames(missing)
 		finding := doctor.Finding{Name: "servers", State: doctor.StateNote, Observed: "this instance cannot send to " + names + ", which only other instances have"}
 		if isUsual && own.Status.Backend.Name == config.BackendRedis {
 			finding.State = doctor.StateFailed

@@ -3,8 +3,8 @@ package report
 import (
 	"slices"
 
-	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/util/wording"
 )
 
 const (
@@ -105,7 +105,7 @@ func separateTokenNotes(results []DoctorResult, tokens [][]doctor.SharedToken) m
 		if len(servers) > 0 {
 			notes[i] = doctor.Finding{
 				Name: doctor.FindingNotShared, State: doctor.StateNote,
-				Observed: "not shared with " + diagnosis.AbbreviateNames(instances) + ": the credentials for " + diagnosis.AbbreviateNames(servers) + " are the same, but the tokens differ",
+				Observed: "not shared with " + wording.AbbreviateNames(instances) + ": the credentials for " + wording.AbbreviateNames(servers) + " are the same, but the tokens differ",
 				Fix: "use the same Redis server, Redis.DB and Redis.Prefix on these instances, and check that the address of Redis does not lead to several independent servers" +
 					unlessSeparateSites,
 			}

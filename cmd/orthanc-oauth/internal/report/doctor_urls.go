@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // destination says where an instance sends the requests for a server.
@@ -30,7 +30,7 @@ func (s doctorSummary) describeDifferentURLs() (clauses []string) {
 		}
 	}
 	if len(further) > 0 {
-		clauses = append(clauses, "the Url also differs for "+diagnosis.AbbreviateNames(further))
+		clauses = append(clauses, "the Url also differs for "+wording.AbbreviateNames(further))
 	}
 	return clauses
 }

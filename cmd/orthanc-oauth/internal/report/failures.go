@@ -10,6 +10,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // FailuresResult holds the recent failures of one instance.
@@ -55,7 +56,7 @@ func showFailures(w io.Writer, instances []FailuresResult) error {
 
 // showFailureGroup shows failures that have the same cause.
 func showFailureGroup(screen *reportScreen, group []failureRow) {
-	screen.AddParagraph(terminal.Pluralize(len(group), "failure") + ": " + group[0].Cause)
+	screen.AddParagraph(wording.Count(len(group), "failure", "failures") + ": " + group[0].Cause)
 	hasOneText := len(distinct(group, func(r failureRow) string { return r.ArchiveText })) == 1
 	if hasOneText && group[0].ArchiveText != "" {
 		screen.AddDetail("", "The archive said: "+group[0].ArchiveText)

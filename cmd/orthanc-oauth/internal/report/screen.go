@@ -8,6 +8,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // reportScreen is a report about one or more instances, for a person at a terminal. It prints a
@@ -47,7 +48,7 @@ func (s *reportScreen) instanceCell(url string) string {
 // checkResponded reports whether the instance responded, and adds a notice if it did not.
 func (s *reportScreen) checkResponded(header apiclient.ResultHeader) bool {
 	if header.Error != "" {
-		text := diagnosis.Capitalize(header.FailureLabel())
+		text := wording.Capitalize(header.FailureLabel())
 		if !s.hasSeveralInstances { // The address may be a default that the user has not seen.
 			text += " (" + header.URL + ")"
 		}
@@ -121,7 +122,7 @@ func (n notice) instancesLabel() string {
 // addAdvice is like addFix, but does not call it a fix that nothing has to be done.
 func (s *reportScreen) addAdvice(advice string, needsNoAction bool) {
 	if needsNoAction {
-		s.AddDetail("", diagnosis.Capitalize(advice)+".")
+		s.AddDetail("", wording.Capitalize(advice)+".")
 		return
 	}
 	s.addFix(advice)
@@ -148,7 +149,7 @@ func (s *reportScreen) addServerProblems(url string, servers []diagnosis.ServerS
 	for _, group := range groupBy(failing, keyOf) {
 		names := distinct(group, func(s diagnosis.ServerStatus) string { return s.Name })
 		p := group[0].Problem
-		s.addNotice(url, diagnosis.Capitalize(p.Effect())+" ("+diagnosis.AbbreviateNames(names)+"): "+p.Cause, p.Advice)
+		s.addNotice(url, wording.Capitalize(p.Effect())+" ("+wording.AbbreviateNames(names)+"): "+p.Cause, p.Advice)
 	}
 }
 

@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
-	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // maxStudiesPerCause keeps a long list from pushing its cause off the screen. It does not apply with
@@ -47,13 +47,13 @@ func showUnsent(w io.Writer, instances []UnsentResult, withDetails bool) error {
 			continue
 		}
 		if len(i.Studies) == 0 {
-			screen.addNotice(i.URL, diagnosis.Capitalize(i.describeEmptyList()), "")
+			screen.addNotice(i.URL, wording.Capitalize(i.describeEmptyList()), "")
 		}
 		for _, note := range slices.Concat(i.labelNotes(), i.notes()) {
-			screen.addNotice(i.URL, diagnosis.Capitalize(note), "")
+			screen.addNotice(i.URL, wording.Capitalize(note), "")
 		}
 		for _, l := range i.relevantLimitations() {
-			screen.addNotice(i.URL, diagnosis.Capitalize(l.Text), l.Advice)
+			screen.addNotice(i.URL, wording.Capitalize(l.Text), l.Advice)
 		}
 	}
 	return screen.finish()
@@ -77,13 +77,13 @@ func showUnsentGroup(screen *reportScreen, group []unsentRow, withDetails bool) 
 	servers := distinct(group, func(r unsentRow) string { return cmp.Or(r.Server, "an unknown server") })
 	var counts []string
 	for _, ofServer := range groupBy(group, func(r unsentRow) string { return r.Server }) {
-		studies := diagnosis.Count(len(distinct(ofServer, func(r unsentRow) string { return r.Study })), "study", "studies")
+		studies := wording.Count(len(distinct(ofServer, func(r unsentRow) string { return r.Study })), "study", "studies")
 		if slices.ContainsFunc(ofServer, func(r unsentRow) bool { return r.Study == "" }) { // Such an entry can stand for many studies.
 			studies = "images"
 		}
 		counts = append(counts, studies+" for "+servers[len(counts)])
 	}
-	screen.AddParagraph(diagnosis.Capitalize(string(first.State)) + ", " + diagnosis.AbbreviateNames(counts) + first.shownCause())
+	screen.AddParagraph(wording.Capitalize(string(first.State)) + ", " + wording.AbbreviateNames(counts) + first.shownCause())
 	// The advice for the oldest entry comes first, because its period for verify covers the others too.
 	oldestFirst := slices.SortedStableFunc(slices.Values(group), func(a, b unsentRow) int { return cmp.Compare(b.AgeSeconds, a.AgeSeconds) })
 	advice := cmp.Or(distinct(oldestFirst, func(r unsentRow) string { return r.Advice })...)
@@ -116,7 +116,7 @@ func showUnsentGroup(screen *reportScreen, group []unsentRow, withDetails bool) 
 			images += " or more"
 		}
 		grid.AddRow(cmp.Or(r.Study, "unknown"), accession, date, server, screen.instanceCell(r.instance),
-			images, diagnosis.FormatSeconds(r.AgeSeconds), nextAttempt(r.UnsentStudy))
+			images, wording.Seconds(r.AgeSeconds), nextAttempt(r.UnsentStudy))
 	}
 	screen.AddList(grid)
 	if more := len(group) - len(shown); more > 0 {

@@ -15,6 +15,7 @@ import (
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/util/sanitize"
 	"orthanc-oauth/internal/util/taskgroup"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // WatchInstances polls the instances and displays their status until ctx is done.
@@ -82,7 +83,7 @@ func (v watchView) render(instances []StatusResult) string {
 	}
 	_ = t.Print(nil) // writing to a buffer cannot fail
 	for _, problem := range groupProblems(instances) {
-		fmt.Fprintf(&b, "\n%s:\n  %s\n", diagnosis.AbbreviateNames(problem.Names), sanitize.Line(terminal.CompleteCommands(v.out, problem.Text, problem.Names...)))
+		fmt.Fprintf(&b, "\n%s:\n  %s\n", wording.AbbreviateNames(problem.Names), sanitize.Line(terminal.CompleteCommands(v.out, problem.Text, problem.Names...)))
 	}
 	return b.String()
 }

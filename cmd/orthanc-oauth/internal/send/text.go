@@ -10,7 +10,7 @@ import (
 	"golang.org/x/text/message"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
-	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // maxNamedStudies is how many studies are named for each reason to leave them out.
@@ -30,7 +30,7 @@ func (r *Report) WriteStudies(out io.Writer) error {
 	}
 	table := terminal.NewTable(out, headings...)
 	for _, s := range r.Studies {
-		missing := terminal.Pluralize(s.MissingImages, "image")
+		missing := wording.Count(s.MissingImages, "image", "images")
 		if s.State != Left {
 			missing = "left out: " + strings.ReplaceAll(string(s.State), "_", " ")
 		}
@@ -49,15 +49,15 @@ func (r *Report) WritePlan(out io.Writer, address string) {
 	r.WriteEffects(out)
 	switch {
 	case r.otherKind > 0 && r.Anonymized:
-		terminal.PrintWrapped(out, "Skipped:  ", verify.CountStudies(r.otherKind)+", not anonymized")
+		terminal.PrintWrapped(out, "Skipped:  ", wording.Studies(r.otherKind)+", not anonymized")
 	case r.otherKind > 0:
-		terminal.PrintWrapped(out, "Skipped:  ", verify.CountStudies(r.otherKind)+", anonymized. To select only such copies, add --anonymized.")
+		terminal.PrintWrapped(out, "Skipped:  ", wording.Studies(r.otherKind)+", anonymized. To select only such copies, add --anonymized.")
 	}
 	terminal.PrintWrapped(out, "Present:  ", strconv.Itoa(r.Counts[Present]))
 	r.writeLeftOut(out, address, nil)
 	toSend := "nothing"
 	if r.ToSend.Studies > 0 {
-		toSend = fmt.Sprintf("%s, %s, %s", verify.CountStudies(r.ToSend.Studies), countImages(r.ToSend.Images), formatBytes(r.ToSend.Bytes))
+		toSend = fmt.Sprintf("%s, %s, %s", wording.Studies(r.ToSend.Studies), countImages(r.ToSend.Images), formatBytes(r.ToSend.Bytes))
 	}
 	terminal.PrintWrapped(out, "To send:  ", toSend)
 }
@@ -85,10 +85,10 @@ func (r *Report) WriteResult(out io.Writer, address string, planned map[State]in
 	}
 	terminal.PrintWrapped(out, heading, text)
 	if r.begun > 0 {
-		terminal.PrintWrapped(out, "", "Of those that are left, the archive may already have all or a part of "+verify.CountStudies(r.begun)+".")
+		terminal.PrintWrapped(out, "", "Of those that are left, the archive may already have all or a part of "+wording.Studies(r.begun)+".")
 	}
 	if r.WillRetry > 0 {
-		terminal.PrintWrapped(out, "", "The plugin will retry the failed images of "+verify.CountStudies(r.WillRetry)+" by itself.")
+		terminal.PrintWrapped(out, "", "The plugin will retry the failed images of "+wording.Studies(r.WillRetry)+" by itself.")
 	}
 	if r.Counts[Failed] > r.unlisted {
 		terminal.PrintWrapped(out, "", "The list of unsent studies has only the images that were tried, so a resend does not replace repeating this command.")
@@ -101,7 +101,7 @@ func (r *Report) writeLeftOut(out io.Writer, address string, shown map[State]int
 		if r.Counts[state] == shown[state] {
 			continue
 		}
-		terminal.PrintWrapped(out, "Left out: ", verify.CountStudies(r.Counts[state])+", "+r.explain(state, address))
+		terminal.PrintWrapped(out, "Left out: ", wording.Studies(r.Counts[state])+", "+r.explain(state, address))
 		named := 0
 		lastCause := ""
 		for _, s := range r.Studies {
@@ -151,7 +151,7 @@ func (r *Report) explain(state State, address string) string {
 }
 
 func (r *Report) describeSelection() string {
-	text := fmt.Sprintf("%d of %s, ", r.Selected, verify.CountStudies(r.Total))
+	text := fmt.Sprintf("%d of %s, ", r.Selected, wording.Studies(r.Total))
 	if r.Anonymized {
 		text += "anonymized"
 	} else {

@@ -3,7 +3,6 @@ package terminal
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"strings"
 
@@ -29,14 +28,6 @@ func IndentedJSON(value any) []byte {
 		return []byte(err.Error())
 	}
 	return append(text, '\n')
-}
-
-// Pluralize formats a number with its noun, as in "1 error" or "2 errors".
-func Pluralize(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
 }
 
 // WriteJSON writes value as indented JSON that is safe to show on a terminal.

@@ -8,6 +8,7 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/rules"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // maxNamedIDs is how many studies a line about a pattern names.
@@ -167,7 +168,7 @@ func (t *tracker) rejectNearMisses() error {
 		if !v.isRule && !v.hasMatch && len(v.nearMisses) > 0 {
 			return fmt.Errorf("--exclude %s matches no study in Orthanc, but almost matches %s of the selection (%s); a pattern must cover the whole value, "+
 				"so add * or correct its punctuation; if those studies do belong in the archive, this run does not need the value",
-				v, CountStudies(len(v.nearMisses)), abbreviateIDs(v.nearMisses))
+				v, wording.Studies(len(v.nearMisses)), abbreviateIDs(v.nearMisses))
 		}
 	}
 	return nil
@@ -176,10 +177,10 @@ func (t *tracker) rejectNearMisses() error {
 // WriteEffects writes a line for each effect.
 func (e Effects) WriteEffects(out io.Writer) {
 	for _, r := range e.Rules {
-		terminal.PrintWrapped(out, "Rule:     ", fmt.Sprintf("%s %s has left out %s", r.Setting, r.Pattern, CountStudies(r.Studies)))
+		terminal.PrintWrapped(out, "Rule:     ", fmt.Sprintf("%s %s has left out %s", r.Setting, r.Pattern, wording.Studies(r.Studies)))
 	}
 	for _, x := range e.Exclusions {
-		text := CountStudies(x.Studies) + " with " + x.Pattern
+		text := wording.Studies(x.Studies) + " with " + x.Pattern
 		if x.Studies == 0 {
 			text = "no study, because none of the selection has " + x.Pattern + "; check its spelling"
 		}
@@ -189,14 +190,14 @@ func (e Effects) WriteEffects(out io.Writer) {
 		terminal.PrintWrapped(out, "No match: ", "no study of the selection has "+strings.Join(e.Unmatched, " or "))
 	}
 	for _, m := range e.NearMisses {
-		terminal.PrintWrapped(out, "Similar:  ", fmt.Sprintf("%s does not exclude %s that it almost matches: %s", m.Pattern, CountStudies(len(m.Studies)), abbreviateIDs(m.Studies)))
+		terminal.PrintWrapped(out, "Similar:  ", fmt.Sprintf("%s does not exclude %s that it almost matches: %s", m.Pattern, wording.Studies(len(m.Studies)), abbreviateIDs(m.Studies)))
 	}
 	if len(e.Undated) > 0 {
 		advice := "To select such a study, name it with --from, and use no pattern on StudyDate."
 		if e.hasRuleLeftOutUndated {
 			advice = "No flag overrides a rule, so correct the date of such a study, or send it with Orthanc Explorer."
 		}
-		terminal.PrintWrapped(out, "Undated:  ", fmt.Sprintf("%s left out, because no series has a valid StudyDate: %s. %s", CountStudies(len(e.Undated)), abbreviateIDs(e.Undated), advice))
+		terminal.PrintWrapped(out, "Undated:  ", fmt.Sprintf("%s left out, because no series has a valid StudyDate: %s. %s", wording.Studies(len(e.Undated)), abbreviateIDs(e.Undated), advice))
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"orthanc-oauth/internal/app/rules"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // Selection says which studies are compared. A study must meet all of its conditions, and the rules
@@ -60,7 +61,7 @@ func (c *Comparison) selectStudies(ctx context.Context) error {
 	case len(c.Findings) > 0 || !c.cfg.isNarrow():
 		return nil
 	case c.Report.LeftOutByRules > 0:
-		return fmt.Errorf("no study meets all conditions, because the rules of the server %q leave out %s; flags and --from cannot override them", c.cfg.Server, CountStudies(c.Report.LeftOutByRules))
+		return fmt.Errorf("no study meets all conditions, because the rules of the server %q leave out %s; flags and --from cannot override them", c.cfg.Server, wording.Studies(c.Report.LeftOutByRules))
 	case c.lackingLines != nil:
 		return nil
 	case c.cfg.List == nil && len(c.cfg.Match)+len(c.cfg.Exclude) == 0:

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
+	"orthanc-oauth/internal/util/wording"
 )
 
 var orthancIDPattern = regexp.MustCompile(`^(?i)([0-9a-f]{8}-){4}[0-9a-f]{8}$`)
@@ -201,7 +201,7 @@ func (l *StudyList) checkFound(isForSending bool) (canGoOn bool, err error) {
 	if canGoOn {
 		outcome = "which could not be checked; send refuses the file until it is corrected"
 	}
-	return canGoOn, errors.Join(append(errs, fmt.Errorf("%s has %s, %s", l.path, terminal.Pluralize(len(faults), "bad line"), outcome))...)
+	return canGoOn, errors.Join(append(errs, fmt.Errorf("%s has %s, %s", l.path, wording.Count(len(faults), "bad line", "bad lines"), outcome))...)
 }
 
 // formatLines formats sorted line numbers, as in "lines 2, 3, 7 to 90".

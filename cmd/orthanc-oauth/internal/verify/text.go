@@ -8,6 +8,7 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/util/sanitize"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // WriteText writes a table of the studies that need attention, followed by the summary.
@@ -65,7 +66,7 @@ func (r *Report) WriteSummary(out io.Writer) {
 		terminal.PrintWrapped(out, "Dropped:  ", r.describeDropped()+", not counted as missing. To see all of their studies, add --dropped.")
 	}
 	if r.Unstable > 0 {
-		terminal.PrintWrapped(out, "Recent:   ", CountStudies(r.Unstable)+" not checked, because more images may arrive. "+
+		terminal.PrintWrapped(out, "Recent:   ", wording.Studies(r.Unstable)+" not checked, because more images may arrive. "+
 			"After a failure, repeat this command when Orthanc's StableAge has passed, which is one minute by default.")
 	}
 	r.writeOlder(out)
@@ -87,14 +88,14 @@ func (r *Report) writeOlder(out io.Writer) {
 	if r.older == 0 {
 		return
 	}
-	terminal.PrintWrapped(out, "Older:    ", CountStudies(r.older)+" not checked. If a user or a script has tried to send older studies, "+
+	terminal.PrintWrapped(out, "Older:    ", wording.Studies(r.older)+" not checked. If a user or a script has tried to send older studies, "+
 		"repeat this command with --all and without --since, but do not send studies that were never meant for this archive.")
 }
 
 func (r *Report) describeArchive() string { return fmt.Sprintf("%s (%s)", r.Server, r.ArchiveURL) }
 
 func (r *Report) describeDropped() string {
-	text := terminal.Pluralize(r.DroppedImages, "image")
+	text := wording.Count(r.DroppedImages, "image", "images")
 	if r.WithheldImages > 0 {
 		text += fmt.Sprintf(", and %d more that the archive lacks of the same studies", r.WithheldImages)
 	}
@@ -102,7 +103,7 @@ func (r *Report) describeDropped() string {
 }
 
 func (r *Report) describeSelection() string {
-	text := CountStudies(r.Selected)
+	text := wording.Studies(r.Selected)
 	if r.File != "" {
 		text += " from " + r.File
 	} else if r.Since.IsZero() {
@@ -144,12 +145,4 @@ func (r *Report) distinctErrors() (causes []string) {
 		}
 	}
 	return causes
-}
-
-// CountStudies formats a number of studies.
-func CountStudies(n int) string {
-	if n == 1 {
-		return "1 study"
-	}
-	return fmt.Sprintf("%d studies", n)
 }

@@ -23,6 +23,7 @@ import (
 	"orthanc-oauth/internal/app/setup"
 	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/sanitize"
+	"orthanc-oauth/internal/util/wording"
 	"orthanc-oauth/tokens/provider"
 )
 
@@ -99,7 +100,7 @@ func printSteps(w io.Writer, title string, steps []setup.Step) {
 	fmt.Fprintln(w)
 	terminal.PrintWrapped(w, "", title)
 	for _, s := range steps {
-		terminal.PrintWrapped(w, "- ", diagnosis.Capitalize(s.Instruction))
+		terminal.PrintWrapped(w, "- ", wording.Capitalize(s.Instruction))
 		if s.Command != "" {
 			fmt.Fprintf(w, "    %s\n", s.Command)
 		}

@@ -10,8 +10,8 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/configfile"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/machine"
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/setup"
+	"orthanc-oauth/internal/util/wording"
 )
 
 // If init --update asks a person for the values of an existing server, it offers the present ones, and
@@ -80,9 +80,9 @@ func (d *configDraft) resolveWithPresentAnswer(q setup.Question) (isResolved boo
 	case q.Kind == setup.Key:
 		return true, d.resolvePrivateKey(q, present)
 	}
-	prompt := diagnosis.Capitalize(q.Prompt) + " (press Enter to keep it)"
+	prompt := wording.Capitalize(q.Prompt) + " (press Enter to keep it)"
 	if q.Optional {
-		prompt = diagnosis.Capitalize(q.Prompt) + " (press Enter to keep it, or type " + removeAnswer + " to remove it)"
+		prompt = wording.Capitalize(q.Prompt) + " (press Enter to keep it, or type " + removeAnswer + " to remove it)"
 	}
 	shown := config.HideQuery(present)
 	return true, d.promptUntilValid(prompt, shown, func(text string) error {
@@ -103,7 +103,7 @@ func (d *configDraft) offerTokenEndpoint(q setup.Question) (isResolved bool, err
 	if endpoint == "" {
 		return false, nil
 	}
-	prompt := diagnosis.Capitalize(q.Prompt) + ", such as " + q.Example + " (press Enter to keep the token endpoint " + config.HideQuery(endpoint) + ")"
+	prompt := wording.Capitalize(q.Prompt) + ", such as " + q.Example + " (press Enter to keep the token endpoint " + config.HideQuery(endpoint) + ")"
 	return true, d.promptUntilValid(prompt, "", func(text string) error {
 		if text == "" {
 			d.answers[setup.TokenEndpointFlag] = endpoint
