@@ -75,14 +75,9 @@ func pageBlock(t *testing.T, page, text string) string {
 	return ""
 }
 
-// readmeBlock returns the first shell block of the README that contains text.
-func readmeBlock(t *testing.T, text string) string {
-	t.Helper()
-	return pageBlock(t, "README.md", text)
-}
+const debianPage = "docs/install/debian.md"
 
-// After the README's init, and after that of the guide for a fleet, the pages must continue with
-// the commands that init prints.
+// After init, the guides for Debian and for a fleet must continue with the commands that init prints.
 func TestReadme_HasTheCommandsThatInitPrints(t *testing.T) {
 	t.Parallel()
 	requirePOSIXShell(t)
@@ -90,10 +85,10 @@ func TestReadme_HasTheCommandsThatInitPrints(t *testing.T) {
 	n := newInitEnv(t)
 	n.writeFile("orthanc.json", "{}")
 	output := n.dir + "/dicomweb-oauth.json"
-	args := append(strings.Fields(readmeBlock(t, "orthanc-oauth init"))[2:], n.genericArgs("--output", output)[1:]...)
+	args := append(strings.Fields(pageBlock(t, debianPage, "orthanc-oauth init"))[2:], n.genericArgs("--output", output)[1:]...)
 	got := n.runInit(initSecret, args...)
-	if restart := readmeBlock(t, "service orthanc restart"); !strings.Contains(got.out, restart+"\n") {
-		t.Errorf("the README has %s\ninit prints\n%s%s", restart, got.out, got.errOut)
+	if restart := pageBlock(t, debianPage, "service orthanc restart"); !strings.Contains(got.out, restart+"\n") {
+		t.Errorf("%s has %s\ninit prints\n%s%s", debianPage, restart, got.out, got.errOut)
 	}
 
 	args = append(strings.Fields(pageBlock(t, fleetPage, "orthanc-oauth init"))[2:], "--output", output)
@@ -117,7 +112,7 @@ func TestReadme_RestartsOrthancOnlyIfTheCheckPasses(t *testing.T) {
 		dir := t.TempDir()
 		must(t, os.WriteFile(filepath.Join(dir, "orthanc.json"), []byte(config), 0o600))
 		const asAtATerminal = `set +e; service() { echo restarted; }; `
-		out, _ := runShell(t, dir, "", asAtATerminal+strings.ReplaceAll(readmeBlock(t, "service orthanc restart"), "/etc/orthanc", dir))
+		out, _ := runShell(t, dir, "", asAtATerminal+strings.ReplaceAll(pageBlock(t, debianPage, "service orthanc restart"), "/etc/orthanc", dir))
 		if strings.Contains(out, "restarted") != wantRestart {
 			t.Errorf("%s:\n%s", config, out)
 		}
