@@ -4,7 +4,7 @@
 // affects all of them. The result is the ratio within each round. The benchmark backends instead
 // compares the three cache backends with each other, side by side and under the same faults.
 //
-// The first command below writes all tables to docs/figures.md and chaos/figures.md, and the second
+// The first command below writes the tables of docs/figures.md and chaos/figures.md, and the second
 // only those of the named benchmarks. The third runs one short round of most comparisons and writes
 // nothing. Each fails only on counts and allocations, never on a time.
 //

@@ -16,12 +16,18 @@ import (
 )
 
 // contributorBenchmarks measure single mechanisms, so their results go into chaos/figures.md.
-var contributorBenchmarks = []string{"cached", "peer", "start", "cold", "cpu-limit", "recovery", "many-keys"}
+var contributorBenchmarks = []string{"cached", "cold", "cpu-limit", "recovery", "many-keys"}
+
+// unpublishedBenchmarks only print their results, because no user's question and no limit depends on them.
+var unpublishedBenchmarks = []string{"peer", "start"}
 
 // publishSection writes the results of one benchmark into figures.md in the folder that -bench.docs
 // names. The sections of the other benchmarks stay as they are.
 func publishSection(t *testing.T, benchmark string, s *reportSection) {
 	t.Helper()
+	if slices.Contains(unpublishedBenchmarks, benchmark) {
+		return
+	}
 	software := append([]string{"Go " + versionPattern.FindString(runtime.Version())}, s.programs...)
 	subject, err := report.Subject(*docsFlag)
 	must(t, err)

@@ -39,7 +39,7 @@ func TestScale(t *testing.T) {
 	}
 	t.Logf("\n%s\n%s", bySize, byKeys)
 	if *docsFlag != "" && !t.Failed() {
-		if err := report.Section(*docsFlag, "suite scale, gossip", bySize.formatBrief()+"\n"+byKeys.formatBrief("cold", "later")+subjectNote(t)); err != nil {
+		if err := report.Section(*docsFlag, "suite scale, gossip", bySize.formatBrief()+subjectNote(t)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -243,8 +243,5 @@ func TestTable_BriefHasTheLargestOfAllPhases(t *testing.T) {
 	const want = "| instances | 10 | 50 |\n|---|---|---|\n| Token requests per renewal | 1 | "
 	if got := all.formatBrief(); got != want+"5 |\n" {
 		t.Errorf("got\n%s", got)
-	}
-	if got := all.formatBrief("cold"); got != want+"1 |\n" {
-		t.Errorf("of one phase, got\n%s", got)
 	}
 }

@@ -78,24 +78,17 @@ func (t *resultTable) growthExponent(cells []float64) string {
 // briefRows are the rows on the page. Each shows the largest of the figures whose names end with
 // its suffix.
 var briefRows = []struct{ name, suffix string }{
-	{"Time until all instances are connected (s)", "start: until all see all, s"},
 	{"Token requests per renewal", "acquisitions a token"},
 	{"Token requests for the first token", "cold: token requests"},
 	{"Requests that waited for a token, also after a restart", "uses that waited for a token"},
 	{"Added wait for the first token (ms)", "cold: last served after the provider's 100 ms, ms"},
-	{"Time until all have a replacement token (ms)", "a newer token: all have it after, ms"},
 	{"Traffic per instance (bytes per second)", "later: sent by a node, bytes/s"},
-	{"Traffic per instance while 10% restart (bytes per second)", "a node in ten restarts: sent by a node, bytes/s"},
-	{"CPU time per instance (ms per second)", "later: processor time of a node, ms/s"},
-	{"CPU time per instance (ms per second)", "at rest: processor time of an instance, ms/s"},
-	{"Memory per instance (MiB)", memoryOfNode},
-	{"Memory per instance (KiB)", "memory of an instance, KiB"},
 	{"Memory of Redis (MiB)", "memory of Redis, MiB"},
 	{"Connections per instance", "connections of an instance"},
 }
 
-// formatBrief returns the table for the page, limited to the given phases, if any.
-func (t *resultTable) formatBrief(phases ...string) string {
+// formatBrief returns the table for the page.
+func (t *resultTable) formatBrief() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "| %s |", t.unit)
 	for _, n := range t.sizes {
@@ -105,8 +98,7 @@ func (t *resultTable) formatBrief(phases ...string) string {
 	for _, line := range briefRows {
 		var largest []float64
 		for i, name := range t.names {
-			phase, _, _ := strings.Cut(name, ":")
-			if !strings.HasSuffix(name, line.suffix) || len(phases) > 0 && !slices.Contains(phases, phase) {
+			if !strings.HasSuffix(name, line.suffix) {
 				continue
 			}
 			if largest == nil {
