@@ -2,8 +2,9 @@
 // the study's metadata. The plugin and the commands share it, so that an image that an operator has
 // withheld from a server is not called missing later, or offered for sending.
 //
-// A dropped image withholds its whole study, unless the image was only given up, because the archive had rejected it.
-// An image never leaves the record, because it only excuses an image that the archive lacks.
+// A dropped image withholds its whole study from send, unless it was only given up, because the archive had rejected it.
+// A later drop that withholds the study turns its given-up images into withheld ones. The record also keeps forward.lua
+// from sending its images, and Forward from sending those of [WithholdStudy]. An image never leaves it.
 package droprecord
 
 import (
