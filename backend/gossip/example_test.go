@@ -8,6 +8,7 @@ import (
 	"log"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"time"
 
 	"golang.org/x/oauth2"
@@ -71,6 +72,36 @@ func Example() {
 	// the identity provider gets a request
 	// the archive gets Bearer secret-token
 	// the archive gets Bearer secret-token
+}
+
+// Every copy of this program uses the same token.
+func ExampleNewMember() {
+	secrets, err := cluster.ReadSecrets("gossip.key")
+	if err != nil {
+		log.Fatal(err)
+	}
+	member, err := gossip.NewMember(cluster.Config{Peers: []string{"app-1", "app-2"}, Secrets: secrets})
+	if err != nil {
+		log.Fatal(err)
+	}
+	manager, err := tokens.Open(tokens.Config{Backend: member}, tokens.Server{
+		Name: "archive",
+		URL:  "https://dicom.example.com/dicom-web/",
+		Client: provider.Config{
+			TokenEndpoint: "https://login.example.com/oauth2/token",
+			ClientID:      "radiology",
+			ClientSecret:  provider.NewSecret(os.Getenv("CLIENT_SECRET")),
+		},
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer manager.Close(context.Background())
+	resp, err := manager.Client("archive").Get("https://dicom.example.com/dicom-web/studies")
+	if err != nil {
+		log.Fatal(err)
+	}
+	resp.Body.Close()
 }
 
 // Two members that no token manager uses share plain values. Only the gossip secret protects them.

@@ -20,8 +20,7 @@ const (
 
 var workloadPattern = regexp.MustCompile(`\d+ sidecars get \d+ queries in \d+ s`)
 
-// summarizeBackends returns the README's extract of the comparison. Its conclusions about failures are
-// fixed text, because the benchmark publishes no table that contradicts them.
+// summarizeBackends returns the README's extract of the comparison.
 func summarizeBackends(table pageTable) string {
 	table.t.Helper()
 	workload := workloadPattern.FindString(table.text)
@@ -29,7 +28,7 @@ func summarizeBackends(table pageTable) string {
 		table.t.Fatalf("%s does not say how many queries each backend gets", Page)
 	}
 	var out strings.Builder
-	fmt.Fprintf(&out, "With each backend, %s and meet [the same faults](docs/%s#%s):\n\n", workload, Page, backendsAnchor)
+	fmt.Fprintf(&out, "With each `CacheBackend`, %s and meet [the same faults](docs/%s#%s):\n\n", workload, Page, backendsAnchor)
 	out.WriteString("| Situation | Counted | `gossip` | `redis` | `memory` (no sharing) |\n|---|---|---|---|---|\n")
 	for _, row := range []struct{ situation, measure string }{
 		{noFault, "Token requests"},
@@ -40,8 +39,5 @@ func summarizeBackends(table pageTable) string {
 		counts := strings.Join(table.cells(row.situation, row.measure), " | ")
 		fmt.Fprintf(&out, "| %s | %s | %s |\n", row.situation, strings.ToLower(row.measure), counts)
 	}
-	out.WriteString("\nSharing saves token requests, keeps instances from revoking each other's tokens, and lets an instance restart without the provider. " +
-		"**Redis is the [better choice](docs/operations/distributed-caching.md#which-backend) if all instances may restart while the provider is down**, " +
-		"because gossip keeps tokens only in their memory.\n\n")
 	return out.String()
 }

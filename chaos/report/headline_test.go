@@ -70,9 +70,8 @@ func TestHeadline_AgreesWithTheTables(t *testing.T) {
 	doctest.CheckSection(t, figuresPath, "headline", headline)
 
 	readme := summarizeBackends(backends) +
-		fmt.Sprintf("- **%s token request** renews the token of a whole fleet, with %s simulated instances and no faults.\n", tokenRequests, fleetSizes) +
-		"- `make chaos` tests [three real Orthancs under random faults](chaos/figures.md#real-orthancs-under-faults) of containers, networks, the identity provider and Redis.\n" +
-		fmt.Sprintf("- The plugin adds about %.0f MiB to the memory of an idle Orthanc with one archive.\n", addedMemory)
+		fmt.Sprintf("\nWith %s simulated instances and no faults, a renewal costs **%s token request**. ", fleetSizes, tokenRequests) +
+		fmt.Sprintf("The plugin adds about %.0f MiB to an idle Orthanc.\n", addedMemory)
 	doctest.CheckSection(t, readmePath, "figures", readme)
 }
 

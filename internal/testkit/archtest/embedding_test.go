@@ -41,3 +41,17 @@ func TestEmbedding_CodeMatchesTheExample(t *testing.T) {
 		t.Error("docs/embedding.md shows something else than what backend/gossip/embedding_test.go runs")
 	}
 }
+
+// The Go lines of the README must be those of an example that go test compiles, without its error checks.
+func TestReadme_GoLinesMatchTheExample(t *testing.T) {
+	example, err := os.ReadFile(filepath.Join(moduleRoot(t), "backend", "gossip", "example_test.go"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	const errorCheck = "\tif err != nil {\n\t\tlog.Fatal(err)\n\t}\n"
+	withoutChecks := strings.ReplaceAll(string(example), errorCheck, "")
+	unindented := strings.ReplaceAll(withoutChecks, "\n\t", "\n")
+	if !strings.Contains(unindented, "\nfunc ExampleNewMember() {\n"+joinCodeBlocks(t, "../README.md", "go")) {
+		t.Error("README.md shows other Go lines than ExampleNewMember in backend/gossip/example_test.go")
+	}
+}
