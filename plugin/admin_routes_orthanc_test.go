@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -125,7 +126,7 @@ func TestLibraryRoutes_EachHasACase(t *testing.T) {
 		t.Fatal(err)
 	}
 	var required []string
-	for _, route := range admin.Routes(p.admin) {
+	for _, route := range listRoutes(p.admin) {
 		required = append(required, route)
 		row := regexp.MustCompile("(?m)^\\| `" + regexp.QuoteMeta(route) + "` \\|.*").Find(manual)
 		for _, argument := range regexp.MustCompile("`(\\?\\w+)").FindAllSubmatch(row, -1) {
@@ -382,4 +383,16 @@ func testUnsentSnapshot(l resendLab) {
 	l.send(plainServer, study)
 	l.awaitUnsent(0)
 	l.archive.takeStored()
+}
+
+// listRoutes reads the table of an admin handler, and returns its routes in order, in the form
+// "POST /dicomweb-oauth/servers/{name}/test".
+func listRoutes(handler http.Handler) []string {
+	routes := []string{"GET /plugins/oauth/metrics", "GET /plugins/oauth/status"}
+	placeholders := strings.NewReplacer("servers/*", "servers/{name}", "jobs/*", "jobs/{id}")
+	for path, route := range reflect.ValueOf(handler).Elem().FieldByName("routes").Seq2() {
+		routes = append(routes, route.FieldByName("method").String()+" "+adminRoot+placeholders.Replace(path.String()))
+	}
+	slices.Sort(routes)
+	return routes
 }

@@ -18,7 +18,6 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/testkit/fleettest"
 )
 
@@ -110,7 +109,7 @@ func (l resendLab) collectRoutes(outputs map[string]string) {
 		l.t.Fatal(err)
 	}
 	defer p.Close()
-	for _, route := range admin.Routes(p.admin) { // They are sorted, so GET comes before the actions.
+	for _, route := range listRoutes(p.admin) { // They are sorted, so GET comes before the actions.
 		for _, server := range echoStatuses {
 			request := strings.NewReplacer("{name}", server, "{id}", "none").Replace(route)
 			if _, done := outputs[request]; !done {

@@ -3,7 +3,6 @@ package admin
 import (
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -37,23 +36,6 @@ const maxWaitersPerRoute = 8
 // pathSelection is the server or the job that a path names. A POST route must take its arguments
 // from the path or the body, because Orthanc drops the query string of every request except GET.
 type pathSelection struct{ server, job string }
-
-// Routes lists the routes of a handler that New has returned, in the form
-// "POST /dicomweb-oauth/servers/{name}/test". Tests use it to find routes that they do not cover.
-func Routes(handler http.Handler) (all []string) {
-	placeholders := strings.NewReplacer("servers/*", "servers/{name}", "jobs/*", "jobs/{id}")
-	for path, r := range handler.(*adminHandler).routes {
-		all = append(all, r.method+" "+routePrefix+placeholders.Replace(path))
-		if hasAlias(path) {
-			all = append(all, r.method+" "+aliasPrefix+path)
-		}
-	}
-	slices.Sort(all)
-	return all
-}
-
-// hasAlias reports whether a route is also served below aliasPrefix.
-func hasAlias(path string) bool { return path == "status" || path == "metrics" }
 
 // buildRoutes returns the routes for which the configuration has functions.
 func (a *adminHandler) buildRoutes() map[string]route {
@@ -121,7 +103,7 @@ func (a *adminHandler) findRoute(u *url.URL) (found route, selected pathSelectio
 	path, hasPrefix := strings.CutPrefix(u.EscapedPath(), routePrefix)
 	if !hasPrefix {
 		path, hasPrefix = strings.CutPrefix(path, aliasPrefix)
-		hasPrefix = hasPrefix && hasAlias(path)
+		hasPrefix = hasPrefix && (path == "status" || path == "metrics")
 	}
 	if parts := strings.Split(path, "/"); len(parts) == 3 && (parts[0] == "servers" || parts[0] == "jobs") {
 		name, _ := url.PathUnescape(parts[1]) // The name is "" if it is badly escaped.
