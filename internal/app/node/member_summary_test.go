@@ -139,7 +139,7 @@ func TestMemberFlags_FitTheNoteAndAreUnknownIfMissing(t *testing.T) {
 	}
 	for note, want := range map[string]*diagnosis.MemberFlags{
 		"": nil, "yes http:8042": nil, "yes http:8042 starting": nil, "yes +": {}, longest: &all,
-		"yes +wx":                  {HasList: true, ProxyList: true, Waiting: true},
+		"yes +uwx":                 {HasList: true, ProxyList: true, Waiting: true},
 		"yes http:8042 +huz later": {HasList: true, Held: true},
 		"no +flw":                  {Forwards: true, Lost: true, Waiting: true},
 	} {

@@ -51,22 +51,13 @@ type Record struct {
 	SlowAt time.Time `json:"slow_at,omitzero"`
 }
 
-// storedRecord is the JSON form of a Record. Its field "images" is all that the format of 1.10.0 says about the images.
-type storedRecord struct {
-	recordFields
-	UIDs []Hash `json:"images,omitempty"`
-}
-
-type recordFields Record
-
-// MarshalJSON implements json.Marshaler.
-func (r Record) MarshalJSON() ([]byte, error) {
-	return json.Marshal(storedRecord{recordFields(r), r.Images.uids()})
-}
-
 // UnmarshalJSON reads the records of every release.
 func (r *Record) UnmarshalJSON(text []byte) error {
-	var stored storedRecord
+	type recordFields Record
+	var stored struct {
+		recordFields
+		UIDs []Hash `json:"images"` // Version 1.10.0 stored the images without their series.
+	}
 	err := json.Unmarshal(text, &stored)
 	*r = Record(stored.recordFields)
 	if len(r.Images) == 0 && len(stored.UIDs) > 0 {

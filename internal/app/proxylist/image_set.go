@@ -92,10 +92,3 @@ func (s ImageSet) keys() (keys []ImageKey) {
 	}
 	return keys
 }
-
-// uids returns the sorted hashes of the SOP Instance UIDs of all series.
-func (s ImageSet) uids() []Hash {
-	uids := slices.Concat(slices.Collect(maps.Values(s))...)
-	slices.Sort(uids)
-	return slices.Compact(uids)
-}

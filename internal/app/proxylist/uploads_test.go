@@ -1,7 +1,6 @@
 package proxylist
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -40,11 +39,6 @@ func TestUploads_OfAnotherSeriesClearOnlyTheirOwnImages(t *testing.T) {
 		s.want("pacs a 3")
 		s.upload(attempt{series: "1.1", outcome: upload.OutcomeStored}, "a.1", "a.2")
 		s.want("pacs a 1")
-		// Version 1.10.0 needs this field to resend after a rollback.
-		_, record := s.recordOf("a")
-		if text, _ := json.Marshal(record); !strings.Contains(string(text), fmt.Sprintf(`"images":[%d]`, HashOf("uid-a.1"))) {
-			s.Errorf("the stored record is %s", text)
-		}
 	})
 }
 

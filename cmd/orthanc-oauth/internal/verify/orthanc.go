@@ -177,12 +177,6 @@ func (o orthanc) servers(ctx context.Context, dicomWebRoot string) (map[string]s
 	return servers, nil
 }
 
-// hasPluginWithoutRules reports whether Orthanc says that it has the last plugin that had no rules.
-func (o orthanc) hasPluginWithoutRules(ctx context.Context) bool {
-	var plugin struct{ Version string }
-	return o.rest.Get(ctx, "/plugins/dicomweb-oauth", &plugin) == nil && plugin.Version == "1.10.0"
-}
-
 func withoutCredentials(address string) string {
 	parsed, err := url.Parse(address)
 	if err != nil {

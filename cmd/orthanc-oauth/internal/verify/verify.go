@@ -228,7 +228,7 @@ func (c *Comparison) findServer(ctx context.Context) (server, error) {
 		names := cmp.Or(strings.Join(slices.Sorted(maps.Keys(servers)), ", "), "none")
 		return server{}, fmt.Errorf("this Orthanc has no DICOMweb server %q; its servers are: %s", c.cfg.Server, names)
 	}
-	if found.rulesErr != nil && !c.orthanc.hasPluginWithoutRules(ctx) {
+	if found.rulesErr != nil {
 		return server{}, fmt.Errorf("cannot read from the plugin which studies belong in %q (GET /dicomweb-oauth/servers): %w", c.cfg.Server, found.rulesErr)
 	}
 	return found, nil
