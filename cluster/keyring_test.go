@@ -62,7 +62,7 @@ func TestReadSecrets_ReadsWhatKeygenWritesAndSaysWhatIsWrong(t *testing.T) {
 		"\n\n":                                  "is empty",
 		strings.Repeat(one+"\n", 4):             "4 secrets",
 		wintext.UTF16(one + "\n" + two + "\n"):  "",
-		one + "\n" + wintext.AppendedUTF16(two): "UTF-16",
+		one + "\n" + wintext.AppendedUTF16(two): "as UTF-8",
 	} {
 		file := filepath.Join(t.TempDir(), "gossip.key")
 		if err := os.WriteFile(file, []byte(content), 0o600); err != nil {

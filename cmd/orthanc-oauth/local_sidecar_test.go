@@ -13,7 +13,7 @@ import (
 func TestLocalSidecar_CommandsNameTheMistakeInItsFile(t *testing.T) {
 	t.Parallel()
 	for settings, want := range map[string]string{
-		`"AdminTokenFile": "C:\ProgramData\admin.token"`: "a backslash cannot be followed by 'P'",
+		`"AdminTokenFile": "C:\ProgramData\admin.token"`: "a backslash does not begin a valid escape",
 		`"AdminTokenFile": "C:\temp\new.token"`:          "single backslashes",
 		`"AdminTokenFile" "admin.token"`:                 "malformed JSON at line 1",
 	} {

@@ -10,31 +10,23 @@ import (
 )
 
 // OfFile returns the secret that a file with this content holds. It decodes the file with
-// textfile.Decode, and strips one trailing line ending. It returns an error if the text contains a
-// control character other than a tab or a line ending.
+// textfile.Decode, and strips one trailing line ending.
+//
+// It returns an error if the text contains a damaged character, or a control character other than a
+// tab or a line ending. No secret contains those. An editor or a shell redirection may have added
+// them, and they would invisibly change the secret.
 func OfFile(content []byte) (string, error) {
-	content = textfile.Decode(content)
-	if problem := describeInvalidBytes(content); problem != "" {
-		return "", errors.New(problem)
+	text := string(textfile.Decode(content))
+	if text != string(content) && strings.Contains(text, "\ufffd") {
+		return "", errors.New("contains a damaged character; create the file again as UTF-8")
 	}
-	value := strings.TrimSuffix(string(content), "\n")
-	return strings.TrimSuffix(value, "\r"), nil
-}
-
-// describeInvalidBytes returns an error text if decoded content still has UTF-16 or a control
-// character, and "" otherwise. No secret contains such bytes. An editor or a shell redirection may
-// have added them, and they would invisibly change the secret.
-func describeInvalidBytes(content []byte) string {
-	if textfile.HasUTF16(content) {
-		return textfile.MixedEncodingAdvice
-	}
-	for i, c := range content {
-		lineEnd := c == '\n' || c == '\r' && i+1 < len(content) && content[i+1] == '\n'
+	for i, c := range []byte(text) {
+		lineEnd := c == '\n' || strings.HasPrefix(text[i:], "\r\n")
 		if (c < ' ' || c == 0x7f) && c != '\t' && !lineEnd {
-			return fmt.Sprintf("contains a control character (byte %d is 0x%02X); create the file again", i+1, c)
+			return "", fmt.Errorf("contains a control character (byte %d is 0x%02X); create the file again as UTF-8", i+1, c)
 		}
 	}
-	return ""
+	return strings.TrimSuffix(strings.TrimSuffix(text, "\n"), "\r"), nil
 }
 
 // minKeyBytes is the minimum length of a gossip or encryption key. It matches the key size of

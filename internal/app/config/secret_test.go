@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	"orthanc-oauth/internal/testkit/testenv"
-	"orthanc-oauth/internal/util/textfile"
 )
 
 const canary = "canary-0123456789-canary"
@@ -126,10 +125,10 @@ func TestSecretRef_ExplainsLoadErrors(t *testing.T) {
 		{"missing", "", `: no such file or directory`},
 		{"empty", "\n", ` is empty; save the secret in it`},
 		{"only a byte order mark", "\xef\xbb\xbf\n", ` is empty; save the secret in it`},
-		{"damaged utf-16", "\xff\xfeh\x00u", " " + textfile.MixedEncodingAdvice},
-		{"zero byte", "hush\x00\n", ` contains a control character (byte 5 is 0x00); create the file again`},
-		{"escape", "\x1bhush", ` contains a control character (byte 1 is 0x1B); create the file again`},
-		{"carriage return within", "hu\rsh\n", ` contains a control character (byte 3 is 0x0D); create the file again`},
+		{"damaged utf-16", "\xff\xfeh\x00u", ` contains a damaged character; create the file again as UTF-8`},
+		{"zero byte", "hush\x00\n", ` contains a control character (byte 5 is 0x00); create the file again as UTF-8`},
+		{"escape", "\x1bhush", ` contains a control character (byte 1 is 0x1B); create the file again as UTF-8`},
+		{"carriage return within", "hu\rsh\n", ` contains a control character (byte 3 is 0x0D); create the file again as UTF-8`},
 		{"large", strings.Repeat("x", maxSecretBytes+1), ` is larger than 64 KiB; check that this is the right file`},
 	}
 	for _, tt := range tests {

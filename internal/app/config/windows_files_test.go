@@ -56,8 +56,8 @@ func TestParse_ExplainsMistakesMadeOnWindows(t *testing.T) {
 	der := writeFile(t, "ca.cer", string(block.Bytes))
 	appended := writeFile(t, "secret", "old\n"+wintext.AppendedUTF16("new\n"))
 	for name, c := range map[string]struct{ text, want string }{
-		"UTF-16 without a mark":  {wintext.AppendedUTF16(withServer("", "")), "contains UTF-16 text"},
-		"a secret added with >>": {withSecretFile(fmt.Sprintf("%q", appended)), "as after >> in PowerShell"},
+		"UTF-16 without a mark":  {wintext.AppendedUTF16(withServer("", "")), "save the file as UTF-8"},
+		"a secret added with >>": {withSecretFile(fmt.Sprintf("%q", appended)), "create the file again as UTF-8"},
 		"a certificate in DER":   {withServer(fmt.Sprintf(`"VerifySSL": %q, `, der), ""), "in the binary DER format"},
 		"an invalid escape":      {withSecretFile(`"C:\ProgramData\secret"`), backslashAdvice},
 		`\u`:                     {withSecretFile(`"C:\users\secret"`), backslashAdvice},

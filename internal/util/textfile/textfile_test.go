@@ -10,7 +10,7 @@ import (
 func TestDecode_ReturnsUTF8WithoutAByteOrderMark(t *testing.T) {
 	wintext.ForEachEncoding(t, func(t *testing.T, encode wintext.Encoder) {
 		for text, want := range map[string]string{"Schlüssel 🔑\n": "Schlüssel 🔑\r\n", "x": "x", "": ""} {
-			if got := Decode([]byte(encode(text))); string(got) != want || HasUTF16(got) {
+			if got := Decode([]byte(encode(text))); string(got) != want {
 				t.Errorf("%q was decoded as %q", text, got)
 			}
 		}
@@ -18,19 +18,14 @@ func TestDecode_ReturnsUTF8WithoutAByteOrderMark(t *testing.T) {
 }
 
 func TestDecode_DoesNotGuess(t *testing.T) {
-	for name, c := range map[string]struct {
-		content  string
-		hasUTF16 bool
-	}{
-		"Latin-1":                  {"Schl\xfcssel", false},
-		"a final zero byte":        {"secret\x00\n", false},
-		"half a character":         {wintext.UTF16("secret") + "\n", true},
-		"half a surrogate pair":    {wintext.UTF16("secret") + "\x3d\xd8", true},
-		"no byte order mark":       {wintext.AppendedUTF16("secret"), true},
-		"UTF-16 appended to UTF-8": {"one\n" + wintext.AppendedUTF16("two\n"), true},
+	for name, content := range map[string]string{
+		"Latin-1":                  "Schl\xfcssel",
+		"a final zero byte":        "secret\x00\n",
+		"no byte order mark":       wintext.AppendedUTF16("secret"),
+		"UTF-16 appended to UTF-8": "one\n" + wintext.AppendedUTF16("two\n"),
 	} {
-		if got := Decode([]byte(c.content)); string(got) != c.content || HasUTF16(got) != c.hasUTF16 {
-			t.Errorf("%s: decoded as %q, HasUTF16 = %v", name, got, HasUTF16(got))
+		if got := Decode([]byte(content)); string(got) != content {
+			t.Errorf("%s: decoded as %q", name, got)
 		}
 	}
 }

@@ -72,12 +72,8 @@ var unsupportedProfileKeys = []string{"role_arn", "source_profile", "sso_session
 // parseProfile returns the keys of the named profile from a file in AWS's INI format. Errors may
 // name settings, but never their values.
 func parseProfile(content []byte, name string) (awsSession, error) {
-	content = textfile.Decode(content)
-	settings := profileSettings(content, name)
-	switch {
-	case settings == nil && textfile.HasUTF16(content):
-		return awsSession{}, errors.New("the file " + textfile.MixedEncodingAdvice)
-	case settings == nil:
+	settings := profileSettings(textfile.Decode(content), name)
+	if settings == nil {
 		return awsSession{}, errors.New("the profile does not exist in the AWS credentials file")
 	}
 	s := awsSession{accessKey: settings["aws_access_key_id"], secret: settings["aws_secret_access_key"], token: settings["aws_session_token"]}

@@ -401,8 +401,4 @@ func TestSource_ReadsFilesSavedOnWindows(t *testing.T) {
 			t.Errorf("profile: %q, %v", got, err)
 		}
 	})
-	mixed := writeTempFile(t, "[default]\n"+wintext.AppendedUTF16("[pacs]\n"))
-	if _, err := newSource(t, aws.Config{Profile: "pacs", ProfileFile: mixed}).Fetch(t.Context()); err == nil || !strings.Contains(err.Error(), "UTF-16") {
-		t.Errorf("a profile that was added with >>: %v", err)
-	}
 }

@@ -1,6 +1,7 @@
 package configfile
 
 import (
+	"bytes"
 	"crypto/rand"
 	"encoding/base64"
 	"fmt"
@@ -34,8 +35,8 @@ func ReadSecretFile(name string) ([]byte, error) {
 		return nil, err
 	}
 	content, err := os.ReadFile(name)
-	if content = textfile.Decode(content); textfile.HasUTF16(content) {
-		return nil, fmt.Errorf("%s %s", name, textfile.MixedEncodingAdvice)
+	if content = textfile.Decode(content); bytes.IndexByte(content, 0) >= 0 {
+		return nil, fmt.Errorf("%s contains a zero byte; create the file again as UTF-8", name)
 	}
 	return content, err
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
@@ -26,7 +27,7 @@ func Read(name string) (setup.ConfigFile, error) {
 		return setup.ConfigFile{}, err
 	}
 	text := files[0].Text
-	if textfile.HasUTF16(text) { // The file is saved as UTF-8 after the change.
+	if !utf8.Valid(text) { // UTF-16 is saved as UTF-8 after the change. Any other file keeps its byte order mark.
 		text = textfile.Decode(text)
 	}
 	return setup.ParseConfigFile(string(text))
