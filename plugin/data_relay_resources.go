@@ -150,7 +150,7 @@ func instancesOf(r orthanc.API, id string) (found []storedInstance, failure erro
 		return err == nil && json.Unmarshal(response.Body, result) == nil
 	}
 	var one storedInstance
-	if get("/instances/"+id, &one) {
+	if get(orthanc.InstanceURI(id), &one) {
 		return []storedInstance{one}, nil
 	}
 	for _, level := range []string{"studies", "series", "patients"} {
@@ -185,7 +185,7 @@ func (b stowBody) contentLength() int64 {
 // write fails, the request has ended and the proxy reports the cause.
 func (b stowBody) writeTo(w io.Writer, r restAPI) *problem.Problem {
 	for i, instance := range b.instances {
-		file, err := r.Call(http.MethodGet, "/instances/"+instance.ID+"/file", nil)
+		file, err := r.Call(http.MethodGet, orthanc.InstanceURI(instance.ID)+"/file", nil)
 		if err != nil {
 			return problem.CallerError(http.StatusInternalServerError, problem.CodeRequest,
 				fmt.Sprintf("the upload was aborted, because Orthanc cannot read image %d of %d: %v", i+1, len(b.instances), err),

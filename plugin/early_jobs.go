@@ -100,7 +100,7 @@ func (e *earlyJobs) resubmitIfServerWasMissing(ctx context.Context, id string) b
 	if _, still := e.missingServer(id); !still || ctx.Err() != nil {
 		return false
 	}
-	if e.client.Call(http.MethodPost, "/jobs/"+id+"/resubmit", struct{}{}, nil) != nil {
+	if e.client.Call(http.MethodPost, orthanc.JobURI(id)+"/resubmit", struct{}{}, nil) != nil {
 		return false
 	}
 	e.log.Info("resubmitted a job that began before its server was registered", "job", id, "server", server)
@@ -116,7 +116,7 @@ func (e *earlyJobs) missingServer(id string) (server string, missing bool) {
 		ErrorCode int
 		Content   struct{ FunctionErrorDetails string }
 	}
-	err := e.client.Get("/jobs/"+id, &j)
+	err := e.client.Get(orthanc.JobURI(id), &j)
 	if err != nil || j.Type != orthanc.StowJobType || j.State != orthanc.JobFailed || j.ErrorCode == orthanc.ErrorCodeCancelled {
 		return "", false
 	}

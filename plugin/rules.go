@@ -31,7 +31,7 @@ func (p *plugin) judgeForScript(ctx context.Context, name, study string) admin.V
 	client := orthanc.NewClient(p.host)
 	verdict, err := p.rules.Of(to.Name).JudgeByID(study, client.Get)
 	if err != nil {
-		if !errors.Is(client.Get("/studies/"+study, nil), orthanc.ErrNotFound) {
+		if !errors.Is(client.Get(orthanc.StudyURI(study), nil), orthanc.ErrNotFound) {
 			listErr := p.unsent.AddUnjudged(ctx, to, study, cause.Text(err.Error()))
 			p.log.Warn("forward.lua does not send a study, because its tags cannot be read", "server", to.Name, "study", study, "error", errors.Join(err, listErr),
 				"hint", "check Orthanc's storage and its log, then run orthanc-oauth resend")

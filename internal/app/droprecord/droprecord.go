@@ -12,7 +12,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -26,9 +25,6 @@ const (
 	// idLength is how much of an image's ID the record keeps. These 64 bits tell the images of one study
 	// apart, in less than half the space.
 	idLength = 17
-	// etagOfMissing matches no stored record. Orthanc ignores If-Match while the metadata is missing, so
-	// a write with this ETag succeeds only if no other writer has created the record in the meantime.
-	etagOfMissing = `"0-missing"`
 	// givenUpSuffix follows a server's name in the key of its second list, which repeats the images that were only given
 	// up. No server's name has a slash. Version 1.11.0 keeps this list, and takes all dropped images for withheld.
 	givenUpSuffix = "/given_up"
@@ -44,12 +40,6 @@ type Record struct {
 	ids map[string][]string // It has the sorted, shortened IDs of the images by the server's name.
 }
 
-// API calls Orthanc's REST API. Do must send IfMatch, return the ETag header unchanged, and wrap
-// orthanc.ErrNotFound for the status 404 and orthanc.ErrConflict for 409.
-type API interface {
-	Do(orthanc.Request) (orthanc.Response, error)
-}
-
 // Parse reads the text of the metadata. A missing or damaged record is empty, so it excuses no image.
 func Parse(text string) Record {
 	var ids map[string][]string
@@ -63,9 +53,9 @@ func Parse(text string) Record {
 }
 
 // Read returns the record of a study. It is empty if the study has been deleted.
-func Read(api API, study string) (Record, error) {
-	stored, err := api.Do(orthanc.Request{Method: http.MethodGet, URI: "/studies/" + study + "/metadata/" + Metadata})
-	if err != nil && !errors.Is(err, orthanc.ErrNotFound) {
+func Read(client orthanc.Client, study string) (Record, error) {
+	stored, err := client.ReadMetadata(study, Metadata)
+	if err != nil {
 		return Record{}, fmt.Errorf("read the dropped images of study %s: %w", study, err)
 	}
 	return Parse(string(stored.Body)), nil
@@ -92,8 +82,8 @@ func (r Record) ServersWithGivenUp() (servers []string) {
 
 // Add records that images of a study were withheld from a server. So are those that had been given up. The study and
 // the images are Orthanc's IDs.
-func Add(api API, study, server string, imageIDs []string) error {
-	return update(api, study, func(r *Record) bool {
+func Add(client orthanc.Client, study, server string, imageIDs []string) error {
+	return update(client, study, func(r *Record) bool {
 		_, hadGivenUp := r.ids[server+givenUpSuffix]
 		delete(r.ids, server+givenUpSuffix)
 		delete(r.ids, server+givenUpAtSuffix)
@@ -102,12 +92,12 @@ func Add(api API, study, server string, imageIDs []string) error {
 }
 
 // GiveUp is like Add, but leaves the study's other images free to be sent. An image that is withheld stays so.
-func GiveUp(api API, study, server string, imageIDs []string) error {
-	lastUpdate, err := api.Do(orthanc.Request{Method: http.MethodGet, URI: "/studies/" + study + "/metadata/LastUpdate"})
-	if err != nil && !errors.Is(err, orthanc.ErrNotFound) {
+func GiveUp(client orthanc.Client, study, server string, imageIDs []string) error {
+	lastUpdate, err := client.ReadMetadata(study, "LastUpdate")
+	if err != nil {
 		return fmt.Errorf("read the last update of study %s: %w", study, err)
 	}
-	return update(api, study, func(r *Record) bool {
+	return update(client, study, func(r *Record) bool {
 		r.add(server+givenUpSuffix, r.add(server, imageIDs))
 		var times []string
 		for _, id := range imageIDs {
@@ -120,42 +110,23 @@ func GiveUp(api API, study, server string, imageIDs []string) error {
 }
 
 // CountOthers counts the images of a study that were not dropped for a server. It returns 0 for a withheld study.
-func CountOthers(api API, study, server string) (int, error) {
-	record, err := Read(api, study)
+func CountOthers(client orthanc.Client, study, server string) (int, error) {
+	record, err := Read(client, study)
 	if err != nil || len(record.ids[server]) > len(record.ids[server+givenUpSuffix]) {
 		return 0, err
 	}
-	images, err := readImages(api, study)
+	images, err := client.ImagesOfStudy(study)
 	return len(slices.DeleteFunc(images, func(id string) bool { return record.Has(server, id) })), err
-}
-
-// readImages returns no images for a deleted study.
-func readImages(api API, study string) (images []string, err error) {
-	response, err := api.Do(orthanc.Request{Method: http.MethodGet, URI: "/studies/" + study + "/series"})
-	var all []struct{ Instances []string }
-	if err == nil && json.Unmarshal(response.Body, &all) != nil { // The decoder's error can quote patient data.
-		err = errors.New("the response is not in the expected format")
-	}
-	if err != nil && !errors.Is(err, orthanc.ErrNotFound) {
-		return nil, fmt.Errorf("read the images of study %s: %w", study, err)
-	}
-	for _, series := range all {
-		images = append(images, series.Instances...)
-	}
-	return images, nil
 }
 
 // update applies a change until that finds nothing left to do, and so keeps the entries of a concurrent writer. A deleted
 // study needs no record, so it is no error.
 //
 // It reads the record back after a write, because If-Match does not stop two transactions that overlap in PostgreSQL.
-func update(api API, study string, change func(*Record) (hasChanged bool)) error {
-	uri := "/studies/" + study + "/metadata/" + Metadata
+func update(client orthanc.Client, study string, change func(*Record) (hasChanged bool)) error {
 	for writes := 0; ; writes++ {
-		stored, err := api.Do(orthanc.Request{Method: http.MethodGet, URI: uri})
-		if errors.Is(err, orthanc.ErrNotFound) {
-			stored = orthanc.Response{ETag: etagOfMissing}
-		} else if err != nil {
+		stored, err := client.ReadMetadata(study, Metadata)
+		if err != nil {
 			return fmt.Errorf("read the dropped images of study %s: %w", study, err)
 		}
 		record := Parse(string(stored.Body))
@@ -165,8 +136,7 @@ func update(api API, study string, change func(*Record) (hasChanged bool)) error
 		if writes == maxWrites {
 			return fmt.Errorf("record the dropped images of study %s: %w", study, orthanc.ErrConflict)
 		}
-		text, _ := json.Marshal(record.ids) // Strings can always be encoded.
-		_, err = api.Do(orthanc.Request{Method: http.MethodPut, URI: uri, IfMatch: stored.ETag, Body: text})
+		err = client.WriteMetadata(study, Metadata, stored.ETag, record.ids)
 		if errors.Is(err, orthanc.ErrNotFound) {
 			return nil
 		}

@@ -57,9 +57,9 @@ func (s *fakeStudy) Do(request orthanc.Request) (orthanc.Response, error) {
 	return orthanc.Response{}, nil
 }
 
-func mustAdd(t *testing.T, api API, server string, imageIDs ...string) {
+func mustAdd(t *testing.T, api *fakeStudy, server string, imageIDs ...string) {
 	t.Helper()
-	if err := Add(api, "study", server, imageIDs); err != nil {
+	if err := Add(orthanc.Client{Transport: api}, "study", server, imageIDs); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -123,7 +123,7 @@ func TestAdd_FailsUnlessTheImagesAreRecordedOrTheStudyIsGone(t *testing.T) {
 		"a failed write":    {fakeStudy{writeError: errDatabase}, errDatabase},
 		"endless conflicts": {fakeStudy{writeError: orthanc.ErrConflict}, orthanc.ErrConflict},
 	} {
-		if err := Add(&c.study, "study", "archive", []string{first}); !errors.Is(err, c.want) {
+		if err := Add(orthanc.Client{Transport: &c.study}, "study", "archive", []string{first}); !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)
 		}
 	}
@@ -133,7 +133,7 @@ func TestGiveUp_NamesItsImagesInASecondListUntilTheStudyIsWithheld(t *testing.T)
 	study := &fakeStudy{lastUpdate: "20270101T000000"}
 	giveUp := func(server string, imageIDs ...string) {
 		t.Helper()
-		if err := GiveUp(study, "study", server, imageIDs); err != nil {
+		if err := GiveUp(orthanc.Client{Transport: study}, "study", server, imageIDs); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -1,9 +1,8 @@
 package droprecord
 
 import (
-	"encoding/json"
+	"fmt"
 	"math"
-	"net/http"
 	"slices"
 	"strconv"
 
@@ -16,23 +15,21 @@ const lastChangeSuffix = "/last_change"
 
 // WithholdStudy adds all images that a study has now, and returns their number. Forward may have queued some of them, so
 // it also records how far the change log goes.
-func WithholdStudy(api API, study, server string) (int, error) {
-	images, err := readImages(api, study)
+func WithholdStudy(client orthanc.Client, study, server string) (int, error) {
+	images, err := client.ImagesOfStudy(study)
 	if err != nil {
-		return 0, err
+		return 0, fmt.Errorf("read the images of study %s: %w", study, err)
 	}
 	// The site may deny the command this route. Later files of the same images are then withheld too.
 	log := struct{ Last int64 }{math.MaxInt64}
-	if response, err := api.Do(orthanc.Request{Method: http.MethodGet, URI: "/changes?last"}); err == nil {
-		_ = json.Unmarshal(response.Body, &log)
-	}
-	err = update(api, study, func(r *Record) bool {
+	_ = client.Changes("last", &log)
+	err = update(client, study, func(r *Record) bool {
 		return len(r.add(server+lastChangeSuffix, []string{strconv.FormatInt(log.Last, 10)})) > 0
 	})
 	if err != nil {
 		return 0, err
 	}
-	return len(images), Add(api, study, server, images)
+	return len(images), Add(client, study, server, images)
 }
 
 // WithholdsChange reports whether WithholdStudy has covered the file that Orthanc logged with this Seq. A file that has

@@ -53,7 +53,7 @@ var errSeqOverflow = errors.New("the numbers in Orthanc's log of changes have ov
 const overflowAdvice = "have the database number its changes from 1 again; forwarding then continues, and orthanc-oauth unsent says how to check the archive"
 
 func readChanges(client orthanc.Client, query string) (page logPage, err error) {
-	if err := client.Get("/changes?"+query, &page); err != nil {
+	if err := client.Changes(query, &page); err != nil {
 		return page, err
 	}
 	if page.Last < 0 || slices.ContainsFunc(page.Changes, func(e logEntry) bool { return e.Seq < 0 }) {

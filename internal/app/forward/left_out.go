@@ -126,8 +126,8 @@ func (f *follower) recall(s *study, own mark, studyOf map[string]string) error {
 	if verdict, _ := set.JudgeByID(s.id, f.client.Get); verdict.IsLeftOut() {
 		return nil
 	}
-	var all []struct{ Instances []string }
-	if err := f.client.Get("/studies/"+s.id+"/series", &all); err != nil && !errors.Is(err, orthanc.ErrNotFound) {
+	images, err := f.client.ImagesOfStudy(s.id)
+	if err != nil {
 		return err
 	}
 	dropped, err := droprecord.Read(f.client, s.id)
@@ -139,12 +139,10 @@ func (f *follower) recall(s *study, own mark, studyOf map[string]string) error {
 		isQueued[c.image] = true
 	}
 	first := s.changes[0]
-	for _, series := range all {
-		for _, image := range series.Instances {
-			if own.LeftOut.has(image) && !isQueued[image] && !dropped.Has(f.server.Name, image) {
-				f.queue.add(s.id, &change{seq: first.seq, image: image, arrivedAt: first.arrivedAt, dueAt: time.Now(), isRecalled: true})
-				studyOf[image] = s.id
-			}
+	for _, image := range images {
+		if own.LeftOut.has(image) && !isQueued[image] && !dropped.Has(f.server.Name, image) {
+			f.queue.add(s.id, &change{seq: first.seq, image: image, arrivedAt: first.arrivedAt, dueAt: time.Now(), isRecalled: true})
+			studyOf[image] = s.id
 		}
 	}
 	return nil

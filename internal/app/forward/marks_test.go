@@ -56,7 +56,7 @@ func (o namedMarks) Do(request orthanc.Request) (orthanc.Response, error) {
 }
 
 func TestMark_IsFoundAlthoughItsNumberHasAName(t *testing.T) {
-	client := orthanc.Client{API: namedMarks{text: `{"` + position{}.server().Hash() + `": {"changes": [[4, 5]]}}`}}
+	client := orthanc.Client{Transport: namedMarks{text: `{"` + position{}.server().Hash() + `": {"changes": [[4, 5]]}}`}}
 	f := &follower{client: client, marks: newMarkStore(client, "process", position{})}
 	if facts, err := f.readFacts("a"); err != nil || !facts.mark.Changes.contains(4) {
 		t.Errorf("the facts are %+v, %v", facts, err)

@@ -1,7 +1,6 @@
 package orthanc
 
 import (
-	"errors"
 	"fmt"
 )
 
@@ -32,18 +31,38 @@ type Capabilities struct {
 	FixedIdentifier  bool // DatabaseServerIdentifier is set.
 }
 
+// System is Orthanc's description of itself.
+type System struct {
+	Version               string
+	APIVersion            int
+	HasLabels, ReadOnly   bool
+	DatabaseBackendPlugin string
+	Performance           struct{ ConcurrentJobs int } // Old versions lack it.
+}
+
+// System asks Orthanc for its description.
+func (c Client) System() (system System, err error) {
+	err = c.Get("/system", &system)
+	return system, err
+}
+
+// Plugin describes a plugin of Orthanc.
+type Plugin struct{ Version, RootURI string }
+
+// DICOMwebPlugin fails with ErrNotFound if Orthanc has not loaded that plugin.
+func (c Client) DICOMwebPlugin() (plugin Plugin, err error) {
+	err = c.Get("/plugins/dicom-web", &plugin)
+	return plugin, err
+}
+
 // DetectCapabilities asks Orthanc for its versions. It leaves the fields zero that follow from the configuration.
 func (c Client) DetectCapabilities() (Capabilities, error) {
-	var system struct {
-		Version               string
-		HasLabels, ReadOnly   bool
-		DatabaseBackendPlugin string
-	}
-	if err := c.Get("/system", &system); err != nil {
+	system, err := c.System()
+	if err != nil {
 		return Capabilities{}, err
 	}
-	var dicomWeb struct{ Version string }
-	if err := c.Get("/plugins/dicom-web", &dicomWeb); err != nil && !errors.Is(err, ErrNotFound) {
+	dicomWeb, err := c.DICOMwebPlugin()
+	if err != nil && !IsNotFound(err) {
 		return Capabilities{}, err
 	}
 	var minor int

@@ -2,11 +2,8 @@ package orthanc
 
 import (
 	"errors"
-	"net/http"
 	"slices"
 	"time"
-
-	"orthanc-oauth/internal/app/resend/schedule"
 )
 
 // Instance describes an instance that Orthanc stores.
@@ -20,18 +17,10 @@ type Instance struct {
 	Study string `json:"-"` // Only LocateInstances sets it.
 }
 
-// Content returns the zero value for nil, which stands for an instance that has been deleted.
-func (i *Instance) Content() schedule.File {
-	if i == nil {
-		return schedule.File{}
-	}
-	return schedule.File{Bytes: i.FileSize, UID: i.MainDicomTags.SOPInstanceUID}
-}
-
 // Instance returns nil if Orthanc does not have the instance.
 func (c Client) Instance(id string) (*Instance, error) {
 	var info Instance
-	err := c.Get("/instances/"+id, &info)
+	err := c.Get(InstanceURI(id), &info)
 	if errors.Is(err, ErrNotFound) {
 		return nil, nil
 	}
@@ -131,7 +120,7 @@ type InstanceLabels struct {
 // LabelsInStudy returns the labels of each instance of a study, or nothing if the study has been deleted.
 func (c Client) LabelsInStudy(study string) ([]InstanceLabels, error) {
 	var instances []InstanceLabels
-	err := c.Get("/studies/"+study+"/instances", &instances)
+	err := c.Get(StudyURI(study)+"/instances", &instances)
 	if errors.Is(err, ErrNotFound) {
 		return nil, nil
 	}
@@ -160,7 +149,7 @@ func (c Client) findLabelled(level, label string) ([]string, error) {
 			"Level": level, "Query": struct{}{}, "Labels": []string{label}, "Since": len(all), "Limit": findPageSize,
 		}
 		var page []string
-		if err := c.Call(http.MethodPost, "/tools/find", query, &page); err != nil || len(page) == 0 {
+		if err := c.Find(query, &page); err != nil || len(page) == 0 {
 			return all, err
 		}
 		all = append(all, page...)
@@ -176,14 +165,14 @@ func (c Client) ExpandResource(id string, submittedAt time.Time) (meant, later [
 		Metadata struct{ ReceptionDate string }
 	}
 	var found []resource
-	if err := c.Call(http.MethodPost, "/tools/bulk-content", map[string]any{"Resources": []string{id}, "Short": true}, &found); err != nil || len(found) == 0 {
+	if err := c.BulkContent(map[string]any{"Resources": []string{id}, "Short": true}, &found); err != nil || len(found) == 0 {
 		return nil, nil, err
 	}
 	if found[0].Type == "Instance" {
 		return []string{id}, nil, nil
 	}
 	query := map[string]any{"Resources": []string{id}, "Level": "Instance", "Metadata": true, "Short": true}
-	if err := c.Call(http.MethodPost, "/tools/bulk-content", query, &found); err != nil && !errors.Is(err, ErrNotFound) {
+	if err := c.BulkContent(query, &found); err != nil && !errors.Is(err, ErrNotFound) {
 		return nil, nil, err
 	}
 	for _, instance := range found {

@@ -25,8 +25,10 @@ const (
 	JobFailed    JobState = "Failure"
 )
 
-// Job holds the fields of a job that package resend reads. Other fields may name patients.
+// Job holds the fields of a job that this program reads. Other fields may name patients.
 type Job struct {
+	ID               string
+	Priority         int
 	Type             string
 	State            JobState
 	ErrorCode        int
@@ -61,23 +63,35 @@ func (j *Job) HasEnded() bool { return j.State == JobSucceeded || j.State == Job
 // Job returns nil if Orthanc has forgotten the job.
 func (c Client) Job(id string) (*Job, error) {
 	var status Job
-	err := c.Get("/jobs/"+id, &status)
+	err := c.Get(JobURI(id), &status)
 	if errors.Is(err, ErrNotFound) {
 		return nil, nil
 	}
 	return &status, err
 }
 
+// JobIDs returns the IDs of all jobs that Orthanc remembers.
+func (c Client) JobIDs() (ids []string, err error) {
+	err = c.Get("/jobs", &ids)
+	return ids, err
+}
+
+// EachJob visits all jobs that Orthanc remembers.
+func (c Client) EachJob(visit func(Job)) error { return c.Get("/jobs?expand", Each(visit)) }
+
 // CancelJob asks Orthanc to cancel a job.
 func (c Client) CancelJob(id string) error {
-	return c.Call(http.MethodPost, "/jobs/"+id+"/cancel", struct{}{}, nil)
+	return c.Call(http.MethodPost, JobURI(id)+"/cancel", struct{}{}, nil)
 }
 
 // SubmitStow starts a job that uploads instances, and returns its id. ServerURI is the route of a
 // server of the DICOMweb plugin.
 func (c Client) SubmitStow(serverURI string, instances []string, priority int, headers map[string]string) (id string, err error) {
 	var submitted struct{ ID string }
-	body := map[string]any{"Resources": instances, "Synchronous": false, "Priority": priority, "HttpHeaders": headers}
+	body := map[string]any{"Resources": instances, "Synchronous": false, "Priority": priority}
+	if headers != nil {
+		body["HttpHeaders"] = headers
+	}
 	if err := c.exchange(Request{Method: http.MethodPost, URI: serverURI + "/stow", OfPlugin: true}, body, &submitted); err != nil {
 		return "", err
 	}

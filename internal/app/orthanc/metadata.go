@@ -36,13 +36,30 @@ func MayBeUnderName(expanded map[string]string, number string) bool {
 	return false
 }
 
+// ReadMetadata returns one piece of a study's metadata, by its name or number. If that or the study is missing, the
+// response has no body, and an ETag with which a write only creates the metadata.
+func (c Client) ReadMetadata(study, name string) (Response, error) {
+	response, err := c.Do(Request{Method: http.MethodGet, URI: metadataURI(study, name)})
+	if IsNotFound(err) {
+		return Response{ETag: etagOfMissing}, nil
+	}
+	return response, err
+}
+
+// WriteMetadata stores a value as JSON. It fails with ErrConflict if the metadata no longer has this ETag.
+func (c Client) WriteMetadata(study, name, etag string, value any) error {
+	text, _ := json.Marshal(value) // The values consist of strings, numbers and times.
+	_, err := c.Do(Request{Method: http.MethodPut, URI: metadataURI(study, name), IfMatch: etag, Body: text})
+	return err
+}
+
+func metadataURI(study, name string) string { return StudyURI(study) + "/metadata/" + name }
+
 // StudyMetadata is one kind of metadata of studies. Its text is a JSON object with values of type T.
 type StudyMetadata[T any] struct {
 	Client Client
 	ID     string // Orthanc's number for the metadata
 }
-
-func (m StudyMetadata[T]) uri(study string) string { return "/studies/" + study + "/metadata/" + m.ID }
 
 // Parse treats missing or damaged metadata as empty.
 func (StudyMetadata[T]) Parse(text []byte) (values map[string]T) {
@@ -59,10 +76,7 @@ func (m StudyMetadata[T]) Read(study string) (map[string]T, error) {
 }
 
 func (m StudyMetadata[T]) read(study string) (values map[string]T, etag string, err error) {
-	response, err := m.Client.Do(Request{Method: http.MethodGet, URI: m.uri(study)})
-	if errors.Is(err, ErrNotFound) {
-		return map[string]T{}, etagOfMissing, nil
-	}
+	response, err := m.Client.ReadMetadata(study, m.ID)
 	if err != nil {
 		return nil, "", fmt.Errorf("cannot read the metadata of study %s: %w", study, err)
 	}
@@ -77,12 +91,11 @@ func (m StudyMetadata[T]) Update(study string, change func(map[string]T) bool) e
 		if err != nil || !change(values) {
 			return err
 		}
-		request := Request{Method: http.MethodDelete, URI: m.uri(study), IfMatch: etag}
 		if len(values) > 0 {
-			request.Method = http.MethodPut
-			request.Body, _ = json.Marshal(values) // The values consist of strings, numbers and times.
+			err = m.Client.WriteMetadata(study, m.ID, etag, values)
+		} else {
+			_, err = m.Client.Do(Request{Method: http.MethodDelete, URI: metadataURI(study, m.ID), IfMatch: etag})
 		}
-		_, err = m.Client.Do(request)
 		if err == nil || errors.Is(err, ErrNotFound) {
 			return nil
 		}

@@ -44,7 +44,7 @@ func (o Offers[T]) PublishOn(carrier, process string, offer T) error {
 	if err != nil {
 		return err
 	}
-	return o.Metadata.Client.Call(http.MethodPut, "/studies/"+carrier+"/labels/"+label, nil, nil)
+	return o.Metadata.Client.Call(http.MethodPut, StudyURI(carrier)+"/labels/"+label, nil, nil)
 }
 
 // Take passes the offers that some of the labels announce to store, and removes each one that has been
@@ -82,5 +82,5 @@ func (o Offers[T]) take(carrier, label string, store func(process string, offer 
 	if err != nil {
 		return err
 	}
-	return o.Metadata.Client.Call(http.MethodDelete, "/studies/"+carrier+"/labels/"+label, nil, nil)
+	return o.Metadata.Client.Call(http.MethodDelete, StudyURI(carrier)+"/labels/"+label, nil, nil)
 }

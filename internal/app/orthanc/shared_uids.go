@@ -2,7 +2,6 @@ package orthanc
 
 import (
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 )
@@ -48,7 +47,7 @@ func (c Client) FindSharedUIDs(uids map[string]string) (map[string]string, error
 // findByUIDs returns the sorted ids of the instances that have any of the UIDs, but at most one more than there are UIDs.
 func (c Client) findByUIDs(uids ...string) (ids []string, err error) {
 	query := map[string]any{"Level": "Instance", "Query": map[string]string{"SOPInstanceUID": strings.Join(uids, `\`)}, "Limit": len(uids) + 1}
-	err = c.Call(http.MethodPost, "/tools/find", query, &ids)
+	err = c.Find(query, &ids)
 	slices.Sort(ids)
 	return ids, err
 }

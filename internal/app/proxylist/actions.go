@@ -10,6 +10,7 @@ import (
 
 	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/droprecord"
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/runloop"
 	"orthanc-oauth/internal/app/resend/upload"
@@ -34,7 +35,7 @@ func (l *List) Resend(ctx context.Context, selection resend.Selection) (resend.S
 func (l *List) Drop(ctx context.Context, selection resend.Selection) (resend.Selected, error) {
 	selected, err := l.drop(ctx, selection)
 	if l.cfg.Engine != nil { // For a sidecar, the command counts.
-		selected.OtherImages = CountOtherImages(l.cfg.Orthanc, selected.GivenUp)
+		selected.OtherImages = CountOtherImages(orthanc.NewClient(l.cfg.Orthanc), selected.GivenUp)
 	}
 	return selected, err
 }
@@ -75,7 +76,7 @@ func (l *List) recordDrops(ctx context.Context, dropped []removal) int {
 	locating, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	_ = l.await(locating, func() error {
-		locator := Locator{API: l.cfg.Orthanc.Do}
+		locator := Locator{Client: orthanc.Client{Transport: l.cfg.Orthanc}}
 		for _, r := range dropped {
 			study, images, err := locator.LocateDrop(r.Record, r.isGivenUp)
 			for err != nil && taskgroup.Sleep(l.tasks.Context(), runloop.ErrorPause) {
@@ -109,12 +110,12 @@ func (l *Locator) LocateDrop(r Record, isGivenUp bool) (study string, images []s
 const maxCountedStudies = 20
 
 // CountOtherImages returns the value of resend.Selected.OtherImages, once the drop is recorded.
-func CountOtherImages(api droprecord.API, givenUp []resend.StudyName) (total int) {
+func CountOtherImages(client orthanc.Client, givenUp []resend.StudyName) (total int) {
 	if len(givenUp) > maxCountedStudies {
 		return resend.Uncounted
 	}
 	for _, name := range givenUp {
-		count, err := droprecord.CountOthers(api, name.Study, name.Server)
+		count, err := droprecord.CountOthers(client, name.Study, name.Server)
 		if err != nil {
 			return resend.Uncounted
 		}

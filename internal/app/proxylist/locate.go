@@ -2,10 +2,8 @@ package proxylist
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 
 	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/resend/upload"
@@ -22,7 +20,7 @@ type Location struct {
 
 // Locator finds the images of records.
 type Locator struct {
-	API orthanc.Caller
+	Client orthanc.Client
 
 	studiesByUID map[Hash][]string // It is nil until a study has to be searched for.
 }
@@ -38,7 +36,7 @@ func (l *Locator) FindStudy(r Record) (string, error) {
 	if r.StudyUID == 0 || r.OrthancID != "" {
 		return r.shownStudy(), nil
 	}
-	if err := l.get("/studies/"+r.Study, new(resource)); !errors.Is(err, orthanc.ErrNotFound) {
+	if err := l.get(orthanc.StudyURI(r.Study), new(resource)); !errors.Is(err, orthanc.ErrNotFound) {
 		return r.Study, err
 	}
 	err := l.readStudies()
@@ -54,7 +52,7 @@ func (l *Locator) Locate(r Record) (found Location, err error) {
 		return found, err
 	}
 	var series, instances []resource
-	err = cmp.Or(l.get("/studies/"+found.Study+"/instances", &instances), l.get("/studies/"+found.Study+"/series", &series))
+	err = cmp.Or(l.get(orthanc.StudyURI(found.Study)+"/instances", &instances), l.get(orthanc.StudyURI(found.Study)+"/series", &series))
 	if err != nil && !errors.Is(err, orthanc.ErrNotFound) {
 		return found, err
 	}
@@ -84,7 +82,7 @@ func (l *Locator) readStudies() error {
 	studies := map[Hash][]string{}
 	for offset := 0; ; {
 		var page []resource
-		if err := l.get(fmt.Sprintf("/studies?expand&since=%d&limit=%d", offset, pageSize), &page); err != nil {
+		if err := l.get(orthanc.StudyPageURI(offset, pageSize), &page); err != nil {
 			return err
 		}
 		if len(page) == 0 {
@@ -100,11 +98,7 @@ func (l *Locator) readStudies() error {
 }
 
 func (l *Locator) get(route string, result any) error {
-	response, err := l.API(orthanc.Request{Method: http.MethodGet, URI: route})
-	if err == nil && json.Unmarshal(response.Body, result) != nil { // The decoder's error can quote patient data.
-		err = errors.New("the response is not in the expected format")
-	}
-	if err != nil {
+	if err := l.Client.Get(route, result); err != nil {
 		return fmt.Errorf("read %s from Orthanc: %w", route, err)
 	}
 	return nil
@@ -124,10 +118,8 @@ func (l *List) findOtherIDs(result upload.Result) map[string]string {
 		if _, isAsked := others[image.Study]; isAsked || !image.Uncertain || outcome.IsConfirmed() && result.IsComplete {
 			continue
 		}
-		var ids []string
-		query := map[string]any{"Level": "Study", "Query": map[string]string{"StudyInstanceUID": image.StudyUID}, "Limit": 2}
 		others[image.Study] = ""
-		err := orthanc.NewClient(l.cfg.Orthanc).Call(http.MethodPost, "/tools/find", query, &ids)
+		ids, err := orthanc.NewClient(l.cfg.Orthanc).FindStudies(image.StudyUID, 2)
 		if err == nil && len(ids) == 1 {
 			others[image.Study] = ids[0]
 		}

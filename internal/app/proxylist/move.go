@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/upload"
 )
@@ -22,7 +23,7 @@ func (l *List) moveToEngine(ctx context.Context) error {
 		return nil
 	}
 	l.cfg.Engine.AwaitLoaded(ctx)
-	locator := Locator{API: l.cfg.Orthanc.Do}
+	locator := Locator{Client: orthanc.Client{Transport: l.cfg.Orthanc}}
 	for batch := range slices.Chunk(entries, moveBatch) {
 		var moving []resend.ProxyEntry
 		for _, e := range batch {

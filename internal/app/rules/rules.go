@@ -10,6 +10,8 @@ import (
 	"encoding/hex"
 	"fmt"
 	"slices"
+
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 // Set is one selection. A study must match a pattern of Match for each tag that has any, and none of Exclude.
@@ -93,7 +95,7 @@ func (s Set) JudgeCached(id string, get Getter, cache Cache) (Verdict, error) {
 		return Verdict{}, nil
 	}
 	var index Index
-	if err := get("/studies/"+id, &index); err != nil {
+	if err := get(orthanc.StudyURI(id), &index); err != nil {
 		return Verdict{}, explainUnreadable(err)
 	}
 	study := NewStudy(id, index, get)

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"golang.org/x/text/unicode/norm"
+
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 // Getter decodes the JSON of one of Orthanc's routes. It copies the response as it is into a *[]byte.
@@ -123,7 +125,7 @@ func (s *Study) readSeries() error {
 		Instances     []string
 		MainDicomTags struct{ Modality string }
 	}
-	if err := s.get("/studies/"+s.id+"/series", &all); err != nil {
+	if err := s.get(orthanc.StudyURI(s.id)+"/series", &all); err != nil {
 		return err
 	}
 	if s.cache == nil {
@@ -166,7 +168,7 @@ func (s *Study) readImage(from source, image string) (values imageValues, err er
 
 func (s *Study) readMetadata(image string) (imageValues, error) {
 	var metadata struct{ RemoteAET, CalledAET string }
-	err := s.get("/instances/"+image+"/metadata?expand", &metadata)
+	err := s.get(orthanc.InstanceURI(image)+"/metadata?expand", &metadata)
 	return imageValues{callingTag: metadata.RemoteAET, calledTag: metadata.CalledAET}, err
 }
 
@@ -174,7 +176,7 @@ func (s *Study) readMetadata(image string) (imageValues, error) {
 // ignore-length, Orthanc gives null for a text of over 256 bytes. It refuses a file with such a PatientID.
 func (s *Study) readFile(image string) (imageValues, error) {
 	var byNumber map[string]any
-	err := s.get("/instances/"+image+"/tags?short&ignore-length=0008-0050,0008-1030,0010-0010", &byNumber)
+	err := s.get(orthanc.InstanceURI(image)+"/tags?short&ignore-length=0008-0050,0008-1030,0010-0010", &byNumber)
 	values := imageValues{}
 	for _, t := range append(tags[:], tag{name: characterSetNumber, number: characterSetNumber}) {
 		if value, isText := byNumber[t.number].(string); isText {
@@ -194,7 +196,7 @@ func (s *Study) readBytes(image string, t *tag) (imageValues, error) {
 		return nil, nil
 	}
 	var content []byte
-	if err := s.get("/instances/"+image+"/content/"+strings.Replace(t.number, ",", "-", 1), &content); err != nil {
+	if err := s.get(orthanc.InstanceURI(image)+"/content/"+strings.Replace(t.number, ",", "-", 1), &content); err != nil {
 		return nil, err
 	}
 	text, err := decodeValue(content, sets, t.name == nameTag)

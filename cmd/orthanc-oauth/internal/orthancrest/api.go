@@ -1,10 +1,9 @@
-// Package orthancrest is the command's client for Orthanc's REST API. Each request
+// Package orthancrest is the commands' transport for package orthanc. Each request
 // has a time limit, and no error quotes a response, because that can contain patient data.
 package orthancrest
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -24,9 +23,7 @@ type Client interface {
 
 var (
 	// ErrTimeout means that a request has reached API.Timeout.
-	ErrTimeout = errors.New("timeout")
-	// ErrMalformed replaces the errors of the JSON decoder, which can quote patient data.
-	ErrMalformed      = errors.New("the response is incomplete or not in the expected format")
+	ErrTimeout        = errors.New("timeout")
 	errConnectionLost = errors.New("the connection to Orthanc was lost; if Orthanc is restarting, wait until it is running")
 	// ErrDenied means that Orthanc accepts the login, but not for this route.
 	ErrDenied = errors.New("verify needs GET on /system, /tools/now, /plugins/dicom-web, /studies and the routes below it, /dicom-web/servers and /dicomweb-oauth/servers, below /instances for patterns and accession numbers, and POST on /dicom-web/servers/NAME/get, " +
@@ -40,13 +37,10 @@ type StatusError int
 
 func (e StatusError) Error() string { return fmt.Sprintf("Orthanc responded with HTTP %d", int(e)) }
 
-// Is gives the code that is shared with the plugin the errors that it expects.
+// Is matches the errors that orthanc.Transport names.
 func (e StatusError) Is(target error) bool {
 	return e == http.StatusNotFound && target == orthanc.ErrNotFound || e == http.StatusConflict && target == orthanc.ErrConflict
 }
-
-// IsNotFound reports whether Orthanc has responded with 404.
-func IsNotFound(err error) bool { return errors.Is(err, orthanc.ErrNotFound) }
 
 // API is the REST API of one Orthanc.
 type API struct {
@@ -66,99 +60,50 @@ func Of(c *apiclient.Client, instance string, isSidecar bool) (API, error) {
 	return API{Client: c.WithoutTimeout(), BaseURL: address, Timeout: apiclient.OrthancTimeout}, nil
 }
 
-// Caller adapts the API to the code that is shared with the plugin.
-func (a API) Caller(ctx context.Context) orthanc.Caller {
-	return func(request orthanc.Request) (response orthanc.Response, err error) {
-		var body any
-		if request.Body != nil {
-			body = apiclient.ConditionalBody{RawMessage: request.Body, IfMatch: request.IfMatch}
-		}
-		err = a.exchange(ctx, request.Method, request.URI, body, func(r *http.Response) (err error) {
-			response.ETag = r.Header.Get("ETag")
-			response.Body, err = apiclient.ReadBody(r)
-			return err
-		})
-		return response, err
-	}
+// With returns a client whose requests end when ctx does.
+func (a API) With(ctx context.Context) orthanc.Client {
+	return orthanc.Client{Transport: transport{a, ctx}}
 }
 
-// Call sends a request and passes the body of a successful response to read.
-func (a API) Call(ctx context.Context, method, path string, body any, read func(io.Reader) error) error {
-	return a.exchange(ctx, method, path, body, func(r *http.Response) error { return read(r.Body) })
+// transport holds a context, because orthanc.Transport has none: the plugin's calls cannot be cancelled.
+type transport struct {
+	API
+	ctx context.Context
 }
 
-func (a API) exchange(ctx context.Context, method, path string, body any, read func(*http.Response) error) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, a.Timeout, ErrTimeout)
+// Do implements orthanc.Transport.
+func (t transport) Do(request orthanc.Request) (result orthanc.Response, err error) {
+	ctx, cancel := context.WithTimeoutCause(t.ctx, t.Timeout, ErrTimeout)
 	defer cancel()
-	response, err := a.Client.Do(ctx, method, a.BaseURL+path, body)
-	if _, isAuthError := errors.AsType[apiclient.AuthError](err); isAuthError && a.HasAccess {
-		route, _, _ := strings.Cut(path, "?")
-		return fmt.Errorf("this user may read /system, but Orthanc denies %s %s; %w", method, route, ErrDenied)
+	var body any
+	if request.Body != nil {
+		body = apiclient.ConditionalBody{RawMessage: request.Body, IfMatch: request.IfMatch}
 	}
-	if err != nil && a.HasAccess && ctx.Err() == nil { // The client's advice would doubt an address that has worked.
-		return errConnectionLost
+	response, err := t.Client.Do(ctx, request.Method, t.BaseURL+request.URI, body)
+	if _, isAuthError := errors.AsType[apiclient.AuthError](err); isAuthError && t.HasAccess {
+		route, _, _ := strings.Cut(request.URI, "?")
+		return result, fmt.Errorf("this user may read /system, but Orthanc denies %s %s; %w", request.Method, route, ErrDenied)
+	}
+	if err != nil && t.HasAccess && ctx.Err() == nil { // The client's advice would doubt an address that has worked.
+		return result, errConnectionLost
 	}
 	if err == nil {
 		defer response.Body.Close()
-		if response.StatusCode != http.StatusOK {
-			return StatusError(response.StatusCode)
-		}
-		err = read(response)
+		result, err = readResponse(response, request.Read)
 	}
 	if err != nil && errors.Is(context.Cause(ctx), ErrTimeout) {
-		return fmt.Errorf("%w after %v", ErrTimeout, a.Timeout)
+		err = fmt.Errorf("%w after %v", ErrTimeout, t.Timeout)
 	}
-	return err
+	return result, err
 }
 
-// Get decodes the JSON response to a GET request, or copies any response into a *[]byte.
-func (a API) Get(ctx context.Context, path string, into any) error {
-	return a.Call(ctx, http.MethodGet, path, nil, decodeInto(into))
-}
-
-// Post sends body as JSON, and decodes the JSON response.
-func (a API) Post(ctx context.Context, path string, body, into any) error {
-	return a.Call(ctx, http.MethodPost, path, body, decodeInto(into))
-}
-
-func decodeInto(into any) func(io.Reader) error {
-	return func(body io.Reader) (err error) {
-		if content, isRaw := into.(*[]byte); isRaw {
-			*content, err = io.ReadAll(body)
-			return err
-		}
-		if json.NewDecoder(body).Decode(into) != nil {
-			return ErrMalformed
-		}
-		return nil
+func readResponse(response *http.Response, read func(io.Reader) error) (orthanc.Response, error) {
+	switch {
+	case response.StatusCode != http.StatusOK:
+		return orthanc.Response{}, StatusError(response.StatusCode)
+	case read != nil:
+		return orthanc.Response{WasRead: true}, read(response.Body)
 	}
-}
-
-// GetEach calls visit for each element of the JSON array at path.
-func GetEach[T any](ctx context.Context, a API, path string, visit func(T)) error {
-	return a.Call(ctx, http.MethodGet, path, nil, func(body io.Reader) error { return DecodeEach(body, visit) })
-}
-
-// DecodeEach reads a JSON array one element at a time, so that a long response needs little
-// memory. It fails unless the body is exactly one complete array.
-func DecodeEach[T any](body io.Reader, visit func(T)) error {
-	decoder := json.NewDecoder(body)
-	first, _ := decoder.Token() // After an error, first is nil.
-	if first != json.Delim('[') {
-		return ErrMalformed
-	}
-	for decoder.More() {
-		var element T
-		if decoder.Decode(&element) != nil {
-			return ErrMalformed
-		}
-		visit(element)
-	}
-	if last, _ := decoder.Token(); last != json.Delim(']') { // After an error, last is nil.
-		return ErrMalformed
-	}
-	if _, err := decoder.Token(); !errors.Is(err, io.EOF) {
-		return ErrMalformed
-	}
-	return nil
+	body, err := apiclient.ReadBody(response)
+	return orthanc.Response{ETag: response.Header.Get("ETag"), Body: body}, err
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"time"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
@@ -75,7 +76,7 @@ func AskProxy(ctx context.Context, api orthancrest.API, serverRoute string) (ret
 
 // QueryProxy asks the question that a header stands for. Without a proxy, it reaches the archive as a query without a match.
 func QueryProxy(ctx context.Context, api orthancrest.API, serverRoute, header string, into any) error {
-	return api.Post(ctx, serverRoute+"/get", map[string]any{
+	return api.With(ctx).Call(http.MethodPost, serverRoute+"/get", map[string]any{
 		"Uri": "/studies", "Arguments": map[string]string{"StudyInstanceUID": "2.25.0"},
 		"HttpHeaders": map[string]string{"Accept": "application/dicom+json", header: "1"},
 	}, into)

@@ -35,7 +35,7 @@ type period struct{ from, to time.Time }
 // readJobHistory returns what it could read. An empty history only leads to more questions.
 func readJobHistory(ctx context.Context, api orthancrest.API) (h jobHistory) {
 	h.stoppedAt = map[string]time.Time{}
-	_ = orthancrest.GetEach(ctx, api, "/jobs?expand", func(j orthanc.Job) {
+	_ = api.With(ctx).EachJob(func(j orthanc.Job) {
 		if j.Type != orthanc.StowJobType {
 			return
 		}

@@ -13,6 +13,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/droprecord"
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/proxylist"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/util/wording"
@@ -80,23 +81,23 @@ func (d Drop) withholdRest(ctx context.Context, c *apiclient.Client, result acti
 }
 
 // findGivenUp returns Orthanc's names of the selected servers for which images of the selected study were given up.
-func (d Drop) findGivenUp(ctx context.Context, c *apiclient.Client, instance string) (api droprecord.API, names []string, err error) {
+func (d Drop) findGivenUp(ctx context.Context, c *apiclient.Client, instance string) (api orthanc.Client, names []string, err error) {
 	s := &site{client: c, instance: instance}
 	if c.MayBeForSidecar() {
 		if s, _, err = readEntries(ctx, c, instance, d.Selection); err != nil {
-			return nil, nil, err
+			return api, nil, err
 		}
 	}
 	if s.orthanc, err = orthancrest.Of(c, instance, s.isSidecar); err != nil {
-		return nil, nil, err
+		return api, nil, err
 	}
-	api = s.orthanc.Caller(ctx)
+	api = s.orthanc.With(ctx)
 	record, err := droprecord.Read(api, d.Selection.Study)
 	if names = record.ServersWithGivenUp(); len(names) == 0 || d.Selection.Server == "" {
 		return api, names, err
 	}
 	if err := s.connect(ctx); err != nil {
-		return nil, nil, err
+		return api, nil, err
 	}
 	selected, err := s.namesInOrthanc(&entry{Server: d.Selection.Server})
 	return api, slices.DeleteFunc(names, func(name string) bool { return !slices.Contains(selected, name) }), err
@@ -235,7 +236,7 @@ func (s *site) recordDrops(ctx context.Context, entries []*entry) (records dropR
 			records.recorded = append(records.recorded, e)
 		}
 	}
-	records.otherImages = proxylist.CountOtherImages(s.locator.API, records.givenUp)
+	records.otherImages = proxylist.CountOtherImages(s.locator.Client, records.givenUp)
 	return records, nil
 }
 
@@ -260,7 +261,7 @@ func (s *site) recordDrop(e *entry, records *dropRecords) (whyAbsent, err error)
 		records.givenUpAsListed = append(records.givenUpAsListed, resend.StudyName{Server: e.Server, Study: study})
 	}
 	for _, name := range names {
-		if err := write(s.locator.API, study, name, images); err != nil {
+		if err := write(s.locator.Client, study, name, images); err != nil {
 			return nil, err
 		}
 	}

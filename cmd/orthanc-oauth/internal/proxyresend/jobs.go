@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/proxylist"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/journal"
@@ -48,7 +47,7 @@ func (s *site) lookUp(j *job) error {
 	if j.studyOf != nil {
 		return nil
 	}
-	images, err := orthanc.NewRESTClient(s.locator.API).LocateInstances(j.imageIDs)
+	images, err := s.locator.Client.LocateInstances(j.imageIDs)
 	if err != nil {
 		return fmt.Errorf("cannot read the images of a failed job: %w", err)
 	}
@@ -56,7 +55,7 @@ func (s *site) lookUp(j *job) error {
 	j.uids = map[proxylist.Hash]bool{}
 	for id, image := range images {
 		j.studyOf[id] = image.Study
-		j.uids[proxylist.HashOf(image.Content().UID)] = true
+		j.uids[proxylist.HashOf(image.MainDicomTags.SOPInstanceUID)] = true
 	}
 	return nil
 }

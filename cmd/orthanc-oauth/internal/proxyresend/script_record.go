@@ -4,10 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"slices"
 	"time"
 
@@ -35,11 +32,7 @@ type scriptRecorder struct {
 // because the archive may have got an earlier version of an image.
 func (s *site) newScriptRecorder(ctx context.Context, d *delivery) *scriptRecorder {
 	r := &scriptRecorder{site: s, delivery: d}
-	r.clockErr = s.orthanc.Call(ctx, http.MethodGet, "/tools/now", nil, func(body io.Reader) error {
-		text, err := io.ReadAll(io.LimitReader(body, int64(len(orthanc.TimeLayout))))
-		r.beganAt = orthanc.ParseTime(string(text))
-		return err
-	})
+	r.beganAt, r.clockErr = s.orthanc.With(ctx).Now()
 	return r
 }
 
@@ -56,7 +49,7 @@ type scriptRecord struct {
 // It asks the archive for the images that the resend has not delivered, because the list may have had only a part of a
 // study, and the script's own job may have failed unseen.
 func (r *scriptRecorder) record(ctx context.Context, name string, studies []string) error {
-	api := r.site.orthanc.Caller(ctx)
+	api := r.site.orthanc.With(ctx)
 	awaited, readErr := readAwaited(api, name, studies)
 	if len(awaited) == 0 {
 		return readErr
@@ -76,9 +69,7 @@ func (r *scriptRecorder) record(ctx context.Context, name string, studies []stri
 			continue
 		}
 		awaited[i].delivered[name] = f.LastUpdate()
-		text, _ := json.Marshal(awaited[i].delivered) // Strings can always be encoded.
-		_, writeErr := api(orthanc.Request{Method: http.MethodPut, URI: deliveryURI(f.ID), IfMatch: awaited[i].etag, Body: text})
-		err = cmp.Or(err, writeErr)
+		err = cmp.Or(err, api.WriteMetadata(f.ID, deliveryMetadata, awaited[i].etag, awaited[i].delivered))
 	}
 	return cmp.Or(readErr, err)
 }
@@ -88,22 +79,15 @@ func (r *scriptRecorder) selectUndelivered(all []verify.Image) (unlessListed, an
 }
 
 // readAwaited returns the records that name a server, and the first error.
-func readAwaited(api orthanc.Caller, name string, studies []string) (awaited []scriptRecord, firstErr error) {
+func readAwaited(api orthanc.Client, name string, studies []string) (awaited []scriptRecord, firstErr error) {
 	for _, study := range studies {
-		stored, err := api(orthanc.Request{Method: http.MethodGet, URI: deliveryURI(study)})
-		if err != nil {
-			if !errors.Is(err, orthanc.ErrNotFound) {
-				firstErr = cmp.Or(firstErr, err)
-			}
-			continue
-		}
+		stored, err := api.ReadMetadata(study, deliveryMetadata)
+		firstErr = cmp.Or(firstErr, err)
 		record := scriptRecord{study: study, etag: stored.ETag}
-		_ = json.Unmarshal(stored.Body, &record.delivered) // A damaged record names no server.
+		_ = json.Unmarshal(stored.Body, &record.delivered) // A missing or damaged record names no server.
 		if _, isAwaited := record.delivered[name]; isAwaited {
 			awaited = append(awaited, record)
 		}
 	}
 	return awaited, firstErr
 }
-
-func deliveryURI(study string) string { return "/studies/" + study + "/metadata/" + deliveryMetadata }

@@ -89,7 +89,7 @@ func (s *site) connect(ctx context.Context) (err error) {
 	}
 	s.serverURLs, err = verify.ServerURLs(ctx, s.orthanc)
 	s.orthanc.HasAccess = true
-	s.locator.API = s.orthanc.Caller(ctx)
+	s.locator.Client = s.orthanc.With(ctx)
 	return err
 }
 

@@ -5,14 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
-	"net/http"
 	"net/url"
 	"slices"
 	"time"
 
-	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/send"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
@@ -196,7 +193,7 @@ func (s *site) findName(ctx context.Context, d *delivery, uncheckedEntry *entry)
 
 // findPeriod returns, on Orthanc's clock, when the comparison begins, and when the last upload of the unchecked entry has failed.
 func (s *search) findPeriod(ctx context.Context) (since, until time.Time, err error) {
-	orthancNow, err := verify.Now(ctx, s.site.orthanc)
+	orthancNow, err := s.site.orthanc.With(ctx).Now()
 	if err != nil {
 		return since, until, fmt.Errorf("cannot read Orthanc's time: %w", err)
 	}
@@ -215,8 +212,8 @@ func (s *search) readPatients(ctx context.Context) (err error) {
 	for id := range s.seen {
 		var patient struct{ Studies []string }
 		isCopy, err := s.isAnonymizedCopy(ctx, id)
-		err = cmp.Or(err, s.site.orthanc.Get(ctx, "/studies/"+id+"/patient", &patient))
-		if orthancrest.IsNotFound(err) {
+		err = cmp.Or(err, s.site.orthanc.With(ctx).Get(orthanc.StudyURI(id)+"/patient", &patient))
+		if orthanc.IsNotFound(err) {
 			continue
 		}
 		if err != nil {
@@ -232,7 +229,7 @@ func (s *search) readPatients(ctx context.Context) (err error) {
 
 func (s *search) isAnonymizedCopy(ctx context.Context, study string) (bool, error) {
 	var metadata []string
-	err := s.site.orthanc.Get(ctx, "/studies/"+study+"/metadata", &metadata)
+	err := s.site.orthanc.With(ctx).Get(orthanc.StudyURI(study)+"/metadata", &metadata)
 	return slices.Contains(metadata, "AnonymizedFrom"), err
 }
 
@@ -246,7 +243,7 @@ func (s *search) requireKind(ctx context.Context, studies []string) error {
 		switch isCopy, err := s.isAnonymizedCopy(ctx, id); {
 		case isCopy:
 			return errUnknownKind
-		case err != nil && !orthancrest.IsNotFound(err):
+		case err != nil && !orthanc.IsNotFound(err):
 			return fmt.Errorf("cannot read a study from Orthanc: %w", err)
 		}
 	}
@@ -282,10 +279,7 @@ func (s *search) selectImages(id string, all []verify.Image) []verify.Image {
 func (s *search) hasImageFrom(ctx context.Context, until time.Time, images []verify.Image) bool {
 	return slices.ContainsFunc(images, func(i verify.Image) bool {
 		var text []byte
-		_ = s.site.orthanc.Call(ctx, http.MethodGet, "/instances/"+i.ID+"/metadata/ReceptionDate", nil, func(body io.Reader) (err error) {
-			text, err = io.ReadAll(io.LimitReader(body, int64(len(orthanc.TimeLayout))))
-			return err
-		})
+		_ = s.site.orthanc.With(ctx).Get(orthanc.InstanceURI(i.ID)+"/metadata/ReceptionDate", &text)
 		return !orthanc.ParseTime(string(text)).After(until) // After an error, this is the zero time.
 	})
 }

@@ -3,13 +3,13 @@ package report
 import (
 	"context"
 	"errors"
-	"net/url"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/proxylist"
 )
 
@@ -30,7 +30,7 @@ func addStudyDetails(ctx context.Context, c *apiclient.Client, instance string, 
 	if err != nil {
 		return err
 	}
-	locator := proxylist.Locator{API: api.Caller(ctx)}
+	locator := proxylist.Locator{Client: api.With(ctx)}
 	lookups, ctx := errgroup.WithContext(ctx)
 	lookups.SetLimit(maxConcurrentLookups)
 	for i := range studies {
@@ -52,8 +52,8 @@ func fetchStudyDetails(ctx context.Context, api orthancrest.API, id string) (stu
 	var study struct {
 		MainDicomTags struct{ AccessionNumber, StudyDate string }
 	}
-	err := api.Get(ctx, "/studies/"+url.PathEscape(id), &study)
-	if orthancrest.IsNotFound(err) {
+	err := api.With(ctx).Get(orthanc.StudyURI(id), &study)
+	if orthanc.IsNotFound(err) {
 		return studyDetails{IsNotInOrthanc: true}, nil
 	}
 	details := studyDetails{AccessionNumber: study.MainDicomTags.AccessionNumber, StudyDate: study.MainDicomTags.StudyDate}

@@ -4,9 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
-	"net/url"
 	"time"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
@@ -22,8 +19,6 @@ const (
 	// what the archive has. It is then cancelled, and gets cancelTime to end.
 	finishTime = 8 * time.Second
 	cancelTime = 4 * time.Second
-	// cancelledCode is Orthanc's ErrorCode for a job that was cancelled.
-	cancelledCode = 37
 )
 
 var (
@@ -47,15 +42,6 @@ type JobResult struct {
 	Cause string
 }
 
-// jobStatus is Orthanc's description of a job.
-type jobStatus struct {
-	ID           string
-	Priority     int
-	State        string
-	ErrorCode    int
-	CreationTime string
-}
-
 // Orthanc runs the jobs for one server, and reads what the plugin knows about them.
 type Orthanc struct {
 	API         orthancrest.API
@@ -69,20 +55,19 @@ type Orthanc struct {
 // job, because Orthanc then skips images. If ctx is cancelled, it ends the job first, or says that it goes on.
 func (o Orthanc) RunJob(ctx context.Context, imageIDs []string) (JobResult, error) {
 	submittedAt := time.Now()
-	var job struct{ ID string }
-	request := map[string]any{"Resources": imageIDs, "Synchronous": false, "Priority": o.OtherRuns.priority}
 	// An abandoned request would leave a job whose ID is unknown.
-	switch err := o.API.Post(context.WithoutCancel(ctx), o.ServerRoute+"/stow", request, &job); {
-	case orthancrest.IsNotFound(err):
+	id, err := o.API.With(context.WithoutCancel(ctx)).SubmitStow(o.ServerRoute, imageIDs, o.OtherRuns.priority, nil)
+	switch {
+	case orthanc.IsNotFound(err):
 		return JobResult{IsOutdated: true, Cause: "an image was deleted from Orthanc before it was sent"}, nil
 	case errors.Is(err, orthancrest.ErrTimeout):
 		return JobResult{}, fmt.Errorf("cannot submit a job: %w; Orthanc may still run it, so wait until its jobs have ended, and use a longer --timeout", err)
 	case err != nil:
 		return JobResult{}, fmt.Errorf("cannot submit a job: %w", err)
 	}
-	o.OtherRuns.noteOwn(job.ID)
+	o.OtherRuns.noteOwn(id)
 	submitTime := time.Since(submittedAt)
-	result, err := o.awaitJob(ctx, job.ID)
+	result, err := o.awaitJob(ctx, id)
 	result.Took += submitTime
 	return result, err
 }
@@ -99,14 +84,13 @@ func (o Orthanc) LastRefusal(ctx context.Context) (retryAfter time.Duration, isA
 
 // CountWorkers returns how many jobs Orthanc runs at a time, or 0 if neither Orthanc nor the plugin says so.
 func (o Orthanc) CountWorkers(ctx context.Context) int {
-	var system struct{ Performance struct{ ConcurrentJobs int } }
-	if o.API.Get(ctx, "/system", &system) == nil && system.Performance.ConcurrentJobs > 0 {
+	if system, err := o.API.With(ctx).System(); err == nil && system.Performance.ConcurrentJobs > 0 {
 		return system.Performance.ConcurrentJobs
 	}
 	var plugin struct {
 		Data struct{ Backlog diagnosis.BacklogStatus }
 	}
-	_ = o.API.Get(ctx, "/dicomweb-oauth/unsent?state="+string(resend.StateLost), &plugin) // The route is missing with a sidecar.
+	_ = o.API.With(ctx).Get("/dicomweb-oauth/unsent?state="+string(resend.StateLost), &plugin) // The route is missing with a sidecar.
 	return plugin.Data.Backlog.JobWorkers
 }
 
@@ -114,45 +98,39 @@ func (o Orthanc) awaitJob(ctx context.Context, id string) (JobResult, error) {
 	uninterrupted := context.WithoutCancel(ctx)
 	startedAt := time.Now()
 	interruptedAt := startedAt
-	var job jobStatus
+	var job orthanc.Job
 	for ; ; time.Sleep(pollInterval) {
 		if ctx.Err() == nil {
 			interruptedAt = time.Now()
 		}
-		switch err := o.API.Get(uninterrupted, jobPath(id), &job); {
-		case orthancrest.IsNotFound(err): // The job has ended, but Orthanc's history is short.
-			return JobResult{IsUnknown: true, MayBeCancelled: job.State == "Pending", Took: time.Since(startedAt), Cause: o.failureCause(ctx, id, job)}, nil
+		switch err := o.API.With(uninterrupted).Get(orthanc.JobURI(id), &job); {
+		case orthanc.IsNotFound(err): // The job has ended, but Orthanc's history is short.
+			return JobResult{IsUnknown: true, MayBeCancelled: job.State == orthanc.JobPending, Took: time.Since(startedAt), Cause: o.failureCause(ctx, id, job)}, nil
 		case err != nil:
 			o.cancelJob(uninterrupted, id)
 			return JobResult{}, fmt.Errorf("cannot follow the job in Orthanc: %w", err)
-		case job.ErrorCode == cancelledCode:
+		case job.ErrorCode == orthanc.ErrorCodeCancelled:
 			return JobResult{}, errCancelled
-		case job.State == "Success":
+		case job.State == orthanc.JobSucceeded:
 			return JobResult{IsSuccess: true, Took: time.Since(startedAt)}, nil
-		case job.State == "Failure":
+		case job.State == orthanc.JobFailed:
 			return JobResult{Took: time.Since(startedAt), Cause: o.failureCause(ctx, id, job)}, nil
-		case job.State == "Paused":
+		case job.State == orthanc.JobPaused:
 			o.cancelJob(uninterrupted, id)
 			return JobResult{}, errPaused
-		case ctx.Err() != nil && (job.State == "Pending" || time.Since(interruptedAt) > finishTime):
-			// If nothing says which upload belongs to the job, a cancel would make the plugin hold the studies of
+		case ctx.Err() != nil && (job.State == orthanc.JobPending || time.Since(interruptedAt) > finishTime):
+			// Before DICOMweb plugin 1.18, a job does not name its images, so a cancel would make the plugin hold the studies of
 			// all running uploads. Such a job ends by itself, and the next run waits for it.
-			if job.State == "Pending" || o.namesItsImages(uninterrupted, id) {
+			if job.State == orthanc.JobPending || len(job.Content.Resources.Instances) > 0 {
 				o.cancelJob(uninterrupted, id)
 			} else {
 				o.OtherRuns.notify("A job is still running in Orthanc. Wait for its end before you restart Orthanc.")
 			}
 			return JobResult{}, ctx.Err()
-		case job.State == "Pending":
+		case job.State == orthanc.JobPending:
 			startedAt = time.Now()
 		}
 	}
-}
-
-// namesItsImages reports whether Orthanc says what a job sends, which needs DICOMweb plugin 1.18.
-func (o Orthanc) namesItsImages(ctx context.Context, id string) bool {
-	var job orthanc.Job
-	return o.API.Get(ctx, jobPath(id), &job) != nil || len(job.Content.Resources.Instances) > 0
 }
 
 // cancelJob cancels a job, and waits for its end if it is running. A failure changes nothing for the
@@ -160,10 +138,8 @@ func (o Orthanc) namesItsImages(ctx context.Context, id string) bool {
 func (o Orthanc) cancelJob(ctx context.Context, id string) {
 	ctx, stop := context.WithTimeout(ctx, cancelTime)
 	defer stop()
-	err := o.API.Call(ctx, http.MethodPost, jobPath(id)+"/cancel", struct{}{}, func(io.Reader) error { return nil })
-	for job := (jobStatus{State: "Running"}); err == nil && job.State == "Running"; time.Sleep(pollInterval) {
-		err = o.API.Get(ctx, jobPath(id), &job)
+	err := o.API.With(ctx).CancelJob(id)
+	for job := (orthanc.Job{State: orthanc.JobRunning}); err == nil && job.State == orthanc.JobRunning; time.Sleep(pollInterval) {
+		err = o.API.With(ctx).Get(orthanc.JobURI(id), &job)
 	}
 }
-
-func jobPath(id string) string { return "/jobs/" + url.PathEscape(id) }

@@ -10,6 +10,7 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/outage"
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
@@ -92,7 +93,7 @@ func (o *OtherRuns) poll(ctx context.Context) (added, open int, err error) {
 	isOpen := map[string]bool{}
 	for id, job := range jobs {
 		isOthers := job.Priority == o.priority
-		isOpen[id] = isOthers && (job.State == "Pending" || job.State == "Running")
+		isOpen[id] = isOthers && (job.State == orthanc.JobPending || job.State == orthanc.JobRunning)
 		if _, isKnown := o.isOpen[id]; isOthers && !isKnown && o.isOpen != nil {
 			added++
 		} else if isOpen[id] {
@@ -105,19 +106,22 @@ func (o *OtherRuns) poll(ctx context.Context) (added, open int, err error) {
 
 // readJobs returns all jobs by ID. After the first call, a job is only described if it is new or open, because the
 // description of one job can have all of its images.
-func (o *OtherRuns) readJobs(ctx context.Context) (map[string]jobStatus, error) {
-	jobs := map[string]jobStatus{}
+func (o *OtherRuns) readJobs(ctx context.Context) (map[string]orthanc.Job, error) {
+	jobs := map[string]orthanc.Job{}
 	if o.isOpen == nil {
-		return jobs, orthancrest.GetEach(ctx, o.api, "/jobs?expand", func(job jobStatus) { jobs[job.ID] = job })
+		return jobs, o.api.With(ctx).EachJob(func(job orthanc.Job) {
+			job.Content.Resources.Instances = nil // A long history would fill the memory.
+			jobs[job.ID] = job
+		})
 	}
-	var ids []string
-	if err := o.api.Get(ctx, "/jobs", &ids); err != nil {
+	ids, err := o.api.With(ctx).JobIDs()
+	if err != nil {
 		return nil, err
 	}
 	for _, id := range ids {
-		var job jobStatus
+		var job orthanc.Job
 		if isOpen, isKnown := o.isOpen[id]; (isOpen || !isKnown) && !o.own[id] {
-			if err := o.api.Get(ctx, jobPath(id), &job); err != nil && !orthancrest.IsNotFound(err) {
+			if err := o.api.With(ctx).Get(orthanc.JobURI(id), &job); err != nil && !orthanc.IsNotFound(err) {
 				return nil, err
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 // timedJob runs between two times, counted from the start of a test. An empty server stands for a script's job.
@@ -29,9 +30,9 @@ type jobTimetable struct {
 func (o jobTimetable) Do(_ context.Context, _, url string, _ any) (*http.Response, error) {
 	responses := map[string]any{}
 	ids := []string{}
-	all := []jobStatus{}
+	all := []orthanc.Job{}
 	for i, j := range o.jobs {
-		status := jobStatus{ID: fmt.Sprint(i), State: "Running", Priority: -2}
+		status := orthanc.Job{ID: fmt.Sprint(i), State: orthanc.JobRunning, Priority: -2}
 		if j.server != "" {
 			status.Priority = NewOtherRuns(orthancrest.API{}, j.server, 0, nil).priority
 		}
@@ -41,7 +42,7 @@ func (o jobTimetable) Do(_ context.Context, _, url string, _ any) (*http.Respons
 		if time.Since(o.began) >= j.from {
 			ids = append(ids, status.ID)
 			all = append(all, status)
-			responses[jobPath(status.ID)] = status
+			responses[orthanc.JobURI(status.ID)] = status
 		}
 	}
 	responses["/jobs"] = ids
@@ -86,8 +87,8 @@ func TestOtherRuns_WaitsForAKilledRunAndStopsOnlyForALiveOne(t *testing.T) {
 func TestOtherRuns_NoticesAJobBetweenTwoCallsUnlessItIsItsOwn(t *testing.T) {
 	for _, isOwn := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			orthanc := jobTimetable{time.Now(), []timedJob{{"pacs", time.Second, 2 * time.Second}}}
-			runs := NewOtherRuns(orthancrest.API{Client: orthanc, Timeout: time.Minute}, "pacs", time.Second, func(string) {})
+			site := jobTimetable{time.Now(), []timedJob{{"pacs", time.Second, 2 * time.Second}}}
+			runs := NewOtherRuns(orthancrest.API{Client: site, Timeout: time.Minute}, "pacs", time.Second, func(string) {})
 			runs.Await(t.Context())
 			time.Sleep(time.Minute)
 			if isOwn {

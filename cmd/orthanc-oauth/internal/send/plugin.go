@@ -6,10 +6,10 @@ import (
 	"net/url"
 	"time"
 
-	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/util/taskgroup"
 )
@@ -96,8 +96,8 @@ func (o Orthanc) RetriedStudies(ctx context.Context, failed map[string]bool) (co
 func (o Orthanc) eachUnsent(ctx context.Context, state resend.State, visit func(diagnosis.UnsentStudy)) (*diagnosis.BacklogStatus, error) {
 	for offset := 0; ; {
 		var page struct{ Data admin.UnsentList }
-		err := o.API.Get(ctx, fmt.Sprintf("/dicomweb-oauth/unsent?server=%s&state=%s&offset=%d&limit=%d", url.QueryEscape(o.Server), state, offset, admin.MaxUnsentPage), &page)
-		if orthancrest.IsNotFound(err) && offset == 0 {
+		err := o.API.With(ctx).Get(fmt.Sprintf("/dicomweb-oauth/unsent?server=%s&state=%s&offset=%d&limit=%d", url.QueryEscape(o.Server), state, offset, admin.MaxUnsentPage), &page)
+		if orthanc.IsNotFound(err) && offset == 0 {
 			return nil, nil
 		}
 		if err != nil {
@@ -114,12 +114,12 @@ func (o Orthanc) eachUnsent(ctx context.Context, state resend.State, visit func(
 }
 
 // failureCause returns the plugin's record of why a job has failed. The job itself never has the archive's status.
-func (o Orthanc) failureCause(ctx context.Context, id string, job jobStatus) string {
+func (o Orthanc) failureCause(ctx context.Context, id string, job orthanc.Job) string {
 	var recent struct{ Data admin.Failures }
-	if err := o.API.Get(ctx, "/dicomweb-oauth/failures?server="+url.QueryEscape(o.Server), &recent); err != nil {
+	if err := o.API.With(ctx).Get("/dicomweb-oauth/failures?server="+url.QueryEscape(o.Server), &recent); err != nil {
 		return "the upload failed; for the archive's response, run " + terminal.CommandLine("failures", "--sidecar")
 	}
-	if createdAt, err := time.Parse("20060102T150405", job.CreationTime); err == nil {
+	if createdAt := orthanc.ParseTime(job.CreationTime); !createdAt.IsZero() {
 		for _, f := range recent.Data.Failures {
 			if f.Operation == "STOW" && f.Time.After(createdAt) && (f.Job == id || f.Job == "") {
 				return f.Cause

@@ -9,6 +9,7 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/outage"
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/resend/upload"
 	"orthanc-oauth/internal/util/taskgroup"
 )
@@ -73,8 +74,8 @@ func (s *Sidecar) ask(ctx context.Context) (upload.Holds, error) {
 	}
 	var response struct{ Data upload.Holds }
 	err := outage.QueryProxy(ctx, s.API, s.ServerRoute, upload.HoldsHeader, &response)
-	isFromArchive := err == nil && response.Data.URL == "" || errors.Is(err, orthancrest.ErrMalformed) ||
-		orthancrest.IsNotFound(err) || errors.Is(err, orthancrest.StatusError(http.StatusBadRequest))
+	isFromArchive := err == nil && response.Data.URL == "" || errors.Is(err, orthanc.ErrMalformed) ||
+		orthanc.IsNotFound(err) || errors.Is(err, orthancrest.StatusError(http.StatusBadRequest))
 	if isFromArchive && s.last.URL == "" {
 		s.isAbsent = true
 		return upload.Holds{}, nil

@@ -8,7 +8,7 @@ import (
 	"math"
 	"slices"
 
-	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 // This file keeps identified studies from being offered to an archive that gets only anonymized copies.
@@ -55,7 +55,7 @@ func (c *Comparison) findIdentifiedStudy(ctx context.Context) error {
 	var identified []studyRef
 	for _, s := range sampleByAge(c.notCompared) {
 		switch meta, err := c.orthanc.metadata(ctx, s.id); {
-		case orthancrest.IsNotFound(err):
+		case orthanc.IsNotFound(err):
 		case err != nil:
 			return fmt.Errorf("cannot read a study from Orthanc: %w", err)
 		case meta.isAnonymizedCopy():

@@ -2,12 +2,10 @@ package verify
 
 import (
 	"context"
-	"io"
-	"net/http"
 	"slices"
 	"strings"
 
-	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 // This file reads many studies with a few requests. On SQLite, a request for a single study costs Orthanc 1.12 more
@@ -33,7 +31,7 @@ type snapshot struct {
 
 // readBatch returns the snapshots of those studies that it could read completely, by ID. It reads the studies
 // themselves last, so that a stable one has no image that has just arrived.
-func (o orthanc) readBatch(ctx context.Context, findings []*Finding, withDetails bool) map[string]*snapshot {
+func (o orthancReader) readBatch(ctx context.Context, findings []*Finding, withDetails bool) map[string]*snapshot {
 	o.readUIDs(ctx, findings)
 	findings = slices.DeleteFunc(slices.Clone(findings), func(f *Finding) bool { return !queryableUID.MatchString(f.uid) })
 	if len(findings) == 0 {
@@ -62,7 +60,7 @@ func (o orthanc) readBatch(ctx context.Context, findings []*Finding, withDetails
 }
 
 // findImages returns the images of the studies by ID. It leaves out a study that is too large for a batch.
-func (o orthanc) findImages(ctx context.Context, findings []*Finding, imageCounts map[string]int) map[string]resource {
+func (o orthancReader) findImages(ctx context.Context, findings []*Finding, imageCounts map[string]int) map[string]resource {
 	images := map[string]resource{}
 	for len(findings) > 0 {
 		end := 0
@@ -85,7 +83,7 @@ type studyWithContent struct {
 }
 
 // findStudies returns the studies with their metadata. Before 1.12.5, a search does not return metadata.
-func (o orthanc) findStudies(ctx context.Context, findings []*Finding) (studies []studyWithContent) {
+func (o orthancReader) findStudies(ctx context.Context, findings []*Finding) (studies []studyWithContent) {
 	add := func(s studyWithContent) { studies = append(studies, s) }
 	content := []string{"MainDicomTags", "Children", "Labels", "IsStable", "Metadata"}
 	if findByStudy(ctx, o, "Study", findings, content, add) != nil || len(studies) == 0 || studies[0].Metadata != nil {
@@ -96,12 +94,12 @@ func (o orthanc) findStudies(ctx context.Context, findings []*Finding) (studies 
 		ids = append(ids, f.ID)
 	}
 	studies = nil
-	_ = postEach(ctx, o, "/tools/bulk-content", map[string]any{"Resources": ids, "Metadata": true}, add)
+	_ = o.rest.With(ctx).BulkContent(map[string]any{"Resources": ids, "Metadata": true}, orthanc.Each(add))
 	return studies
 }
 
 // findByStudy visits the resources of one level that belong to the studies. Without content, they are expanded as usual.
-func findByStudy[T any](ctx context.Context, o orthanc, level string, findings []*Finding, content []string, visit func(T)) error {
+func findByStudy[T any](ctx context.Context, o orthancReader, level string, findings []*Finding, content []string, visit func(T)) error {
 	var uids []string
 	for _, f := range findings {
 		uids = append(uids, f.uid)
@@ -110,11 +108,7 @@ func findByStudy[T any](ctx context.Context, o orthanc, level string, findings [
 	if content != nil {
 		request["ResponseContent"] = content
 	}
-	return postEach(ctx, o, "/tools/find", request, visit)
-}
-
-func postEach[T any](ctx context.Context, o orthanc, path string, request any, visit func(T)) error {
-	return o.rest.Call(ctx, http.MethodPost, path, request, func(body io.Reader) error { return orthancrest.DecodeEach(body, visit) })
+	return o.rest.With(ctx).Find(request, orthanc.Each(visit))
 }
 
 // assemble returns nil unless every part of the study is there. If details is nil, none are wanted.
@@ -144,7 +138,7 @@ func assemble(s studyWithContent, series, details map[string]resource) *snapshot
 }
 
 // readSingly reads one study, in the same order as readBatch.
-func (o orthanc) readSingly(ctx context.Context, id string) (*snapshot, error) {
+func (o orthancReader) readSingly(ctx context.Context, id string) (*snapshot, error) {
 	images, modalities, err := o.images(ctx, id)
 	if err != nil {
 		return nil, err

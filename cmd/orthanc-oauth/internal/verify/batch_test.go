@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/internal/app/droprecord"
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/proctest"
 )
@@ -36,7 +37,7 @@ func TestRun_ReadsStudiesInBatchesWithTheSameResultAsSingly(t *testing.T) {
 			l := startLab(t, "", map[string]*scriptedArchive{"archive": {images: all[1 : len(all)-1]}}, c.settings)
 			stored := l.store(all...)
 			record := `{"archive": ["` + stored[0].ID[:17] + `"]}`
-			_, err := l.Do(t.Context(), http.MethodPut, studyPath(stored[0].ParentStudy)+"/metadata/"+droprecord.Metadata, "", strings.NewReader(record))
+			_, err := l.Do(t.Context(), http.MethodPut, orthanc.StudyURI(stored[0].ParentStudy)+"/metadata/"+droprecord.Metadata, "", strings.NewReader(record))
 			must(t, err)
 			must(t, l.AwaitStable(t.Context(), stored[len(all)-1].ParentStudy))
 			var requests atomic.Int64

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 func TestCircuitBreaker_LeavesTimeoutsToARetrier(t *testing.T) {
@@ -21,7 +22,7 @@ func TestCircuitBreaker_CountsFailuresAndTimeouts(t *testing.T) {
 	}
 	success := event{state: Listed}
 	skip := event{state: Unstable}
-	failure := event{Unchecked, orthancrest.ErrMalformed}
+	failure := event{Unchecked, orthanc.ErrMalformed}
 	timeout := event{Unchecked, orthancrest.ErrTimeout}
 	for name, c := range map[string]struct {
 		events []event

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 // This file makes findings of studies that a job was meant to send. Such a study needs no selection, and it is
@@ -34,7 +35,7 @@ type Choice struct {
 // CompareChosen returns a comparison with one finding for each choice, in their order. If it returns an error,
 // some findings may still be usable.
 func CompareChosen(ctx context.Context, cfg Config, choices []Choice) (*Comparison, error) {
-	c := &Comparison{Report: &Report{Server: cfg.Server}, cfg: cfg, isForSending: true, orthanc: orthanc{cfg.Orthanc}}
+	c := &Comparison{Report: &Report{Server: cfg.Server}, cfg: cfg, isForSending: true, orthanc: orthancReader{cfg.Orthanc}}
 	for i, choice := range choices {
 		c.Findings = append(c.Findings, &Finding{ID: choice.Study, State: Unchecked, uid: choice.UID, choice: &choices[i]})
 	}
@@ -93,7 +94,7 @@ func (f *Finding) hasFailedOnlyAfter(dropped drops) bool {
 }
 
 // readUIDs gives chosen studies the UIDs that a batch searches for. A study that gets none is read singly.
-func (o orthanc) readUIDs(ctx context.Context, findings []*Finding) {
+func (o orthancReader) readUIDs(ctx context.Context, findings []*Finding) {
 	unknown := map[string]*Finding{}
 	for _, f := range findings {
 		if f.choice != nil && f.uid == "" {
@@ -104,28 +105,23 @@ func (o orthanc) readUIDs(ctx context.Context, findings []*Finding) {
 		return
 	}
 	request := map[string]any{"Resources": slices.Collect(maps.Keys(unknown)), "Metadata": false}
-	_ = postEach(ctx, o, "/tools/bulk-content", request, func(s study) {
+	_ = o.rest.With(ctx).BulkContent(request, orthanc.Each(func(s study) {
 		if f := unknown[s.ID]; f != nil {
 			f.uid = s.MainDicomTags.StudyInstanceUID
 		}
-	})
+	}))
 }
 
 // HasOtherPatient reports whether Orthanc has a chosen study under another patient too.
 func (c *Comparison) HasOtherPatient(ctx context.Context, f *Finding) (bool, error) {
-	var versions []string
-	query := map[string]any{"Level": "Study", "Query": map[string]string{"StudyInstanceUID": f.uid}, "Limit": 2}
-	err := c.orthanc.rest.Post(ctx, "/tools/find", query, &versions)
+	versions, err := c.orthanc.rest.With(ctx).FindStudies(f.uid, 2)
 	return len(versions) > 1, err
 }
 
-// Now returns the time by Orthanc's clock.
-func Now(ctx context.Context, api orthancrest.API) (time.Time, error) { return orthanc{api}.now(ctx) }
-
 // StudiesSince returns the IDs of the studies that have changed since a time on Orthanc's clock.
 func StudiesSince(ctx context.Context, cfg Config, since time.Time) (ids []string, err error) {
-	err = orthanc{cfg.Orthanc}.eachStudy(ctx, func(s study) {
-		if s.LastUpdate >= since.UTC().Format(orthancTimeLayout) || s.LastUpdate == "" {
+	err = orthancReader{cfg.Orthanc}.eachStudy(ctx, func(s study) {
+		if s.LastUpdate >= since.UTC().Format(orthanc.TimeLayout) || s.LastUpdate == "" {
 			ids = append(ids, s.ID)
 		}
 	}, func(done, total int) { cfg.Progress("Reading studies", done, total) })
@@ -153,7 +149,7 @@ func (f *Finding) RemoveArrived(hasArrived func(Image) bool) {
 
 // ServerURLs returns the Url of each of Orthanc's DICOMweb servers, by name.
 func ServerURLs(ctx context.Context, api orthancrest.API) (map[string]string, error) {
-	c := &Comparison{cfg: Config{Orthanc: api}, orthanc: orthanc{api}}
+	c := &Comparison{cfg: Config{Orthanc: api}, orthanc: orthancReader{api}}
 	if err := c.checkOrthanc(ctx); err != nil {
 		return nil, err
 	}

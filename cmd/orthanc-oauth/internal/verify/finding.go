@@ -9,6 +9,7 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 	"orthanc-oauth/internal/app/droprecord"
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 // Finding is what a comparison knows about one selected study. Unlike a StudyResult, it has patient data.
@@ -123,7 +124,7 @@ func (f *Finding) setAbsent(absent []Image, dropped drops) {
 // result returns the finding without patient data.
 func (f *Finding) result(namesDropped bool) StudyResult {
 	result := StudyResult{ID: f.ID, State: f.State}
-	result.LastUpdate, _ = time.Parse(orthancTimeLayout, f.lastUpdate) // The zero time is not shown.
+	result.LastUpdate = orthanc.ParseTime(f.lastUpdate) // The zero time is not shown.
 	if f.Err != nil {
 		result.Error = f.Err.Error()
 		return result
@@ -198,7 +199,7 @@ func (c *Comparison) droppedIn(f *Finding, meta metadata) drops {
 // explainReadError tells a study that was deleted meanwhile from a failure of Orthanc.
 func (c *Comparison) explainReadError(ctx context.Context, f *Finding, err error) error {
 	if !errors.Is(err, orthancrest.ErrTimeout) {
-		if _, err := c.orthanc.study(ctx, f.ID); orthancrest.IsNotFound(err) {
+		if _, err := c.orthanc.study(ctx, f.ID); orthanc.IsNotFound(err) {
 			f.State = Deleted
 			return nil
 		}

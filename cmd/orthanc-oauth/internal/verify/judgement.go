@@ -38,7 +38,7 @@ func (c *Comparison) isKnownToBeExcluded(s *rules.Study) bool {
 }
 
 func (c *Comparison) newJudgement(ctx context.Context, s study) *judgement {
-	return &judgement{study: s, values: rules.NewStudy(s.ID, s.index(), c.orthanc.getter(ctx)), err: errors.New("the study was not judged")}
+	return &judgement{study: s, values: rules.NewStudy(s.ID, s.index(), c.orthanc.rest.With(ctx).Get), err: errors.New("the study was not judged")}
 }
 
 func (c *Comparison) judge(j *judgement) {

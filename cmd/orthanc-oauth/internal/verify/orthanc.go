@@ -4,24 +4,19 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"io"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
-	"time"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 	"orthanc-oauth/internal/app/droprecord"
-	orthancapi "orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/rules"
 )
 
 const (
-	// orthancTimeLayout is the format of LastUpdate and of /tools/now. Both are in UTC.
-	orthancTimeLayout = "20060102T150405"
-	studyPageSize     = 1000
+	studyPageSize = 1000
 	// pluginUserPrefix begins the user name of each DICOMweb server that the plugin has registered.
 	pluginUserPrefix = "orthanc-oauth-"
 )
@@ -89,43 +84,13 @@ type Image struct {
 	seriesUID string
 }
 
-// orthanc reads what an Orthanc stores.
-type orthanc struct{ rest orthancrest.API }
-
-func (o orthanc) getter(ctx context.Context) rules.Getter {
-	return func(path string, into any) error { return o.rest.Get(ctx, path, into) }
-}
-
-// hasLabels reports whether Orthanc and its database support labels. It fails if the address is
-// not that of an Orthanc.
-func (o orthanc) hasLabels(ctx context.Context) (bool, error) {
-	var system struct {
-		APIVersion int
-		HasLabels  bool
-	}
-	err := o.rest.Get(ctx, "/system", &system)
-	if err == nil && system.APIVersion == 0 {
-		err = orthancrest.ErrMalformed
-	}
-	return system.HasLabels, err
-}
-
-// now returns the time by Orthanc's clock, which also sets LastUpdate.
-func (o orthanc) now(ctx context.Context) (now time.Time, err error) {
-	err = o.rest.Call(ctx, http.MethodGet, "/tools/now", nil, func(body io.Reader) error {
-		text, err := io.ReadAll(io.LimitReader(body, int64(len(orthancTimeLayout))))
-		if err == nil {
-			now, err = time.Parse(orthancTimeLayout, string(text))
-		}
-		return err
-	})
-	return now, err
-}
+// orthancReader reads what an Orthanc stores.
+type orthancReader struct{ rest orthancrest.API }
 
 // dicomWebRoot returns the path of the DICOMweb plugin, which its setting Root can change.
-func (o orthanc) dicomWebRoot(ctx context.Context) (string, error) {
-	var plugin struct{ RootURI string }
-	if err := o.rest.Get(ctx, "/plugins/dicom-web", &plugin); orthancrest.IsNotFound(err) {
+func (o orthancReader) dicomWebRoot(ctx context.Context) (string, error) {
+	plugin, err := o.rest.With(ctx).DICOMwebPlugin()
+	if orthanc.IsNotFound(err) {
 		return "", err
 	}
 	root, isKnown := strings.CutSuffix(strings.TrimLeft(plugin.RootURI, "./"), "app/client/index.html")
@@ -136,9 +101,9 @@ func (o orthanc) dicomWebRoot(ctx context.Context) (string, error) {
 }
 
 // servers returns Orthanc's DICOMweb servers by name.
-func (o orthanc) servers(ctx context.Context, dicomWebRoot string) (map[string]server, error) {
+func (o orthancReader) servers(ctx context.Context, dicomWebRoot string) (map[string]server, error) {
 	var registered map[string]struct{ URL, Username string }
-	if err := o.rest.Get(ctx, dicomWebRoot+"servers?expand", &registered); err != nil {
+	if err := o.rest.With(ctx).Get(dicomWebRoot+"servers?expand", &registered); err != nil {
 		return nil, err
 	}
 	// For the plugin's servers, the DICOMweb plugin knows only the address of the plugin's proxy.
@@ -152,7 +117,7 @@ func (o orthanc) servers(ctx context.Context, dicomWebRoot string) (map[string]s
 		}
 	}
 	// With a sidecar, the route is missing, and an authorization plugin may deny it.
-	err := o.rest.Get(ctx, "/dicomweb-oauth/servers", &plugin)
+	err := o.rest.With(ctx).Get("/dicomweb-oauth/servers", &plugin)
 	if status, _ := errors.AsType[orthancrest.StatusError](err); status >= http.StatusInternalServerError || errors.Is(err, orthancrest.ErrTimeout) {
 		return nil, err
 	}
@@ -190,23 +155,22 @@ func withoutCredentials(address string) string {
 // It does not use /tools/find, because LimitFindResults cuts that route's results silently. Pages
 // of /studies skip a study if an earlier one is deleted, so eachStudy first fetches all IDs, and
 // then fetches singly those that no page has contained.
-func (o orthanc) eachStudy(ctx context.Context, visit func(study), progress func(done, total int)) error {
+func (o orthancReader) eachStudy(ctx context.Context, visit func(study), progress func(done, total int)) error {
 	unread := map[string]struct{}{}
-	if err := orthancrest.GetEach(ctx, o.rest, "/studies", func(id string) { unread[id] = struct{}{} }); err != nil {
+	if err := o.rest.With(ctx).Get("/studies", orthanc.Each(func(id string) { unread[id] = struct{}{} })); err != nil {
 		return err
 	}
 	total := len(unread)
 	for offset := 0; len(unread) > 0; {
 		progress(total-len(unread), total)
 		unreadBefore := len(unread)
-		path := fmt.Sprintf("/studies?expand&since=%d&limit=%d", offset, studyPageSize)
-		err := orthancrest.GetEach(ctx, o.rest, path, func(s study) {
+		err := o.rest.With(ctx).Get(orthanc.StudyPageURI(offset, studyPageSize), orthanc.Each(func(s study) {
 			offset++
 			if _, isUnread := unread[s.ID]; isUnread {
 				delete(unread, s.ID)
 				visit(s)
 			}
-		})
+		}))
 		if err != nil {
 			return err
 		}
@@ -218,68 +182,62 @@ func (o orthanc) eachStudy(ctx context.Context, visit func(study), progress func
 		switch s, err := o.study(ctx, id); {
 		case err == nil:
 			visit(s)
-		case !orthancrest.IsNotFound(err):
+		case !orthanc.IsNotFound(err):
 			return err
 		}
 	}
 	return nil
 }
 
-func (o orthanc) study(ctx context.Context, id string) (s study, err error) {
-	err = o.rest.Get(ctx, studyPath(id), &s)
+func (o orthancReader) study(ctx context.Context, id string) (s study, err error) {
+	err = o.rest.With(ctx).Get(orthanc.StudyURI(id), &s)
 	return s, err
 }
 
-func (o orthanc) metadata(ctx context.Context, id string) (m metadata, err error) {
-	if err = o.rest.Get(ctx, studyPath(id)+"/metadata?expand", &m); err != nil {
+func (o orthancReader) metadata(ctx context.Context, id string) (m metadata, err error) {
+	if err = o.rest.With(ctx).Get(orthanc.StudyURI(id)+"/metadata?expand", &m); err != nil {
 		return m, err
 	}
 	return m, o.addNamedDropRecord(ctx, id, m)
 }
 
 // addNamedDropRecord reads the record of drops by its number, if m may have it under a name.
-func (o orthanc) addNamedDropRecord(ctx context.Context, id string, m metadata) error {
-	if !orthancapi.MayBeUnderName(m, droprecord.Metadata) {
+func (o orthancReader) addNamedDropRecord(ctx context.Context, id string, m metadata) error {
+	if !orthanc.MayBeUnderName(m, droprecord.Metadata) {
 		return nil
 	}
-	err := o.rest.Call(ctx, http.MethodGet, studyPath(id)+"/metadata/"+droprecord.Metadata, nil, func(body io.Reader) error {
-		text, err := io.ReadAll(body)
-		m[droprecord.Metadata] = string(text)
-		return err
-	})
-	if orthancrest.IsNotFound(err) {
-		return nil
+	stored, err := o.rest.With(ctx).ReadMetadata(id, droprecord.Metadata)
+	if len(stored.Body) > 0 {
+		m[droprecord.Metadata] = string(stored.Body)
 	}
 	return err
 }
 
 // series returns the UID of each series of a study by its ID, and their different modalities.
-func (o orthanc) series(ctx context.Context, id string) (uids map[string]string, modalities []string, err error) {
+func (o orthancReader) series(ctx context.Context, id string) (uids map[string]string, modalities []string, err error) {
 	uids = map[string]string{}
-	err = orthancrest.GetEach(ctx, o.rest, studyPath(id)+"/series", func(r resource) {
+	err = o.rest.With(ctx).Get(orthanc.StudyURI(id)+"/series", orthanc.Each(func(r resource) {
 		uids[r.ID] = r.MainDicomTags.SeriesInstanceUID
 		modalities = append(modalities, r.MainDicomTags.Modality)
-	})
+	}))
 	slices.Sort(modalities)
 	return uids, slices.Compact(modalities), err
 }
 
 // images returns all images of a study, and their modalities. LimitFindInstances does not apply to these routes.
-func (o orthanc) images(ctx context.Context, id string) (images []Image, modalities []string, err error) {
+func (o orthancReader) images(ctx context.Context, id string) (images []Image, modalities []string, err error) {
 	seriesUIDs, modalities, err := o.series(ctx, id)
 	if err != nil {
 		return nil, nil, err
 	}
-	err = orthancrest.GetEach(ctx, o.rest, studyPath(id)+"/instances", func(r resource) {
+	err = o.rest.With(ctx).Get(orthanc.StudyURI(id)+"/instances", orthanc.Each(func(r resource) {
 		// A series that has arrived between the two requests is left for the next comparison.
 		if seriesUID, isKnown := seriesUIDs[r.ParentSeries]; isKnown {
 			images = append(images, Image{ID: r.ID, Size: r.FileSize, uid: r.MainDicomTags.SOPInstanceUID, seriesUID: seriesUID})
 		}
-	})
+	}))
 	if err == nil && len(images) == 0 {
-		err = orthancrest.ErrMalformed
+		err = orthanc.ErrMalformed
 	}
 	return images, modalities, err
 }
-
-func studyPath(id string) string { return "/studies/" + url.PathEscape(id) }

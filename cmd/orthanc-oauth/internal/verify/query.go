@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 // These limits bound the memory for the response of an archive that ignores the limit or the filter.
@@ -100,7 +101,7 @@ func (q query) send(ctx context.Context, rest orthancrest.API, route string) ([]
 		request["Arguments"] = q.arguments
 	}
 	var matches []match
-	err := rest.Call(ctx, http.MethodPost, route, request, func(body io.Reader) (err error) {
+	err := rest.With(ctx).Call(http.MethodPost, route, request, func(body io.Reader) (err error) {
 		limited := &io.LimitedReader{R: body, N: maxQueryBytes}
 		matches, err = decodeMatches(limited)
 		if limited.N == 0 {
@@ -122,7 +123,7 @@ func decodeMatches(body io.Reader) (matches []match, err error) {
 	start = bytes.TrimSpace(start)
 	switch {
 	case err != nil && !isWholeBody:
-		return nil, orthancrest.ErrMalformed
+		return nil, orthanc.ErrMalformed
 	case isWholeBody && len(start) == 0: // Orthanc turns 204 into an empty 200.
 		return nil, nil
 	case isWholeBody && string(start) == "null":
@@ -131,11 +132,11 @@ func decodeMatches(body io.Reader) (matches []match, err error) {
 		return nil, errXML
 	}
 	count := 0
-	err = orthancrest.DecodeEach(buffered, func(m match) {
+	err = orthanc.Each(func(m match) {
 		if count++; count <= maxQueryMatches {
 			matches = append(matches, m)
 		}
-	})
+	})(buffered)
 	if count > maxQueryMatches {
 		return nil, errTooLong
 	}

@@ -9,6 +9,7 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/outage"
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
@@ -112,5 +113,5 @@ func (r *retrier) isWorthWaiting(err error) bool {
 		return errors.Is(err, errRejected)
 	}
 	return errors.Is(err, errRejected) || errors.Is(err, errArchiveFailed) || errors.Is(err, errControlFailed) ||
-		errors.Is(err, orthancrest.ErrTimeout) || errors.Is(err, orthancrest.ErrMalformed)
+		errors.Is(err, orthancrest.ErrTimeout) || errors.Is(err, orthanc.ErrMalformed)
 }

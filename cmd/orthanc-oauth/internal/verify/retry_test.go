@@ -2,6 +2,7 @@ package verify
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -30,10 +31,12 @@ type flakyArchive struct {
 
 func (a *flakyArchive) Do(ctx context.Context, _, _ string, body any) (*http.Response, error) {
 	w := httptest.NewRecorder()
-	request := body.(map[string]any)
-	uid := request["Arguments"].(map[string]string)["StudyInstanceUID"]
+	var request struct{ Arguments, HTTPHeaders map[string]string }
+	encoded, _ := json.Marshal(body)
+	json.Unmarshal(encoded, &request)
+	uid := request.Arguments["StudyInstanceUID"]
 	switch {
-	case request["HttpHeaders"].(map[string]string)[upload.RefusalHeader] != "":
+	case request.HTTPHeaders[upload.RefusalHeader] != "":
 		if a.hasRetryAfter {
 			fmt.Fprintf(w, `{"data": {"retry_after_seconds": %d}}`, int(time.Until(a.until).Seconds()))
 		}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/rules"
 	"orthanc-oauth/internal/util/wording"
 )
@@ -72,12 +73,12 @@ func (c *Comparison) selectStudies(ctx context.Context) error {
 
 // listCandidates reads all studies, and returns those that may be selected, depending on the patterns.
 func (c *Comparison) listCandidates(ctx context.Context, t *tracker) (candidates []study, err error) {
-	now, err := c.orthanc.now(ctx)
+	now, err := c.orthanc.rest.With(ctx).Now()
 	if err != nil {
 		return nil, fmt.Errorf("cannot read Orthanc's time: %w", err)
 	}
 	c.Report.Since = c.cfg.Since.resolve(now)
-	since := c.Report.Since.Format(orthancTimeLayout)
+	since := c.Report.Since.Format(orthanc.TimeLayout)
 	older := 0
 	classify := func(s study) {
 		c.Report.Total++

@@ -5,11 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"slices"
 	"strings"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 // This file finds the accession numbers that Orthanc's index lacks. The index has the tags of a study's first file,
@@ -55,7 +55,7 @@ func (c *Comparison) addListedNumbers(ctx context.Context, studies []study) erro
 		if _, isAboutStudy := errors.AsType[orthancrest.StatusError](err); err != nil && !isAboutStudy {
 			return err
 		}
-		if err != nil && !orthancrest.IsNotFound(err) {
+		if err != nil && !orthanc.IsNotFound(err) {
 			failures[s.patient()] = fmt.Errorf("cannot read the accession number in the files of study %s, whose patient is in %s: %w; "+
 				"repair that study, or name the studies by their UIDs", s.ID, list.path, err)
 		}
@@ -69,7 +69,7 @@ func (c *Comparison) addListedNumbers(ctx context.Context, studies []study) erro
 }
 
 // seriesNumbers returns the accession number in one file of each series. It reads the study if s is nil.
-func (o orthanc) seriesNumbers(ctx context.Context, id string, s *snapshot) (numbers []string, err error) {
+func (o orthancReader) seriesNumbers(ctx context.Context, id string, s *snapshot) (numbers []string, err error) {
 	if s == nil {
 		if s, err = o.readSingly(ctx, id); err != nil {
 			return nil, err
@@ -82,7 +82,7 @@ func (o orthanc) seriesNumbers(ctx context.Context, id string, s *snapshot) (num
 		}
 		isRead[image.seriesUID] = true
 		var tags map[string]any // They are asked for by number, because a private tag can have the name of a standard one.
-		if err := o.rest.Get(ctx, "/instances/"+url.PathEscape(image.ID)+"/tags?short", &tags); err != nil {
+		if err := o.rest.With(ctx).Get(orthanc.InstanceURI(image.ID)+"/tags?short", &tags); err != nil {
 			return numbers, err
 		}
 		if number, isText := tags["0008,0050"].(string); isText {

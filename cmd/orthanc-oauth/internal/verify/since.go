@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 // Since is the start of the period in which a study must have changed to be checked. The zero
@@ -20,7 +22,7 @@ func ParseSince(text string, now time.Time) (Since, error) {
 	if age, err := parseAge(text); err == nil && age > 0 {
 		return Since{age: age}, nil
 	}
-	at, err := time.Parse(orthancTimeLayout, text)
+	at, err := time.Parse(orthanc.TimeLayout, text)
 	for _, layout := range []string{time.DateOnly, "20060102", time.RFC3339, time.DateTime, "2006-01-02T15:04:05", "2006-01-02 15:04", "2006-01-02T15:04"} {
 		if err != nil {
 			at, err = time.ParseInLocation(layout, text, now.Location())

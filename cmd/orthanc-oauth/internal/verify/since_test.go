@@ -3,6 +3,8 @@ package verify
 import (
 	"testing"
 	"time"
+
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 func TestParseSince(t *testing.T) {
@@ -18,7 +20,7 @@ func TestParseSince(t *testing.T) {
 		"20270301T083000":      "20270301T083000",
 	} {
 		since, err := ParseSince(text, now)
-		if got := since.resolve(orthancNow).Format(orthancTimeLayout); err != nil || got != want {
+		if got := since.resolve(orthancNow).Format(orthanc.TimeLayout); err != nil || got != want {
 			t.Errorf("%s: got %s, %v, want %s", text, got, err, want)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/outage"
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
@@ -54,7 +55,7 @@ type Comparison struct {
 
 	cfg          Config
 	isForSending bool
-	orthanc      orthanc
+	orthanc      orthancReader
 	dicomWebRoot string
 	server       server
 	archive      *archive
@@ -87,7 +88,7 @@ func compare(ctx context.Context, cfg Config, isForSending bool) *Comparison {
 	}
 	c := &Comparison{
 		Report: &Report{Server: cfg.Server, Label: cfg.Label, OnlyAnonymized: cfg.Anonymized, Studies: []StudyResult{}},
-		cfg:    cfg, isForSending: isForSending, orthanc: orthanc{cfg.Orthanc},
+		cfg:    cfg, isForSending: isForSending, orthanc: orthancReader{cfg.Orthanc},
 	}
 	err := c.run(ctx)
 	if err = errors.Join(c.lackingLines, err); err != nil {
@@ -188,12 +189,12 @@ func (c *Comparison) sampleUIDs(ctx context.Context) (uids []string) {
 }
 
 func (c *Comparison) checkOrthanc(ctx context.Context) error {
-	switch hasLabels, err := c.orthanc.hasLabels(ctx); {
-	case orthancrest.IsNotFound(err), errors.Is(err, orthancrest.ErrMalformed):
+	switch system, err := c.orthanc.rest.With(ctx).System(); {
+	case orthanc.IsNotFound(err), errors.Is(err, orthanc.ErrMalformed), err == nil && system.APIVersion == 0:
 		return fmt.Errorf("%s is not an Orthanc; give Orthanc's HTTP address, even if it uses a sidecar", c.cfg.Orthanc.BaseURL)
 	case err != nil:
 		return fmt.Errorf("cannot read from Orthanc at %s: %w", c.cfg.Orthanc.BaseURL, err)
-	case c.cfg.Label != "" && !hasLabels:
+	case c.cfg.Label != "" && !system.HasLabels:
 		return errors.New("--label needs Orthanc 1.12 or newer, and a database with labels")
 	}
 	return nil

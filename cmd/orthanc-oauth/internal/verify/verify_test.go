@@ -237,7 +237,7 @@ func withQueryTimeout(timeout time.Duration) orthancrest.Client {
 			return readOnly(ctx, method, url, body)
 		}
 		var content []byte
-		err := orthancrest.API{Client: clientFunc(readOnly), Timeout: timeout}.Call(ctx, method, url, body, func(r io.Reader) (err error) {
+		err := orthancrest.API{Client: clientFunc(readOnly), Timeout: timeout}.With(ctx).Call(method, url, body, func(r io.Reader) (err error) {
 			content, err = io.ReadAll(r)
 			return err
 		})

@@ -1,13 +1,15 @@
-package orthancrest
+package orthanc_test
 
 import (
 	"strings"
 	"testing"
+
+	"orthanc-oauth/internal/app/orthanc"
 )
 
-func TestDecodeEach_AcceptsOnlyOneCompleteArray(t *testing.T) {
+func TestEach_AcceptsOnlyOneCompleteArray(t *testing.T) {
 	const whole = `[{"00080018": {"Value": ["1.2"]}}, {}]`
-	decode := func(body string) error { return DecodeEach(strings.NewReader(body), func(struct{}) {}) }
+	decode := func(body string) error { return orthanc.Each(func(struct{}) {})(strings.NewReader(body)) }
 	if err := decode(whole + "\n"); err != nil {
 		t.Fatal(err)
 	}
