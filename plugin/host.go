@@ -30,12 +30,6 @@ type processEnv interface {
 	Setenv(name, value string) error
 }
 
-// globalProperties are the numbered strings that plugins store in Orthanc's database.
-type globalProperties interface {
-	GlobalProperty(id int) (string, error) // "" if it has never been set
-	SetGlobalProperty(id int, text string) error
-}
-
 // orthancHost is the Orthanc that has loaded this plugin.
 type orthancHost interface {
 	restAPI

@@ -228,7 +228,7 @@ var sdkMethods = map[string]C.OrthancPluginHttpMethod{
 	http.MethodPut: C.OrthancPluginHttpMethod_Put, http.MethodDelete: C.OrthancPluginHttpMethod_Delete,
 }
 
-// GlobalProperty implements globalProperties.
+// GlobalProperty implements orthanc.Properties.
 func (o *orthancSDK) GlobalProperty(id int) (text string, err error) {
 	none := C.CString("")
 	defer C.free(unsafe.Pointer(none))
@@ -244,7 +244,7 @@ func (o *orthancSDK) GlobalProperty(id int) (text string, err error) {
 	return text, err
 }
 
-// SetGlobalProperty implements globalProperties.
+// SetGlobalProperty implements orthanc.Properties.
 func (o *orthancSDK) SetGlobalProperty(id int, text string) error {
 	value := C.CString(text)
 	defer C.free(unsafe.Pointer(value))

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+
+	"orthanc-oauth/internal/app/orthanc"
 )
 
 // These are numbers of global properties in Orthanc's database.
@@ -21,7 +23,7 @@ const (
 // A nil serverDB represents an Orthanc that keeps its servers in memory, and has no backups. A
 // serverDB is not safe for concurrent use.
 type serverDB struct {
-	properties globalProperties
+	properties orthanc.Properties
 	backups    map[string]json.RawMessage // by name; nil until they have been read
 	unsaved    bool                       // backups differs from the database
 }

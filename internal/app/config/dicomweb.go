@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/net/http/httpguts"
+
 	"orthanc-oauth/internal/secret"
 	"orthanc-oauth/internal/util/keypair"
 )
@@ -35,13 +37,13 @@ func readHeaders(c *checker, e jsonObject) Headers {
 	for _, name := range e.keys() {
 		value, _ := e.takeString(name)
 		switch lower := strings.ToLower(name); {
-		case name == "" || strings.ContainsFunc(name, isNotTokenChar):
+		case !httpguts.ValidHeaderFieldName(name):
 			c.addInvalidValue(at, quoteInvalidHeaderName(name), "header names that consist of letters, digits and hyphens")
 		case lower == "authorization":
 			c.addError(at.child(name), InvalidValue, "this header is reserved for the access token; remove it, or configure the server in DicomWeb.Servers if it does not use OAuth")
 		case slices.Contains(reservedHeaders, lower):
 			c.addError(at.child(name), InvalidValue, "this header is set automatically; remove it")
-		case strings.ContainsFunc(value, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }):
+		case !httpguts.ValidHeaderFieldValue(value):
 			c.addError(at.child(name), InvalidValue, "the value contains a control character, such as a line break; remove it")
 		}
 		all[name] = value
@@ -55,11 +57,6 @@ func quoteInvalidHeaderName(name string) string {
 		name = words[0] + " " + secret.Redacted
 	}
 	return quoteTruncated(hideValueInKey(name))
-}
-
-// isNotTokenChar reports whether r is not allowed in a header name (RFC 9110, 5.6.2).
-func isNotTokenChar(r rune) bool {
-	return r <= ' ' || r > '~' || strings.ContainsRune("\"(),/:;<=>?@[\\]{}", r)
 }
 
 var reservedHeaders = []string{

@@ -167,5 +167,5 @@ func holdsSecret(file string) bool {
 		return false
 	}
 	normalizer{newChecker(Options{Sidecar: true}), doc}.normalizeSection()
-	return strings.Contains(fmt.Sprint(redactTree(doc.section.values, sectionSchema)), secret.Redacted)
+	return strings.Contains(fmt.Sprint(doc.redactSection()), secret.Redacted)
 }

@@ -17,8 +17,8 @@ import (
 // this machine, so it must not affect the fingerprint. If the file is an orthanc.json, the copy for
 // Redacted is nested under DicomWeb.OAuth.
 func (c *Config) recordEffective(check *checker, doc *configDocument) {
-	section := redactTree(doc.section.values, sectionSchema)
-	c.printable = check.hidePastedSecrets(section, sectionSchema)
+	section := doc.redactSection()
+	c.printable = copyTree(section, sectionSchema, redactKey, check.hidePastedSecret)
 	if doc.root != nil {
 		c.printable = map[string]any{"DicomWeb": map[string]any{"OAuth": c.printable}}
 	}
@@ -29,24 +29,34 @@ func (c *Config) recordEffective(check *checker, doc *configDocument) {
 // be anything, so it is treated as a secret.
 var unknownProperty = &schemaProperty{Secret: true}
 
-// redactTree returns a copy of a JSON tree in which the values that the schema marks as secret are
-// redacted.
-func redactTree(value any, p *schemaProperty) any {
+// copyTree returns a copy of a JSON tree with schema p. Each key is replaced by the result of mapKey, and each value that
+// is neither an object nor an array by that of mapValue.
+func copyTree(value any, p *schemaProperty, mapKey func(string) string, mapValue func(any, *schemaProperty) any) any {
 	p = cmp.Or(p, unknownProperty)
 	switch v := value.(type) {
 	case map[string]any:
 		object := make(map[string]any, len(v))
 		for key, child := range v {
-			object[key] = redactTree(child, p.child(key))
+			object[mapKey(key)] = copyTree(child, p.child(key), mapKey, mapValue)
 		}
 		return object
 	case []any:
 		array := make([]any, len(v))
 		for i, child := range v {
-			array[i] = redactTree(child, p.Items)
+			array[i] = copyTree(child, p.Items, mapKey, mapValue)
 		}
 		return array
 	}
+	return mapValue(value, p)
+}
+
+// redactSection returns a copy of the section in which the values that the schema marks as secret are
+// redacted.
+func (d *configDocument) redactSection() any {
+	return copyTree(d.section.values, sectionSchema, func(key string) string { return key }, redactValue)
+}
+
+func redactValue(value any, p *schemaProperty) any {
 	if p.Secret && value != "" {
 		return secret.Redacted
 	}

@@ -69,10 +69,7 @@ func (c Client) LocateInstances(ids []string) (map[string]*Instance, error) {
 // locateSeries returns the study of a series. If enough of its instances are wanted, it adds them to found
 // with one call, because each single lookup gets slower as Orthanc's database grows.
 func (c Client) locateSeries(id string, wanted map[string]bool, found map[string]*Instance) (study string, err error) {
-	var series struct {
-		ParentStudy string
-		Instances   []string
-	}
+	var series Resource
 	if err := c.Get("/series/"+id, &series); err != nil {
 		return "", err
 	}

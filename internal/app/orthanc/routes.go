@@ -7,6 +7,14 @@ import (
 	"time"
 )
 
+// Resource is Orthanc's description of a study, a series or an instance.
+type Resource struct {
+	ID, ParentSeries, ParentStudy string
+	Instances                     []string
+	FileSize                      int64
+	MainDicomTags                 struct{ StudyInstanceUID, SeriesInstanceUID, SOPInstanceUID, Modality string }
+}
+
 // StudyURI returns the route of a study. Those of its series, instances, labels and metadata are below it.
 func StudyURI(id string) string { return "/studies/" + url.PathEscape(id) }
 
@@ -58,7 +66,7 @@ func (c Client) Changes(query string, page any) error { return c.Get("/changes?"
 
 // ImagesOfStudy returns the IDs of a study's instances, or none if the study has been deleted.
 func (c Client) ImagesOfStudy(study string) (images []string, err error) {
-	var all []struct{ Instances []string }
+	var all []Resource
 	if err := c.Get(StudyURI(study)+"/series", &all); err != nil && !IsNotFound(err) {
 		return nil, err
 	}

@@ -25,18 +25,12 @@ type Locator struct {
 	studiesByUID map[Hash][]string // It is nil until a study has to be searched for.
 }
 
-// resource is a study, a series or an instance in a response of Orthanc.
-type resource struct {
-	ID, ParentSeries string
-	MainDicomTags    struct{ SOPInstanceUID, SeriesInstanceUID, StudyInstanceUID string }
-}
-
 // FindStudy returns Orthanc's id of the study of a record. Orthanc need not have that study.
 func (l *Locator) FindStudy(r Record) (string, error) {
 	if r.StudyUID == 0 || r.OrthancID != "" {
 		return r.shownStudy(), nil
 	}
-	if err := l.get(orthanc.StudyURI(r.Study), new(resource)); !errors.Is(err, orthanc.ErrNotFound) {
+	if err := l.get(orthanc.StudyURI(r.Study), new(orthanc.Resource)); !errors.Is(err, orthanc.ErrNotFound) {
 		return r.Study, err
 	}
 	err := l.readStudies()
@@ -51,7 +45,7 @@ func (l *Locator) Locate(r Record) (found Location, err error) {
 	if found.Study, err = l.FindStudy(r); err != nil {
 		return found, err
 	}
-	var series, instances []resource
+	var series, instances []orthanc.Resource
 	err = cmp.Or(l.get(orthanc.StudyURI(found.Study)+"/instances", &instances), l.get(orthanc.StudyURI(found.Study)+"/series", &series))
 	if err != nil && !errors.Is(err, orthanc.ErrNotFound) {
 		return found, err
@@ -81,7 +75,7 @@ func (l *Locator) readStudies() error {
 	}
 	studies := map[Hash][]string{}
 	for offset := 0; ; {
-		var page []resource
+		var page []orthanc.Resource
 		if err := l.get(orthanc.StudyPageURI(offset, pageSize), &page); err != nil {
 			return err
 		}

@@ -121,10 +121,7 @@ func (s *Study) read(from source) {
 }
 
 func (s *Study) readSeries() error {
-	var all []struct {
-		Instances     []string
-		MainDicomTags struct{ Modality string }
-	}
+	var all []orthanc.Resource
 	if err := s.get(orthanc.StudyURI(s.id)+"/series", &all); err != nil {
 		return err
 	}

@@ -38,12 +38,8 @@ func (o Options) NewOrthancClient() (*Client, error) {
 		c.authFailureText = "a login is required; add --user and --password-file, and give Orthanc's address even if it uses a sidecar; " + tokenAdvice
 	}
 	if transport, ok := c.HTTP.Transport.(*http.Transport); ok {
-		reuseConnections(transport)
+		transport.DisableKeepAlives = false
+		transport.IdleConnTimeout = maxOrthancIdleTime
 	}
 	return c, nil
-}
-
-func reuseConnections(transport *http.Transport) {
-	transport.DisableKeepAlives = false
-	transport.IdleConnTimeout = maxOrthancIdleTime
 }

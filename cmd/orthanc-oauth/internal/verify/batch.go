@@ -37,16 +37,16 @@ func (o orthancReader) readBatch(ctx context.Context, findings []*Finding, withD
 	if len(findings) == 0 {
 		return nil
 	}
-	series := map[string]resource{}
+	series := map[string]orthanc.Resource{}
 	imageCounts := map[string]int{}
-	err := findByStudy(ctx, o, "Series", findings, []string{"MainDicomTags", "Children", "Parent"}, func(r resource) {
+	err := findByStudy(ctx, o, "Series", findings, []string{"MainDicomTags", "Children", "Parent"}, func(r orthanc.Resource) {
 		series[r.ID] = r
 		imageCounts[r.ParentStudy] += len(r.Instances)
 	})
 	if err != nil {
 		return nil
 	}
-	var details map[string]resource
+	var details map[string]orthanc.Resource
 	if withDetails {
 		details = o.findImages(ctx, findings, imageCounts)
 	}
@@ -60,14 +60,14 @@ func (o orthancReader) readBatch(ctx context.Context, findings []*Finding, withD
 }
 
 // findImages returns the images of the studies by ID. It leaves out a study that is too large for a batch.
-func (o orthancReader) findImages(ctx context.Context, findings []*Finding, imageCounts map[string]int) map[string]resource {
-	images := map[string]resource{}
+func (o orthancReader) findImages(ctx context.Context, findings []*Finding, imageCounts map[string]int) map[string]orthanc.Resource {
+	images := map[string]orthanc.Resource{}
 	for len(findings) > 0 {
 		end := 0
 		for total := 0; end < len(findings) && total+imageCounts[findings[end].ID] <= batchImages; end++ {
 			total += imageCounts[findings[end].ID]
 		}
-		if end > 0 && findByStudy(ctx, o, "Instance", findings[:end], nil, func(r resource) { images[r.ID] = r }) != nil {
+		if end > 0 && findByStudy(ctx, o, "Instance", findings[:end], nil, func(r orthanc.Resource) { images[r.ID] = r }) != nil {
 			break
 		}
 		findings = findings[max(end, 1):]
@@ -112,7 +112,7 @@ func findByStudy[T any](ctx context.Context, o orthancReader, level string, find
 }
 
 // assemble returns nil unless every part of the study is there. If details is nil, none are wanted.
-func assemble(s studyWithContent, series, details map[string]resource) *snapshot {
+func assemble(s studyWithContent, series, details map[string]orthanc.Resource) *snapshot {
 	if s.Metadata == nil || len(s.Series) == 0 {
 		return nil
 	}

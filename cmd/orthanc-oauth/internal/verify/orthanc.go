@@ -46,14 +46,6 @@ func (s study) index() (index rules.Index) {
 	return index
 }
 
-// resource is Orthanc's description of a series or an image.
-type resource struct {
-	ID, ParentSeries, ParentStudy string
-	Instances                     []string
-	FileSize                      int64
-	MainDicomTags                 struct{ SeriesInstanceUID, SOPInstanceUID, Modality string }
-}
-
 // metadata has the metadata of a study, by name or by number.
 type metadata map[string]string
 
@@ -216,7 +208,7 @@ func (o orthancReader) addNamedDropRecord(ctx context.Context, id string, m meta
 // series returns the UID of each series of a study by its ID, and their different modalities.
 func (o orthancReader) series(ctx context.Context, id string) (uids map[string]string, modalities []string, err error) {
 	uids = map[string]string{}
-	err = o.rest.With(ctx).Get(orthanc.StudyURI(id)+"/series", orthanc.Each(func(r resource) {
+	err = o.rest.With(ctx).Get(orthanc.StudyURI(id)+"/series", orthanc.Each(func(r orthanc.Resource) {
 		uids[r.ID] = r.MainDicomTags.SeriesInstanceUID
 		modalities = append(modalities, r.MainDicomTags.Modality)
 	}))
@@ -230,7 +222,7 @@ func (o orthancReader) images(ctx context.Context, id string) (images []Image, m
 	if err != nil {
 		return nil, nil, err
 	}
-	err = o.rest.With(ctx).Get(orthanc.StudyURI(id)+"/instances", orthanc.Each(func(r resource) {
+	err = o.rest.With(ctx).Get(orthanc.StudyURI(id)+"/instances", orthanc.Each(func(r orthanc.Resource) {
 		// A series that has arrived between the two requests is left for the next comparison.
 		if seriesUID, isKnown := seriesUIDs[r.ParentSeries]; isKnown {
 			images = append(images, Image{ID: r.ID, Size: r.FileSize, uid: r.MainDicomTags.SOPInstanceUID, seriesUID: seriesUID})

@@ -1,10 +1,10 @@
 package verify
 
 import (
-	"crypto/sha1" //nolint:gosec // Orthanc derives its IDs with SHA-1.
 	"errors"
-	"fmt"
 	"slices"
+
+	"orthanc-oauth/internal/app/dicomweb"
 )
 
 var errFormerPatient = errors.New("the archive lists the study only under the patient ID that it had before it was corrected in Orthanc; " +
@@ -55,7 +55,7 @@ func (c *Comparison) linkVersions() {
 // rewrite or merge them. An operator who has dropped the later of two versions has chosen the earlier one.
 func (c *Comparison) hasOnlyFormerPatient(f *Finding, meta metadata, patients []string) bool {
 	isListedAs := func(id string) bool {
-		return slices.ContainsFunc(patients, func(patient string) bool { return orthancStudyID(patient, f.uid) == id })
+		return slices.ContainsFunc(patients, func(patient string) bool { return dicomweb.OrthancID(patient+"|"+f.uid) == id })
 	}
 	if isListedAs(f.ID) {
 		return false
@@ -76,10 +76,4 @@ func (d drops) coverStudy(images []Image) bool {
 	isWithheld := func(i Image) bool { return d.Has(d.server, i.ID) && !d.IsGivenUp(d.server, i.ID) }
 	isKept := func(i Image) bool { return !d.Has(d.server, i.ID) }
 	return slices.ContainsFunc(images, isWithheld) || !slices.ContainsFunc(images, isKept)
-}
-
-// orthancStudyID returns the ID that Orthanc gives a study. It identifies the patient of a deleted study.
-func orthancStudyID(patientID, studyUID string) string {
-	sum := sha1.Sum([]byte(patientID + "|" + studyUID)) //nolint:gosec // See the import.
-	return fmt.Sprintf("%x-%x-%x-%x-%x", sum[:4], sum[4:8], sum[8:12], sum[12:16], sum[16:])
 }
