@@ -6,9 +6,11 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/rules"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 func TestRules_LeftOutImagesFollowOnlyIfTheirOwnPatternsAreUnchanged(t *testing.T) {
+	testenv.SkipIfShort(t)
 	both := rules.Texts{Match: onlyCT.Match, Exclude: []string{"PatientID=a"}}
 	for name, c := range map[string]struct {
 		first, second, last rules.Texts

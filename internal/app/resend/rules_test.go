@@ -8,6 +8,7 @@ import (
 
 	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/rules"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // In these tests, the PatientID of an image such as "a.CT1" is "a". Its Modality and its StudyDescription are "CT".
@@ -65,6 +66,7 @@ func withRules(t *testing.T, texts rules.Texts, test func(*member)) {
 }
 
 func TestRules_LeftOutImagesFollowALateSeriesOnce(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for name, end := range waysToEnd {
 		t.Run(name, func(t *testing.T) {
 			withRules(t, onlyCT, func(m *member) {
@@ -104,6 +106,7 @@ func TestRules_OlderAndDroppedImagesDoNotFollow(t *testing.T) {
 }
 
 func TestRules_AChangeSendsNoOldImage(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for name, next := range map[string]rules.Texts{"other rules": noResearch, "no rules": {}} {
 		t.Run(name, func(t *testing.T) {
 			withRules(t, onlyCT, func(m *member) {
@@ -170,6 +173,7 @@ func TestRules_ALateSeriesEndsTheSending(t *testing.T) {
 }
 
 func TestRules_StopAJobThatWaitsForAWorker(t *testing.T) {
+	testenv.SkipIfShort(t)
 	for name, change := range map[string]func(*member){
 		"a reload":      func(m *member) { m.changeRules(rules.Texts{Exclude: []string{"PatientID=a"}}) },
 		"a late series": func(m *member) { m.receive("a.XA1") },
@@ -193,6 +197,7 @@ func TestRules_StopAJobThatWaitsForAWorker(t *testing.T) {
 }
 
 func TestRules_AWaitingStudyIsHeldUntilItIsNamed(t *testing.T) {
+	testenv.SkipIfShort(t)
 	withRules(t, rules.Texts{}, func(m *member) {
 		m.setDown(true)
 		m.receive("a.CT1", "res1.CT1", "res2.CT1", "res3.CT1")
@@ -218,6 +223,7 @@ func TestRules_AWaitingStudyIsHeldUntilItIsNamed(t *testing.T) {
 }
 
 func TestRules_WithSeveralServersOnlyNamingTheServerOverridesThem(t *testing.T) {
+	testenv.SkipIfShort(t)
 	withRules(t, rules.Texts{}, func(m *member) {
 		m.configure(Server{Name: "pacs", URL: pacsURL, Forward: true}, Server{Name: "other", URL: otherURL})
 		m.setDown(true)
