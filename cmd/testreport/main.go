@@ -4,7 +4,7 @@
 //
 // Usage:
 //
-//	testreport [-no-skips] -- ARGUMENTS OF GO TEST
+//	testreport [-no-skips] [-incomplete FILE] -- ARGUMENTS OF GO TEST
 package main
 
 import (
@@ -20,14 +20,15 @@ import (
 
 func main() {
 	noSkips := flag.Bool("no-skips", false, "fail if a test is skipped")
+	incompleteFile := flag.String("incomplete", "", "write the package and name of each test that was skipped or shortened, wholly or in part, into this file")
 	flag.Parse()
-	if err := run(flag.Args(), *noSkips); err != nil {
+	if err := run(flag.Args(), *noSkips, *incompleteFile); err != nil {
 		fmt.Fprintln(os.Stderr, "testreport:", err)
 		os.Exit(1)
 	}
 }
 
-func run(args []string, noSkips bool) error {
+func run(args []string, noSkips bool, incompleteFile string) error {
 	// Most tests spend their time waiting for timers and other processes. It is therefore faster to
 	// run more tests at once than there are cores.
 	cores := min(runtime.GOMAXPROCS(0), runtime.NumCPU()) // The variable GOMAXPROCS may exceed the cores.
@@ -44,6 +45,9 @@ func run(args []string, noSkips bool) error {
 	results := newReport(os.Stdout)
 	if err = errors.Join(results.readEvents(events), cmd.Wait()); err != nil {
 		err = fmt.Errorf("go test: %w", err)
+	}
+	if incompleteFile != "" {
+		err = errors.Join(err, os.WriteFile(incompleteFile, []byte(results.listIncomplete()), 0o600))
 	}
 	return errors.Join(err, results.printSummary(noSkips))
 }

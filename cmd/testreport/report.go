@@ -15,8 +15,11 @@ import (
 
 // event is one line of go test -json, as "go doc test2json" describes it.
 type event struct {
-	Action, Package, Test, Output string
+	Action, Package, Test, Output, Key string
 }
+
+// shortenedKey is the attribute that testenv.IsShortened gives a test.
+const shortenedKey = "shortened"
 
 // testID identifies a test. If name is empty, it identifies the package itself.
 type testID struct{ pkg, name string }
@@ -31,15 +34,18 @@ type report struct {
 	skipped map[string][]testID // by reason
 	// timedOut has the packages that reached the timeout, each with the tests that were still running.
 	timedOut map[string][]string
+	// incomplete has the top-level tests that would do more without -short.
+	incomplete map[testID]bool
 }
 
 func newReport(out io.Writer) *report {
 	return &report{
-		out:      out,
-		running:  map[testID][]string{},
-		paused:   map[testID]bool{},
-		skipped:  map[string][]testID{},
-		timedOut: map[string][]string{},
+		out:        out,
+		running:    map[testID][]string{},
+		paused:     map[testID]bool{},
+		skipped:    map[string][]testID{},
+		timedOut:   map[string][]string{},
+		incomplete: map[testID]bool{},
 	}
 }
 
@@ -76,6 +82,10 @@ func (r *report) recordEvent(e event) {
 		r.paused[id] = true
 	case "cont":
 		delete(r.paused, id)
+	case "attr":
+		if e.Key == shortenedKey {
+			r.markIncomplete(id)
+		}
 	case "output":
 		if timeoutLine.MatchString(e.Output) {
 			r.timedOut[e.Package] = nil
@@ -104,7 +114,22 @@ func (r *report) finishTest(id testID, result string) {
 	case "skip":
 		reason := skipReason(output)
 		r.skipped[reason] = append(r.skipped[reason], id)
+		r.markIncomplete(id)
 	}
+}
+
+func (r *report) markIncomplete(id testID) {
+	topLevel, _, _ := strings.Cut(id.name, "/")
+	r.incomplete[testID{id.pkg, topLevel}] = true
+}
+
+// listIncomplete returns a line with the package and the name of each incomplete test.
+func (r *report) listIncomplete() string {
+	var lines strings.Builder
+	for _, id := range slices.SortedFunc(maps.Keys(r.incomplete), compareIDs) {
+		fmt.Fprintln(&lines, id.pkg, id.name)
+	}
+	return lines.String()
 }
 
 func (r *report) finishPackage(pkg testID, result string) {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -22,6 +23,9 @@ func TestPasses(t *testing.T) { t.Log("chatter") }
 func TestSkips(t *testing.T) {
 	t.Run("a", func(t *testing.T) { t.Log("earlier"); t.Skip("needs redis-server") })
 	t.Run("b", func(t *testing.T) { t.Skip("needs redis-server") })
+}
+func TestShortened(t *testing.T) {
+	t.Run("a", func(t *testing.T) { t.Attr("shortened", "true") })
 }
 func TestFails(t *testing.T)   { t.Error("wrong result") }
 func TestCrashes(t *testing.T) { println("last words"); os.Exit(3) }
@@ -77,6 +81,17 @@ func TestReport_OfARealRun(t *testing.T) {
 				t.Errorf("the report shows the log of a test that passed:\n%s", &out)
 			}
 		})
+	}
+}
+
+func TestReport_ListsTheTestsThatWereSkippedOrShortenedInPart(t *testing.T) {
+	t.Parallel()
+	results := newReport(io.Discard)
+	if err := results.readEvents(bytes.NewReader(runGoTest(t, sampleTests, "Passes|Skips|Shortened", 0))); err != nil {
+		t.Fatal(err)
+	}
+	if got, want := results.listIncomplete(), "sample TestShortened\nsample TestSkips\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

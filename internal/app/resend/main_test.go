@@ -1,7 +1,6 @@
 package resend
 
 import (
-	"flag"
 	"testing"
 
 	"orthanc-oauth/internal/testkit/testenv"
@@ -13,10 +12,13 @@ const maxShortSeeds = 2
 func TestMain(m *testing.M) {
 	testenv.ClearEnvironment()
 	testenv.TuneForVirtualTime()
-	flag.Parse()
-	if testing.Short() {
-		*randomSeeds = min(*randomSeeds, maxShortSeeds)
-		*forwardSeeds = min(*forwardSeeds, maxShortSeeds)
-	}
 	m.Run()
+}
+
+// limitSeeds returns how many of the wanted seeds a random test runs.
+func limitSeeds(t *testing.T, wanted uint64) uint64 {
+	if testenv.IsShortened(t) {
+		return min(wanted, maxShortSeeds)
+	}
+	return wanted
 }

@@ -5,6 +5,7 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -53,6 +54,16 @@ func TestShortRunsDoNotDependOnTheMachine(t *testing.T) {
 		}
 		if found := looksAtMachine.Find(text); found != nil && !skipsIfShort.Match(text) {
 			t.Errorf("%s: call testenv.RequireFullRun or fleettest.FindTools before %s...)", name, found)
+		}
+	})
+}
+
+// CI would never run the full form of a test that asks testing.Short by itself; see testenv.IsShortened.
+func TestOnlyTestenvAsksForShortRuns(t *testing.T) {
+	walkFiles(t, ".go", func(name string, text []byte) {
+		isExempt := name == "chaos/main_test.go" || slices.Contains([]string{"internal/testkit/testenv", "internal/testkit/archtest"}, path.Dir(name))
+		if !isExempt && strings.Contains(string(text), "testing.Short(") {
+			t.Errorf("%s: call testenv.IsShortened or testenv.SkipIfShort in place of testing.Short", name)
 		}
 	})
 }

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/alicebob/miniredis/v2"
+
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // administrativeCommands are those that miniredis lacks or only imitates. A test that counted
@@ -18,7 +20,7 @@ var administrativeCommands = []string{"ACL", "CLIENT", "CLUSTER", "CONFIG", "DEB
 // Redis. The test may therefore use only the server's Addr and Do, and no administrative commands.
 func StartPlain(t testing.TB) *Server {
 	t.Helper()
-	if !testing.Short() {
+	if !testenv.IsShortened(t) {
 		s := Start(t)
 		s.isPlain = true
 		return s

@@ -24,7 +24,7 @@ const requireRealEnv = "ORTHANC_OAUTH_REQUIRE_REAL"
 // tests by need, which completes the phrase "needs ...".
 func RequireFullRun(t testing.TB, need string) {
 	t.Helper()
-	if testing.Short() {
+	if IsShortened(t) {
 		t.Skip("needs " + need)
 	}
 }

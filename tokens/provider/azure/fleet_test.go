@@ -12,6 +12,7 @@ import (
 
 	"orthanc-oauth/backend"
 	"orthanc-oauth/internal/testkit/cloudtest"
+	"orthanc-oauth/internal/testkit/testenv"
 	"orthanc-oauth/tokens"
 	"orthanc-oauth/tokens/provider"
 	"orthanc-oauth/tokens/provider/azure"
@@ -84,7 +85,7 @@ func newMachine(t *testing.T) (get func(host string) int, cloud *cloudtest.Cloud
 // of 12 h, the other archive is never affected.
 func TestFleet_OneArchiveRejectsTheTokenThatIMDSRepeats(t *testing.T) {
 	machines := 5
-	if testing.Short() {
+	if testenv.IsShortened(t) {
 		machines = 1
 	}
 	synctest.Test(t, func(t *testing.T) {
