@@ -103,6 +103,7 @@ func testHoldRoute(l resendLab) {
 var pagePaths = []string{"ui", "ui/", "ui/index.html", "ui/ui/index.html"}
 
 func TestLibraryRoutes_WorkThroughOrthanc(t *testing.T) {
+	t.Parallel()
 	archive := newSwitchableArchive(t)
 	p := startOrthanc(t, libraryPath(t), routeSettings(archive))
 	p.awaitRegistration(t, 0)

@@ -14,6 +14,7 @@ import (
 
 // A monitor that polls while the provider does not respond must not use up Orthanc's HTTP threads.
 func TestLibraryRoutes_FewCallersWaitAtOnce(t *testing.T) {
+	t.Parallel()
 	library := libraryPath(t)
 	for threads, waiting := range map[int]int{50: 8, 10: 1} {
 		t.Run(fmt.Sprint(threads, " threads"), func(t *testing.T) {

@@ -495,6 +495,7 @@ func (r *relayFixture) testLargeUpload(t *testing.T) {
 }
 
 func TestLibraryRelay(t *testing.T) {
+	t.Parallel()
 	r := newRelayFixture(t)
 	t.Run("streams a large upload", r.testLargeUpload)
 	t.Run("passes on methods, paths, queries and statuses", r.testRequests)

@@ -35,6 +35,7 @@ func (l resendLab) awaitResolved(want map[string]bool) {
 }
 
 func TestLibraryFailures_NameTheStudyAndAreResolvedByItsResend(t *testing.T) {
+	t.Parallel()
 	l := startResendLab(t, libraryPath(t), reportsRunningJobs, nil)
 	a, b := l.study("a"), l.study("b")
 	job := l.send("pacs", a)

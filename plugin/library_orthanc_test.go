@@ -562,18 +562,25 @@ func testResubmittedJob(t *testing.T, plugin string) {
 }
 
 func TestLibrary(t *testing.T) {
+	t.Parallel()
 	path := libraryPath(t)
-	t.Run("limits requests without an error of Orthanc's", func(t *testing.T) { testRateLimit(t, path) })
-	t.Run("exports the four functions", func(t *testing.T) { testExports(t, path) })
-	t.Run("serves through resets until SIGTERM", func(t *testing.T) { testResetsAndStop(t, path) })
-	t.Run("registers what a server can have", func(t *testing.T) { testServerOptionsRegistered(t, path) })
-	t.Run("takes a changed configuration", func(t *testing.T) { testReload(t, path) })
-	t.Run("is no cause for a warning, whoever is loaded first", func(t *testing.T) { testNoWarnings(t, path) })
-	t.Run("works beside Debian's other plugins", func(t *testing.T) { testWithOtherPlugins(t, path) })
-	t.Run("stays idle without a section or switched off", func(t *testing.T) { testIdle(t, path) })
-	t.Run("leaves the work to a copy that is loaded already", func(t *testing.T) { testSecondCopy(t, path) })
-	t.Run("sends again what did not arrive", func(t *testing.T) { testUnsent(t, path) })
-	t.Run("is not misled by jobs that are resubmitted", func(t *testing.T) { testResubmittedJob(t, path) })
-	t.Run("ends properly while jobs run and wait", func(t *testing.T) { testStopWithOpenJobs(t, path) })
-	t.Run("refuses a bad configuration", func(t *testing.T) { testBadConfiguration(t, path) })
+	run := func(name string, test func(*testing.T, string)) {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, path)
+		})
+	}
+	run("limits requests without an error of Orthanc's", testRateLimit)
+	run("exports the four functions", testExports)
+	run("serves through resets until SIGTERM", testResetsAndStop)
+	run("registers what a server can have", testServerOptionsRegistered)
+	run("takes a changed configuration", testReload)
+	run("is no cause for a warning, whoever is loaded first", testNoWarnings)
+	run("works beside Debian's other plugins", testWithOtherPlugins)
+	run("stays idle without a section or switched off", testIdle)
+	run("leaves the work to a copy that is loaded already", testSecondCopy)
+	run("sends again what did not arrive", testUnsent)
+	run("is not misled by jobs that are resubmitted", testResubmittedJob)
+	run("ends properly while jobs run and wait", testStopWithOpenJobs)
+	run("refuses a bad configuration", testBadConfiguration)
 }

@@ -245,6 +245,7 @@ func startResendLabFor(t *testing.T, archive *switchableArchive, library string,
 }
 
 func TestLibraryResend_NeverSendsACancelledJob(t *testing.T) {
+	t.Parallel()
 	const resendAll = "/dicomweb-oauth/resend"
 	library := libraryPath(t)
 	run := func(name string, minor int, test func(resendLab)) {
@@ -337,6 +338,7 @@ func TestLibraryResend_NeverSendsADroppedStudyForAQueuedJobThatFails(t *testing.
 }
 
 func TestLibraryResend_RemembersCancelsAcrossARestart(t *testing.T) {
+	t.Parallel()
 	library := libraryPath(t)
 	for name, cancels := range map[string]int{"one queued job": 1, "more jobs than the history holds": 8} {
 		t.Run(name, func(t *testing.T) {

@@ -37,6 +37,7 @@ RestApiGet('/oauth-dicom-web/servers/pacs/hang')
 // TestLibrarySignals_AreBlockedWhileAThreadRunsGo checks the signal masks, because the crash that
 // they prevent is too rare to provoke in a test. signals.c describes that crash.
 func TestLibrarySignals_AreBlockedWhileAThreadRunsGo(t *testing.T) {
+	t.Parallel()
 	library, remote := libraryPath(t), newFakeRemote(t)
 	settings := dicomWebSettings(oauthSection(remote))
 	settings["ExecuteLuaEnabled"] = true
@@ -103,6 +104,7 @@ orthanc.RegisterRestCallback('/dicom-web/servers', servers)
 // TestLibrarySignals_AreUnblockedWhileGoCallsOrthanc protects the programs that a script starts in such
 // a call. They inherit the mask, and would ignore SIGTERM.
 func TestLibrarySignals_AreUnblockedWhileGoCallsOrthanc(t *testing.T) {
+	t.Parallel()
 	if _, err := os.Stat(pythonPlugin); err != nil {
 		testenv.SkipOrFail(t, "needs %s; make deps installs it", pythonPlugin)
 	}

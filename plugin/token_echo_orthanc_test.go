@@ -54,6 +54,7 @@ func newEchoingArchive(t *testing.T) *switchableArchive {
 }
 
 func TestLibrary_ShowsNoTokenThatAnArchiveRepeats(t *testing.T) {
+	t.Parallel()
 	archive, servers := newEchoingArchive(t), map[string]string{}
 	for _, status := range echoStatuses {
 		servers[status] = status
