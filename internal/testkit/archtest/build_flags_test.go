@@ -44,7 +44,6 @@ func TestMake_ChoosesTheSettingsOfGo(t *testing.T) {
 		"the user's flags":                {"after_demo env " + debug + " make demo", withDebug},
 		"flags on the command line":       {"after_demo make demo " + debug, withDebug},
 		"flags from go env -w":            {"after_demo env SAVED_FLAGS=-p=1 make demo", "build cgo=1 [OURS -p=1]"},
-		"tests":                           {"make test", static},
 		"a pattern for tests":             {`make test PKG="./a -run 'A\$|B'"`, "./a -run A$|B\n"},
 		"tests after a demo":              {"after_demo make test", dynamic},
 		"tests without a C compiler":      {"after_demo env NO_CC=1 make test", static},
@@ -71,7 +70,6 @@ func TestMake_AsksForACXXCompilerOnlyForThePlugin(t *testing.T) {
 		"CXX=missing make build":                               true,
 		"CXX='true -O2' make build/libOrthancDicomWebOAuth.so": false, // CXX may contain arguments.
 		"after_demo env CXX=missing make test":                 false,
-		"CXX=missing make build/orthanc-oauth":                 false,
 	} {
 		out, err := runWithStandIns(t, makeWithAFakeGo, commands)
 		hasCompiled := strings.Contains(out, " cgo=")

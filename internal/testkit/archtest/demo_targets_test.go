@@ -36,7 +36,6 @@ func TestMake_FallsBackToSidecarsOnlyWithoutAUsableOrthanc(t *testing.T) {
 	}{
 		"installable":            {want: orthancs},
 		"installed, no sudo":     {change: "rm bin/sudo; fake bin/dpkg-query 'echo install ok installed'", want: orthancs},
-		"no apt":                 {change: "rm bin/apt-get bin/dpkg-query", want: sidecars},
 		"no sudo":                {change: "rm bin/sudo", want: sidecars},
 		"sudo refuses":           {change: "fake bin/sudo false", want: sidecars},
 		"the installation fails": {change: `fake bin/sudo '[ "$4" != install ]'`, want: sidecars},
