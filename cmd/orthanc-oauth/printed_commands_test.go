@@ -15,6 +15,8 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // An operator copies the commands that messages, the web page and alerts print. The test in this file
@@ -24,6 +26,7 @@ import (
 const unknownValue = "VALUE"
 
 func TestPrintedCommands_AreUnderstood(t *testing.T) {
+	testenv.SkipIfShort(t)
 	t.Parallel()
 	found := map[string]int{} // by the file's extension
 	must(t, filepath.WalkDir("../..", func(path string, entry fs.DirEntry, err error) error {

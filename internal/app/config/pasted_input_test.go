@@ -90,6 +90,7 @@ func visibleOutput(t *testing.T, root map[string]any, opts Options) string {
 }
 
 func TestParse_NeverShowsASecretPastedInPlaceOfAName(t *testing.T) {
+	testenv.SkipIfShort(t)
 	folder := t.TempDir()
 	secrets := []string{
 		"Xy78Q~canary.Ab-9_z", "/9canary+Q/Zx//k=", "canary", "-----BEGIN PRIVATE KEY-----\ncanary/" + strings.Repeat("A", 300),
