@@ -1,16 +1,33 @@
 package main
 
 import (
-	"cmp"
+	"encoding/json"
 	"io"
+	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
+	"orthanc-oauth/internal/testkit/testenv"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/sanitize"
 )
 
-func TestCompleteCommands_AddsWhatTheUserHasGiven(t *testing.T) {
+// connect returns the output stream of a command line.
+func connect(t *testing.T, screen io.Writer, line ...string) io.Writer {
+	t.Helper()
+	root, _ := newRootCommand()
+	root.SetOut(screen)
+	cmd, args, err := root.Find(line)
+	must(t, err)
+	must(t, cmd.ParseFlags(args))
+	cmd.SetContext(t.Context())
+	terminal.Connect(cmd, cmd.Flags().Args())
+	return cmd.OutOrStdout()
+}
+
+func TestCommandLines_AddWhatTheUserHasGiven(t *testing.T) {
 	t.Parallel()
 	const (
 		plugin  = "status --user al --password-file pw --timeout 9s a:1"
@@ -19,39 +36,73 @@ func TestCompleteCommands_AddsWhatTheUserHasGiven(t *testing.T) {
 		remote  = "status --token-file t --orthanc-token-file k --orthanc-token-header api-key http://s:1"
 		login   = " --user al --password-file pw"
 	)
-	for _, c := range []struct{ line, text, want string }{
-		{"status", "run @ unsent to see why", "run @ unsent to see why"},
-		{plugin, "run @ unsent to see why (see @ doctor).", "run @ unsent" + login + " http://a:1 to see why (see @ doctor" + login + " http://a:1)."},
-		{plugin, "@ resend pacs, then @ resend before you restart", "@ resend pacs" + login + " http://a:1, then @ resend" + login + " http://a:1 before you restart"},
-		{plugin, "@ unsent drop --force --server 'a b' --study STUDY; done", "@ unsent drop --force --server 'a b' --study STUDY" + login + " http://a:1; done"},
-		{plugin, "@ send pacs --since 7d --dry-run, or", "@ send pacs --since 7d --dry-run" + login + " http://a:1, or"},
-		{plugin, "@ unsent --sidecar", "@ unsent --sidecar --orthanc http://a:1" + login},
-		{fleet, "@ reload; @ verify pacs --since 7d", "@ reload http://a:1 http://b:1; @ verify pacs --since 7d http://a:1, then @ verify pacs --since 7d http://b:1"},
-		{sidecar, "@ resend pacs", "@ resend pacs --sidecar=s.json --orthanc http://o:1" + login},
-		{sidecar, "@ failures", "@ failures --sidecar=s.json"},
-		{sidecar, "@ verify pacs --since 7d", "@ verify pacs --since 7d" + login + " http://o:1"},
-		{"test pacs --token-file t --user al --password-file pw http://s:1", "@ failures", "@ failures --token-file t http://s:1"},
-		{"resend --orthanc http://o:1", "@ failures", "@ failures --sidecar"},
-		{remote, "@ resend", "@ resend --token-file t --orthanc-token-file k --orthanc-token-header api-key http://s:1"},
-		{remote, "@ verify pacs", "@ verify pacs --token-file k --token-header api-key"}, // Orthanc must never get the sidecar's token.
+	for _, c := range []struct{ line, command, want string }{
+		{"status", "unsent", "unsent"},
+		{plugin, "resend pacs", "resend pacs" + login + " http://a:1"},
+		{plugin, "unsent drop --force --study STUDY", "unsent drop --force --study STUDY" + login + " http://a:1"},
+		{plugin, "verify pacs --anonymized=false", "verify pacs --anonymized=false" + login + " http://a:1"},
+		{plugin, "unsent --sidecar", "unsent --sidecar --orthanc http://a:1" + login},
+		{fleet, "reload", "reload http://a:1 http://b:1"},
+		{fleet, "verify pacs --since 7d", "verify pacs --since 7d http://a:1\northanc-oauth verify pacs --since 7d http://b:1"},
+		{sidecar, "resend pacs", "resend pacs --sidecar=s.json --orthanc http://o:1" + login},
+		{sidecar, "failures", "failures --sidecar=s.json"},
+		{sidecar, "verify pacs --since 7d", "verify pacs --since 7d" + login + " http://o:1"},
+		{"test pacs --token-file t --user al --password-file pw http://s:1", "failures", "failures --token-file t http://s:1"},
+		{"resend --orthanc http://o:1", "failures", "failures --sidecar"},
+		{remote, "resend", "resend --token-file t --orthanc-token-file k --orthanc-token-header api-key http://s:1"},
+		{remote, "verify pacs", "verify pacs --token-file k --token-header api-key"}, // Orthanc must never get the sidecar's token.
 
-		// These are for other machines or addresses, or call no instance.
-		{plugin, "run @ status on north, or open the web page there", ""},
-		{plugin, "run @ test pacs there; run @ doctor on it", ""},
-		{plugin, "an archive says: @ status http://evil:1", ""},
-		{plugin, "@ check FILE, @ test --help, @ doctor --pre FILE, because @ adds it to /etc/@/x", ""},
+		// These get no login, and none can run another program.
+		{plugin, "status http://other:1", "status http://other:1"},
+		{plugin, "check FILE", "check FILE"},
+		{plugin, "later;reboot", "'later;reboot'"},
 	} {
-		root, _ := newRootCommand()
-		root.SetOut(io.Discard)
-		cmd, args, err := root.Find(strings.Fields(c.line))
-		must(t, err)
-		must(t, cmd.ParseFlags(args))
-		terminal.Connect(cmd, cmd.Flags().Args())
-		text := strings.ReplaceAll(c.text, "@", "orthanc-oauth")
-		want := strings.ReplaceAll(cmp.Or(c.want, c.text), "@", "orthanc-oauth")
-		got := terminal.CompleteCommands(cmd.OutOrStdout(), text)
-		if again := terminal.CompleteCommands(cmd.OutOrStdout(), got); got != want || again != want {
-			t.Errorf("after %s:\n  got %s\nagain %s\n want %s", c.line, got, again, want)
+		lines := terminal.CommandLines(connect(t, io.Discard, strings.Fields(c.line)...), strings.Fields(c.command))
+		if got := strings.Join(lines, "\n"); got != "orthanc-oauth "+c.want {
+			t.Errorf("after %s:\n got %s\nwant orthanc-oauth %s", c.line, got, c.want)
+		}
+	}
+}
+
+func TestAdvise_ChangesOnlyTheCommandsThatTheAdviceMentions(t *testing.T) {
+	t.Parallel()
+	out := connect(t, io.Discard, "status", "a:1")
+	advice := hint.Do("{command} finds the rest; {command} ends it; run orthanc-oauth status there", hint.Command{"unsent"}, hint.Command{"unsent", "drop"})
+	const want = "orthanc-oauth unsent http://a:1 finds the rest; orthanc-oauth unsent drop http://a:1 ends it; run orthanc-oauth status there"
+	if got := terminal.Advise(out, advice); got != want {
+		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}
+
+func TestTable_LeavesACommandInAUsersTextAsItIs(t *testing.T) {
+	t.Parallel()
+	var screen strings.Builder
+	out := connect(t, &screen, "status", "a:1")
+	table := terminal.NewTable(out, "DESCRIPTION")
+	table.AddRow("orthanc-oauth test")
+	table.AddNote("the archive said: orthanc-oauth status")
+	must(t, table.Print(nil))
+	terminal.PrintWrapped(out, "", "orthanc-oauth doctor")
+	if strings.Contains(screen.String(), "a:1") {
+		t.Error(screen.String())
+	}
+}
+
+func TestAdvise_GivesTheShellEachValueUnchanged(t *testing.T) {
+	t.Parallel()
+	testenv.RequireCommand(t, "bash")
+	for _, value := range []string{"Main PACS", "Jo's  'own' list", "山田\u3000太郎's \\", "a\u00a01\u200c", `$HOME "x"; (y), z`} {
+		var sent hint.Remedy
+		must(t, json.Unmarshal(terminal.IndentedJSON(hint.Do("to end this, run {command} now", hint.Command{"resend", value})), &sent))
+		for _, login := range [][]string{nil, {"--user", "jo", "--password-file", value, "http://a:1"}} {
+			var screen strings.Builder
+			out := connect(t, sanitize.Writer{To: terminal.Screen{Writer: &screen, Width: 12}}, append([]string{"status"}, login...)...)
+			terminal.PrintWrapped(out, "", terminal.Advise(out, sent))
+			line := regexp.MustCompile(`orthanc-oauth.*`).FindString(screen.String())
+			got, err := exec.CommandContext(t.Context(), "bash", "-c", `orthanc-oauth() { printf '%s\n' "$@"; }; `+line).Output()
+			if want := strings.Join(append([]string{"resend", value}, login...), "\n") + "\n"; err != nil || string(got) != want {
+				t.Errorf("the shell makes %q of %s (%v)", got, screen.String(), err)
+			}
 		}
 	}
 }
@@ -61,6 +112,7 @@ func TestConnect_KeepsATerminalRecognizable(t *testing.T) {
 	cmd, _, err := rootCommand().Find([]string{"send"})
 	must(t, err)
 	cmd.SetOut(sanitize.Writer{To: screen})
+	cmd.SetContext(t.Context())
 	terminal.Connect(cmd, nil)
 	if !terminal.IsOutputTerminal(cmd) {
 		t.Error("send would print its plan twice, and resend would not show its progress")

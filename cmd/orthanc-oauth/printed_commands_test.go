@@ -4,6 +4,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"io"
 	"io/fs"
 	"os"
@@ -114,7 +115,7 @@ func printedTexts(t *testing.T, path string) (texts []string) {
 	return texts
 }
 
-// textOf returns the value of a string literal, of a concatenation, or of a call of
+// textOf returns the value of a string literal, of a concatenation, of a hint.Command, or of a call of
 // terminal.CommandLine. For anything else, it returns unknownValue.
 func textOf(node ast.Node) string {
 	switch n := node.(type) {
@@ -128,14 +129,35 @@ func textOf(node ast.Node) string {
 		}
 	case *ast.CallExpr:
 		if f, isSelector := n.Fun.(*ast.SelectorExpr); isSelector && f.Sel.Name == "CommandLine" && !n.Ellipsis.IsValid() {
-			text := "orthanc-oauth"
-			for _, arg := range n.Args {
-				text += " " + textOf(arg)
+			return strings.TrimSpace(commandOf(n.Args)) // A sentence may follow.
+		}
+	case *ast.CompositeLit:
+		if n.Type == nil {
+			break
+		}
+		if types.ExprString(n.Type) == "hint.Command" {
+			return commandOf(n.Elts)
+		}
+		if types.ExprString(n.Type) == "[]hint.Command" {
+			text := ""
+			for _, element := range n.Elts {
+				if words, isLiteral := element.(*ast.CompositeLit); isLiteral {
+					text += commandOf(words.Elts) + "\n"
+				}
 			}
 			return text
 		}
 	}
 	return unknownValue
+}
+
+// commandOf returns a command line in the form of an example, all of whose words are checked.
+func commandOf(words []ast.Expr) string {
+	text := "  orthanc-oauth"
+	for _, word := range words {
+		text += " " + textOf(word)
+	}
+	return text
 }
 
 // textsInOperands returns the texts in those operands of a concatenation that textOf cannot evaluate,
@@ -148,6 +170,9 @@ func textsInOperands(node ast.Node) (texts []string) {
 		return nil
 	}
 	for inner := range ast.Preorder(node) {
+		if _, isComposite := inner.(*ast.CompositeLit); isComposite {
+			texts = append(texts, textOf(inner))
+		}
 		if literal, isLiteral := inner.(*ast.BasicLit); isLiteral {
 			texts = append(texts, formatVerb.ReplaceAllString(textOf(literal), unknownValue))
 		}

@@ -47,7 +47,7 @@ URL is the HTTP address of Orthanc, even if it uses a sidecar. The default is
 ` + apiclient.DefaultInstance + `.
 ` + apiclient.EnvironmentHelp
 
-// connectionFlags are those of selectionFlags that a printed command needs to reach the same Orthanc.
+// connectionFlags are those of selectionFlags that a printed command gets from terminal.CommandLines.
 var connectionFlags = []string{"user", "password-file", "token-file", "token-header", "ca-file"}
 
 // selectingFlags are those of selectionFlags that a printed command needs to select the same studies, except --since.
@@ -165,30 +165,21 @@ func (s *selectionFlags) connect(cmd *cobra.Command, bar *terminal.ProgressBar) 
 	return client.HTTP.CloseIdleConnections, nil
 }
 
-// address returns the arguments with which a printed command reaches the same Orthanc.
-func (s *selectionFlags) address(cmd *cobra.Command) string {
-	words := repeatFlags(cmd, func(name string) bool { return slices.Contains(connectionFlags, name) })
-	if url := s.config.Orthanc.BaseURL; !apiclient.IsDefaultInstance(url) {
-		words = append(words, terminal.ShellArg(url, "url"))
-	}
-	return strings.Join(words, " ")
-}
-
 // commandFor returns the command with this name for the same studies. The period begins at since, if that is known,
 // because one such as 7d would have moved on and would skip studies. A repeat of cmd itself keeps its other flags
 // too, except that it asks before it sends.
 func (s *selectionFlags) commandFor(cmd *cobra.Command, name string, since time.Time) string {
-	words := []string{name, terminal.ShellArg(s.config.Server, "server")}
+	words := []string{name, s.config.Server}
 	if !since.IsZero() {
 		words = append(words, "--since", since.UTC().Format(time.RFC3339))
 	} else if s.config.List == nil && !s.all {
-		words = append(words, "--since", terminal.ShellArg(s.since, "period"))
+		words = append(words, "--since", s.since)
 	}
 	words = append(words, repeatFlags(cmd, func(flag string) bool {
 		isOwn := flag != "since" && flag != "yes" && !slices.Contains(connectionFlags, flag)
 		return slices.Contains(selectingFlags, flag) || isOwn && name == cmd.Name()
 	})...)
-	return terminal.CommandLine(append(words, s.address(cmd))...)
+	return terminal.CommandLines(cmd.OutOrStdout(), words)[0]
 }
 
 // printRepeat prints the command that repeats cmd for the same studies.
@@ -196,7 +187,7 @@ func (s *selectionFlags) printRepeat(cmd *cobra.Command, out io.Writer, since ti
 	fmt.Fprintf(out, "\nTo repeat this command for the same studies, run:\n  %s\n", s.commandFor(cmd, cmd.Name(), since))
 }
 
-// repeatFlags returns the selected flags of the command line, quoted for a shell.
+// repeatFlags returns the selected flags of the command line.
 func repeatFlags(cmd *cobra.Command, isSelected func(name string) bool) (words []string) {
 	cmd.Flags().Visit(func(flag *pflag.Flag) {
 		values := []string{flag.Value.String()}
@@ -207,11 +198,11 @@ func repeatFlags(cmd *cobra.Command, isSelected func(name string) bool) (words [
 			switch {
 			case !isSelected(flag.Name):
 			case flag.NoOptDefVal == "":
-				words = append(words, "--"+flag.Name, terminal.ShellArg(value, "value"))
+				words = append(words, "--"+flag.Name, value)
 			case value == flag.NoOptDefVal:
 				words = append(words, "--"+flag.Name)
 			default: // An optional value needs the equals sign.
-				words = append(words, "--"+flag.Name+"="+terminal.ShellArg(value, "value"))
+				words = append(words, "--"+flag.Name+"="+value)
 			}
 		}
 	})

@@ -230,7 +230,7 @@ func (r *sendRun) detail() send.Detail {
 
 func (r *sendRun) confirm(ctx context.Context) bool {
 	if !r.json && !terminal.IsOutputTerminal(r.cmd) { // The plan has gone into a file, but the user must see it.
-		r.report.WritePlan(r.cmd.ErrOrStderr(), r.address(r.cmd))
+		r.report.WritePlan(r.cmd.ErrOrStderr())
 	}
 	return terminal.Confirm(ctx, r.cmd, fmt.Sprintf("Send %s to %s?", wording.Studies(r.report.ToSend.Studies), r.config.Server))
 }
@@ -241,7 +241,7 @@ func (r *sendRun) showPlan() error {
 			return err
 		}
 	}
-	r.report.WritePlan(r.text, r.address(r.cmd))
+	r.report.WritePlan(r.text)
 	if r.report.Selected == 0 && r.report.LeftOutByRules == 0 {
 		return errors.New("no study is selected; check the flags that select and exclude studies")
 	}
@@ -258,7 +258,7 @@ func (r *sendRun) send(ctx context.Context, transfer *send.Transfer) error {
 		r.report.WillRetry = r.orthanc.RetriedStudies(ctx, failed)
 	}
 	r.bar.Clear()
-	r.report.WriteResult(r.text, r.address(r.cmd), planned, err != nil)
+	r.report.WriteResult(r.text, planned, err != nil)
 	return err
 }
 

@@ -27,6 +27,7 @@ import (
 	"orthanc-oauth/internal/testkit/fleettest"
 	"orthanc-oauth/internal/testkit/proctest"
 	"orthanc-oauth/internal/testkit/waitfor"
+	"orthanc-oauth/internal/util/hint"
 )
 
 // viewLab is a real Orthanc that sends to the server "pacs", through the plugin or a sidecar. The archive and the
@@ -368,7 +369,7 @@ var verdictCases = map[string]verdictCase{
 	"no DICOMweb plugin": {func(s *scriptedSite) { s.server.HostProblem.Text = "no plugin" }, diagnosis.StateStopped, diagnosis.NoticeCannotSend, true, false},
 	"no CA file":         {func(s *scriptedSite) { s.server.Unusable = errors.New("no CA file") }, diagnosis.StateStopped, diagnosis.NoticeUnusable, true, false},
 	"Forward on Debian 12": {
-		func(s *scriptedSite) { s.queue = forward.Status{Problem: resend.Limitation{Text: "too old"}} }, diagnosis.StateStopped, diagnosis.NoticeForwardProblem, true, false,
+		func(s *scriptedSite) { s.queue = forward.Status{Problem: hint.Warning{Text: "too old"}} }, diagnosis.StateStopped, diagnosis.NoticeForwardProblem, true, false,
 	},
 
 	"queries fail":       {func(s *scriptedSite) { s.failArchive(true) }, diagnosis.StateQueriesFail, diagnosis.NoticeQueriesFail, false, true},
@@ -415,7 +416,9 @@ var verdictCases = map[string]verdictCase{
 	},
 	"a secret waits": {
 		func(s *scriptedSite) {
-			s.other = func(status *diagnosis.Status) { status.AddWaitingSecret([]string{"pacs"}, "a file waits", "reload") }
+			s.other = func(status *diagnosis.Status) {
+				status.AddWaitingSecret([]string{"pacs"}, "a file waits", hint.Do("reload"))
+			}
 		}, diagnosis.StateSending, diagnosis.NoticeSecretWaits, false, false,
 	},
 	"a full disk": {

@@ -11,6 +11,7 @@ import (
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/upload"
 	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/util/hint"
 )
 
 // discardLog remembers the failures whose study an operator has dropped or acknowledged as lost.
@@ -74,7 +75,7 @@ func (d *discardLog) apply(failures []transfers.Failure, server string) []transf
 			f.MayHaveArrived = true
 		}
 		if f.Discarded == upload.FateDropped || f.Discarded == upload.FateAcknowledged { // The advice may be to send the study again.
-			f.Advice = ""
+			f.Remedy = hint.Remedy{}
 		}
 	}
 	for _, drop := range d.lateDrops {

@@ -6,17 +6,17 @@ import (
 	"slices"
 	"strings"
 
-	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )
 
 // This file tells the operator in which ways a dropped study can still reach an archive.
 
 // DescribeOtherImages says that a drop has not withheld the studies of rejected images. The text is empty if they have no others.
-func DescribeOtherImages(givenUp []resend.StudyName, count int) (text, advice string) {
+func DescribeOtherImages(givenUp []resend.StudyName, count int) hint.Warning {
 	if count == 0 {
-		return "", ""
+		return hint.Warning{}
 	}
 	images := "any other images"
 	if count != resend.Uncounted {
@@ -32,17 +32,11 @@ func DescribeOtherImages(givenUp []resend.StudyName, count int) (text, advice st
 	for _, name := range givenUp {
 		servers[name.Server] = true
 	}
-	return "only the rejected images were given up, so " + images + " of " + studies + " can still be sent",
-		"to withhold them, drop the study a second time: " + describeDrops(servers, study)
-}
-
-// describeDrops returns a command for each server. Without --server, a drop would also take the entries of other servers.
-func describeDrops(servers map[string]bool, study string) string {
-	var commands []string
-	for _, server := range slices.Sorted(maps.Keys(servers)) {
-		commands = append(commands, "orthanc-oauth unsent drop --server "+diagnosis.ServerArgument(server)+" --study "+study)
+	drops := hint.Steps{Advice: "to withhold them, drop the study a second time"}
+	for _, server := range slices.Sorted(maps.Keys(servers)) { // Without --server, a drop would also take the entries of other servers.
+		drops.Commands = append(drops.Commands, hint.Command{"unsent", "drop", "--server", hint.ServerArgument(server), "--study", study})
 	}
-	return strings.Join(commands, ", then ")
+	return hint.Warning{Text: "only the rejected images were given up, so " + images + " of " + studies + " can still be sent", Remedy: drops.InOneLine()}
 }
 
 // noteWhatGetsThrough names the images that may reach an archive although their study has been dropped.
@@ -86,7 +80,7 @@ func (r *UnsentResult) noteStillListed(ctx context.Context, backlog Backlog, sel
 	if len(servers) > 0 {
 		names := strings.Join(slices.Sorted(maps.Keys(servers)), ", ")
 		r.addNote(wording.Count(len(studies), "dropped study is", "dropped studies are")+" still unsent for "+names+", and can be sent there",
-			"to drop a study for every server, run orthanc-oauth unsent drop --study STUDY")
+			"to drop a study for every server, run {command}", hint.Command{"unsent", "drop", "--study", "STUDY"})
 	}
 }
 
@@ -99,6 +93,6 @@ func (r *UnsentResult) noteUnrecorded(selected resend.Selected) {
 		r.addNote("Orthanc is read-only, so the drop of "+studies+" is not recorded, and verify will report the images as missing", "do not send them")
 	default:
 		r.addNote("the drop of "+studies+" is not recorded in Orthanc yet, so verify still reports the images as missing",
-			"do not send them; the plugin keeps trying, and orthanc-oauth status reports it if that keeps failing")
+			"do not send them; the plugin keeps trying, and {command} reports it if that keeps failing", hint.Command{"status"})
 	}
 }

@@ -111,7 +111,7 @@ func TestDescribeOtherImages_NamesEachServerInACommandOfItsOwn(t *testing.T) {
 		drop + "--server pacs --study STUDY":                                          {{Server: "pacs", Study: "a"}, {Server: "pacs", Study: "b"}},
 		drop + "--server offsite --study a, then " + drop + "--server pacs --study a": {{Server: "pacs", Study: "a"}, {Server: "offsite", Study: "a"}},
 	} {
-		_, advice := DescribeOtherImages(givenUp, 3)
+		advice := DescribeOtherImages(givenUp, 3).Advice
 		wantEqual(t, "the advice", advice, "to withhold them, drop the study a second time: "+want)
 	}
 }

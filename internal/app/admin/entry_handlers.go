@@ -7,6 +7,7 @@ import (
 
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/proxylist"
+	"orthanc-oauth/internal/util/hint"
 )
 
 // This file has the routes through which the command resend works on single entries of the proxy's list.
@@ -17,7 +18,7 @@ type Confirmation struct {
 	FailedAt time.Time `json:"failed_at"`
 }
 
-const adviceOnChangedEntry = "the entry has left the list or has failed again; run orthanc-oauth unsent"
+var adviceOnChangedEntry = hint.Do("the entry has left the list or has failed again; run {command}", hint.Command{"unsent"})
 
 // serveEntry responds with the record of an entry, which has no uploads if the entry has left the list.
 func (a *adminHandler) serveEntry(w http.ResponseWriter, r *http.Request) {

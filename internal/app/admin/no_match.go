@@ -6,6 +6,7 @@ import (
 	"regexp"
 
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/util/hint"
 )
 
 var orthancIDPattern = regexp.MustCompile(`^([0-9a-f]{8}-){4}[0-9a-f]{8}$`)
@@ -14,10 +15,10 @@ var orthancIDPattern = regexp.MustCompile(`^([0-9a-f]{8}-){4}[0-9a-f]{8}$`)
 func IsOrthancID(text string) bool { return orthancIDPattern.MatchString(text) }
 
 // adviseOnNoMatch explains why an action has not found its study. Often the list has changed since the operator read it.
-func (a *adminHandler) adviseOnNoMatch(r *http.Request, s resend.Selection) string {
+func (a *adminHandler) adviseOnNoMatch(r *http.Request, s resend.Selection) hint.Remedy {
 	const rule = "only lost and unchecked studies can be acknowledged, and lost ones cannot be resent or dropped"
 	if !orthancIDPattern.MatchString(s.Study) {
-		return "run orthanc-oauth unsent to see the studies and their states; select a study by the Orthanc ID in its column STUDY, not by its accession number; " + rule
+		return hint.Do("run {command} to see the studies and their states; select a study by the Orthanc ID in its column STUDY, not by its accession number; "+rule, hint.Command{"unsent"})
 	}
 	isUnchecked := false
 	for _, e := range a.cfg.Backlog.List(r.Context()) {
@@ -25,15 +26,15 @@ func (a *adminHandler) adviseOnNoMatch(r *http.Request, s resend.Selection) stri
 			continue
 		}
 		if e.Study == s.Study {
-			return "study " + s.Study + " is " + string(e.State) + "; " + rule
+			return hint.Do("study " + s.Study + " is " + string(e.State) + "; " + rule)
 		}
 		isUnchecked = isUnchecked || e.State == resend.StateUnchecked && e.Study == ""
 	}
 	if path.Base(r.URL.Path) == "acknowledge" {
-		return "if study " + s.Study + " was lost, somebody has acknowledged it already"
+		return hint.Do("if study " + s.Study + " was lost, somebody has acknowledged it already")
 	}
 	if isUnchecked {
-		return "study " + s.Study + " is not in the list, but the list has an unchecked entry, so a failed job may have had the study; check the archive, and read what resend and send offer before you consent"
+		return hint.Do("study " + s.Study + " is not in the list, but the list has an unchecked entry, so a failed job may have had the study; check the archive, and read what resend and send offer before you consent")
 	}
-	return "if study " + s.Study + " was unsent, it has probably been sent in the meantime, unless somebody has dropped it; check the archive"
+	return hint.Do("if study " + s.Study + " was unsent, it has probably been sent in the meantime, unless somebody has dropped it; check the archive")
 }

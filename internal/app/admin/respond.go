@@ -26,7 +26,7 @@ func (a *adminHandler) respondWithResult(w http.ResponseWriter, data any, err er
 	case known:
 		a.respondWithProblem(w, "", f)
 	case errors.Is(err, ErrUnknownServer):
-		a.respondWithProblem(w, "", problem.CallerError(http.StatusNotFound, problem.CodeRequest, "no server of this name is configured", "run orthanc-oauth servers to list the configured servers"))
+		a.respondWithProblem(w, "", problem.NoServer())
 	default:
 		a.respondWithProblem(w, "", &problem.Problem{Code: problem.CodeInternal, Err: err})
 	}

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )
 
@@ -18,8 +19,9 @@ type ReloadResult struct {
 	Removed []string `json:"removed,omitempty"`
 	Servers int      `json:"servers"` // the number of servers after the reload
 
-	Settings []string `json:"settings,omitempty"` // applied settings for which no server counts as changed
-	Notes    []string `json:"notes,omitempty"`    // as in Status
+	Settings []string       `json:"settings,omitempty"` // applied settings for which no server counts as changed
+	Notes    []string       `json:"notes,omitempty"`    // as in Status
+	Mentions []hint.Command `json:"mentions,omitempty"` // the commands in Notes
 }
 
 // String summarizes the changes in one line.

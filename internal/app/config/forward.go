@@ -1,6 +1,6 @@
 package config
 
-import "orthanc-oauth/internal/util/sanitize"
+import "orthanc-oauth/internal/util/hint"
 
 // These texts say that Forward has no effect in a sidecar, and what to do instead.
 const (
@@ -25,14 +25,15 @@ func warnDisabledForward(c *checker, cfg *Config, server keyPath) {
 	if c.opts.Sidecar {
 		return
 	}
-	c.warn(server.child("Enabled"), "%s", DescribeDisabledForward(server.server))
+	c.warn(server.child("Enabled"), "%s", DescribeDisabledForward(server.server).Advice)
 	cfg.DisabledForward = append(cfg.DisabledForward, server.server)
 }
 
 // DescribeDisabledForward says what it means that a server with Forward is disabled, and what to do.
-func DescribeDisabledForward(server string) string {
-	return "new images are not forwarded, now or later, because the server is disabled; enable it, even during the archive's maintenance. " +
-		"To list the skipped studies, run orthanc-oauth send " + sanitize.ShellArgOrPlaceholder(server, "server") + " --since 7d --dry-run, or with a longer period; send only the studies that belong in that archive"
+func DescribeDisabledForward(server string) hint.Remedy {
+	return hint.Do("new images are not forwarded, now or later, because the server is disabled; enable it, even during the archive's maintenance. "+
+		"To list the skipped studies, run {command}, or with a longer period; send only the studies that belong in that archive",
+		hint.Command{"send", hint.ServerArgument(server), "--since", "7d", "--dry-run"})
 }
 
 // CountForwarding returns the number of enabled servers that have Forward.

@@ -10,6 +10,7 @@ import (
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )
 
@@ -104,7 +105,7 @@ func (a Assessment) ListStateOf(server string) ListState {
 }
 
 // ServerArgument returns the server for a command that may be about any of the servers.
-func (a Assessment) ServerArgument() string { return ServerArgument(namesOf(a.Servers)...) }
+func (a Assessment) ServerArgument() string { return hint.ServerArgument(namesOf(a.Servers)...) }
 
 // addNotice appends a notice, or adds its server to an earlier notice that says the same.
 func addNotice(notices []Notice, n Notice) []Notice {
@@ -165,7 +166,7 @@ func (a Assessment) Outages() map[string]resend.Outage {
 		}
 		since, _ := time.Parse(time.RFC3339, s.Problem.Since) // A problem with the token has no time.
 		outages[s.Name] = resend.Outage{
-			Since: since, Cause: cause.Cause{Kind: p.CauseKind, Text: s.Problem.Cause}, Advice: p.AdviceLine(),
+			Since: since, Cause: cause.Cause{Kind: p.CauseKind, Text: s.Problem.Cause}, Advice: p.Remedy().Advice,
 			Side: p.Side, Code: p.Code, RemoteStatus: p.RemoteStatus,
 		}
 	}
@@ -190,7 +191,7 @@ func (f serverFacts) completeProblem() {
 		completed.Advice += "; then send a study again"
 	}
 	completed.Advice += "; this message clears after the next successful upload"
-	s.Archive.Advice = completed.Advice
+	s.Archive.Remedy = completed.Remedy
 }
 
 // isListEmpty reports whether it is certain that no study waits for the server.
@@ -234,7 +235,7 @@ func (f serverFacts) adviseOnOverdueQueue(notices []Notice) {
 	queue := *f.server.Forward
 	for _, n := range notices {
 		if slices.Contains([]NoticeKind{NoticeCannotSend, NoticeNoResponse, NoticeNotShrinking, NoticeCatchingUp}, n.Kind) {
-			queue.Advice = n.Advice
+			queue.Remedy = n.Remedy
 			break
 		}
 	}

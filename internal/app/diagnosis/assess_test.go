@@ -15,6 +15,7 @@ import (
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/upload"
 	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/util/hint"
 )
 
 // site is what the parts of an instance know about its server "pacs". At first, it has Forward, and its
@@ -376,7 +377,7 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 		},
 		"Forward does not work": {
 			changes{func(s *site) {
-				s.queue = &forward.Status{Problem: resend.Limitation{Text: "it is ReadOnly", Advice: "remove it"}}
+				s.queue = &forward.Status{Problem: hint.Warning{Text: "it is ReadOnly", Advice: "remove it"}}
 			}},
 			"error forward_problem!: Forward does not work for pacs. It is ReadOnly; remove it",
 		},

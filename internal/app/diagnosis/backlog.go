@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )
 
@@ -45,7 +46,7 @@ type BacklogStatus struct {
 	// JobWorkers is the number of jobs that Orthanc runs at a time. A sidecar does not know it.
 	JobWorkers int `json:"job_workers,omitempty"`
 	// Limitations holds only those limitations that affect the current list.
-	Limitations []Limitation `json:"limitations,omitempty"`
+	Limitations []hint.Warning `json:"limitations,omitempty"`
 }
 
 // BacklogCounts counts the unsent studies in one state.
@@ -78,12 +79,6 @@ func (p *ResendProgress) IsRunning() bool {
 	return p.Remaining > 0 || p.JobsBeingRead > 0 || p.ReadingQueue
 }
 
-// Limitation is a part of resending that does not work with this Orthanc.
-type Limitation struct {
-	Text   string `json:"text"`
-	Advice string `json:"do"`
-}
-
 // StatusOfBacklog returns the status of a backlog, given its current summary.
 func StatusOfBacklog(b Backlog, summary resend.Summary) *BacklogStatus {
 	total := summary.Total
@@ -112,7 +107,7 @@ func awaitsRequest(server resend.ServerSummary) bool {
 
 // RelevantLimitations returns the limitations that matter for the current list. The doctor and the
 // log explain all of them; repeating them with every list would hide the advice that is needed.
-func RelevantLimitations(c resend.Capabilities, summary resend.Summary) (relevant []Limitation) {
+func RelevantLimitations(c resend.Capabilities, summary resend.Summary) []hint.Warning {
 	total := summary.Total
 	if c.UsesProxyList() { // The situation says what such a list lacks.
 		c.TracksFailedJobs = true
@@ -126,10 +121,7 @@ func RelevantLimitations(c resend.Capabilities, summary resend.Summary) (relevan
 		c.ReadOnly = false
 		c.SharedDatabase = false
 	}
-	for _, l := range c.Limitations() {
-		relevant = append(relevant, Limitation(l))
-	}
-	return relevant
+	return c.Limitations()
 }
 
 // DescribeJobsBeingRead says that failed jobs are not in the list yet.

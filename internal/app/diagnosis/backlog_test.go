@@ -8,9 +8,9 @@ import (
 
 func TestAdviceFor_TellsADroppedStudyFromACancelledOne(t *testing.T) {
 	entry := resend.Entry{State: resend.StateHeld, Hold: resend.HoldCancelled}
-	wantEqual(t, "after a cancel", adviceFor(entry), adviceByHold[resend.HoldCancelled])
+	wantEqual(t, "after a cancel", adviceFor(entry).Advice, adviceByHold[resend.HoldCancelled])
 	entry.WasDropped = true
-	wantEqual(t, "after a drop", adviceFor(entry), adviceOnDropped)
+	wantEqual(t, "after a drop", adviceFor(entry).Advice, adviceOnDropped)
 }
 
 // fakeBacklog reports fixed data.

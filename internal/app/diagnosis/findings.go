@@ -54,7 +54,7 @@ func FleetFindings(assessment Assessment) (findings []doctor.Finding) {
 			name = doctor.FindingTooOld
 		}
 		if name != "" {
-			findings = append(findings, doctor.Finding{Name: name, State: doctor.StateNote, Observed: notice.Text, IfRunning: notice.IfRunning, Fix: notice.Steps().String(), Peers: notice.Peers})
+			findings = append(findings, doctor.Finding{Name: name, State: doctor.StateNote, Observed: notice.Text, IfRunning: notice.IfRunning, Peers: notice.Peers}.WithSteps(notice.Steps))
 		}
 	}
 	return findings
@@ -65,17 +65,17 @@ func FleetFindings(assessment Assessment) (findings []doctor.Finding) {
 func UploadFindings(assessment Assessment, name string) (findings []doctor.Finding) {
 	server := assessment.Server(name)
 	if f := server.LastFailedUpload; server.State == StateLastFailed {
-		return []doctor.Finding{{Name: doctor.FindingLastUpload, State: doctor.StateNote, Observed: f.Cause, Fix: f.Advice}}
+		return []doctor.Finding{doctor.Finding{Name: doctor.FindingLastUpload, State: doctor.StateNote, Observed: f.Cause}.WithFix(f.Remedy)}
 	}
 	p := server.Problem
 	if p == nil {
 		return nil
 	}
-	f := doctor.Finding{Name: "images", State: doctor.StateFailed, Observed: p.Effect() + ": " + p.Cause, Fix: p.Advice}
+	f := doctor.Finding{Name: "images", State: doctor.StateFailed, Observed: p.Effect() + ": " + p.Cause}.WithFix(p.Remedy)
 	for _, notice := range assessment.Notices {
 		if notice.HasWaitingStudies() && slices.Contains(notice.Servers, name) {
 			f.Observed = notice.Text
-			f = f.WithSteps(notice.Steps())
+			f = f.WithSteps(notice.Steps)
 		}
 	}
 	return []doctor.Finding{f}
@@ -94,7 +94,7 @@ func isAboutStudies(notice Notice) bool {
 
 // findingOf converts a notice. The finding fails if the notice degrades the status.
 func findingOf(name string, notice Notice) doctor.Finding {
-	finding := doctor.Finding{Name: name, State: doctor.StateNote, Observed: notice.Text}.WithSteps(notice.Steps())
+	finding := doctor.Finding{Name: name, State: doctor.StateNote, Observed: notice.Text}.WithSteps(notice.Steps)
 	switch {
 	case notice.Degrades:
 		finding.State = doctor.StateFailed

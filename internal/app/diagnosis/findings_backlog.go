@@ -7,6 +7,7 @@ import (
 
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/util/hint"
 )
 
 // The doctor's heading and the names of its findings about unsent studies.
@@ -32,7 +33,8 @@ func ResendFindings(assessment Assessment) []doctor.Finding {
 		unlisted = "the studies of uploads that never reached the sidecar"
 	}
 	if len(findings) == 0 && summary.Total.Waiting.Studies == 0 && capabilities.Known {
-		findings = []doctor.Finding{{Name: findingUnsent, State: doctor.StateOK, Observed: "none known; orthanc-oauth verify " + assessment.ServerArgument() + " also finds " + unlisted}}
+		none := hint.Do("none known; {command} also finds "+unlisted, hint.Command{"verify", assessment.ServerArgument()})
+		findings = []doctor.Finding{{Name: findingUnsent, State: doctor.StateOK, Observed: none.Advice, Commands: none.Mentions}}
 	}
 	return append(capabilityFindings(capabilities, assessment.Flags().Forwards, hasFailedUploads(assessment)), findings...)
 }
@@ -95,7 +97,7 @@ func capabilityFindings(c resend.Capabilities, forwards, hasFailed bool) (findin
 // has a brief form. Both forms warn about restarts, because those lose queued jobs even if no upload ever fails.
 func limitationNotes(c resend.Capabilities, needsResending bool) (notes []doctor.Finding) {
 	for _, l := range c.Limitations() {
-		notes = append(notes, doctor.Finding{Name: findingResend, State: doctor.StateNote, Observed: l.Text, Fix: l.Advice})
+		notes = append(notes, doctor.Finding{Name: findingResend, State: doctor.StateNote, Observed: l.Text}.WithFix(l.Remedy))
 	}
 	if c.TracksQueuedJobs || c.IsSidecar {
 		return notes
@@ -106,8 +108,8 @@ func limitationNotes(c resend.Capabilities, needsResending bool) (notes []doctor
 		oldPlugin.Brief = "Let the job queue empty before a restart, which drops queued uploads."
 	} else {
 		verify := verifyCommand(c.OnlyServer, time.Now())
-		oldPlugin.Brief = "After a restart, run " + verify
-		*oldPlugin = oldPlugin.WithSteps(doctor.Steps{Advice: oldPlugin.Fix, Commands: []string{verify}})
+		oldPlugin.Brief = "After a restart, run " + verify.String()
+		*oldPlugin = oldPlugin.WithSteps(hint.Steps{Advice: oldPlugin.Fix, Commands: []hint.Command{verify}})
 	}
 	return notes
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )
 
@@ -62,11 +63,11 @@ func (a Assessment) CompareForwarding() (notices []Notice) {
 	add := func(text, where, server string) {
 		notices = append(notices, Notice{
 			Kind: NoticeForwardDiffers, Text: text,
-			Advice: `unless that is intended, set "Forward": true ` + where + ", and list the skipped studies with orthanc-oauth send " + server + " --since 7d --dry-run, or with a longer period; " + adviceOnSend,
+			Remedy: hint.Do(`unless that is intended, set "Forward": true `+where+", and list the skipped studies with {command}, or with a longer period; "+adviceOnSend, dryRunCommand(server)),
 		}.judged())
 	}
 	if names := PeerNames(a.fleet.selectPeers(func(m MemberStatus) bool { return forwardsMore(m.Flags, &own) })); len(names) > 0 {
-		add(wording.WithVerb(names, "has", "have")+" Forward, but this instance does not forward to "+wording.AbbreviateNames(a.serversWithoutForward())+".", "here too", ServerArgument(a.serversWithoutForward()...))
+		add(wording.WithVerb(names, "has", "have")+" Forward, but this instance does not forward to "+wording.AbbreviateNames(a.serversWithoutForward())+".", "here too", hint.ServerArgument(a.serversWithoutForward()...))
 	}
 	if names := PeerNames(a.fleet.selectPeers(func(m MemberStatus) bool { return forwardsMore(&own, m.Flags) })); len(names) > 0 {
 		add("This instance forwards, but "+wording.WithVerb(names, "has", "have")+" a server without Forward.", "there too", a.ServerArgument())
@@ -191,7 +192,7 @@ func (f Fleet) describePeers(server string) (notices []Notice) {
 		notices = append(notices, Notice{
 			Kind: NoticePeerMayBeOver, Peers: idle,
 			Text:   "No study is waiting on " + wording.AbbreviateNames(PeerNames(idle)) + ", but the last request there failed.",
-			Advice: "to check whether that is over, run orthanc-oauth test " + server + " there",
+			Advice: "to check whether that is over, run " + hint.Command{"test", server}.String() + " there",
 		})
 	}
 	return slices.Concat(notices, f.describeOffline(), f.describeMissing(), f.describeOldPeers())
@@ -293,11 +294,14 @@ func (f Fleet) describeMissing() (notices []Notice) {
 		return nil
 	}
 	for _, m := range f.Cluster.Missing {
-		advice := cmp.Or(m.Advice, "check the service and the gossip port (TCP and UDP), or remove the entry; orthanc-oauth doctor finds the cause")
-		i := slices.IndexFunc(notices, func(n Notice) bool { return n.Advice == advice })
+		advice := m.Remedy
+		if advice.Advice == "" {
+			advice = hint.Do("check the service and the gossip port (TCP and UDP), or remove the entry; {command} finds the cause", hint.Command{"doctor"})
+		}
+		i := slices.IndexFunc(notices, func(n Notice) bool { return n.Advice == advice.Advice })
 		if i < 0 {
 			i = len(notices)
-			notices = append(notices, Notice{Kind: NoticePeerMissing, Advice: advice})
+			notices = append(notices, Notice{Kind: NoticePeerMissing, Remedy: advice})
 		}
 		n := &notices[i]
 		n.Peers = append(n.Peers, doctor.Peer{Name: PeerEntryName(m.Peer, m.Address), Address: f.Cluster.MemberAddress(m.Address)})

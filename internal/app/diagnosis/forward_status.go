@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/forward"
-	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )
 
@@ -22,9 +22,9 @@ type ForwardStatus struct {
 
 	Text    string `json:"text"`              // the fields above as a sentence
 	Problem string `json:"problem,omitempty"` // why forwarding needs an operator; the status is then degraded
-	Advice  string `json:"do,omitempty"`
+	hint.Remedy
 
-	limitation   resend.Limitation // the problem, unless that is only a delay
+	limitation   hint.Warning // the problem, unless that is only a delay
 	hasForwarded bool
 }
 
@@ -42,12 +42,12 @@ func StatusOfForwarding(s forward.Status) *ForwardStatus {
 		limitation:        s.Problem,
 		hasForwarded:      s.HasForwarded,
 		Problem:           s.Problem.Text,
-		Advice:            s.Problem.Advice,
+		Remedy:            s.Problem.Remedy,
 	}
 	status.Text = status.describe()
 	if status.Working && status.isOverdue() {
 		status.Problem = "forwarding is overdue by " + wording.Seconds(status.OverdueSeconds)
-		status.Advice = "run orthanc-oauth status to see why" // Assess replaces this if it knows the cause.
+		status.Remedy = hint.Do("run {command} to see why", hint.Command{"status"}) // Assess replaces this if it knows the cause.
 	}
 	return status
 }

@@ -31,11 +31,12 @@ func (s *Status) addOther(n Notice, reason string) {
 	n.Reasons = []string{reason}
 	s.lowerHealth(n)
 	s.OtherReasons = append(s.OtherReasons, reason)
+	s.Mentions = append(s.Mentions, n.Mentions...)
 }
 
 // AddWaitingSecret records that a changed secret file of the servers is not used until a reload.
-func (s *Status) AddWaitingSecret(servers []string, text, advice string) {
-	s.addOther(Notice{Kind: NoticeSecretWaits, Servers: servers, Text: text, Advice: advice}, text+"; "+advice)
+func (s *Status) AddWaitingSecret(servers []string, text string, r hint.Remedy) {
+	s.addOther(Notice{Kind: NoticeSecretWaits, Servers: servers, Text: text, Remedy: r}, text+"; "+r.Advice)
 }
 
 // AddSharingProblem records the problem of the backend. If this instance is alone because its peers have gone,
@@ -106,7 +107,7 @@ func (s *Status) addServerReasons(server ServerStatus) {
 	if all := ProblemsOf(&server); len(all) > 1 { // The first one has its notice.
 		p := all[1]
 		text := "server " + server.Name + ": " + p.Effect() + ": " + p.Cause
-		s.addOther(Notice{Kind: NoticeOther, Text: text, Advice: p.Advice, Detail: p.Detail}, p.Reason(server.Name))
+		s.addOther(Notice{Kind: NoticeOther, Text: text, Remedy: p.Remedy, Detail: p.Detail}, p.Reason(server.Name))
 	}
 }
 

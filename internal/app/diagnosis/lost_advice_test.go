@@ -9,6 +9,7 @@ import (
 
 	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/util/hint"
 )
 
 // adviceOfStatus returns the notices of a site with their advice and commands.
@@ -35,8 +36,8 @@ func TestAdvice_RunsVerifyForAPeriodThatCoversTheEntry(t *testing.T) {
 				"a gap":                adviceOfStatus(lost, func(s *site) { s.unsent.GapCause = cause.Text("the numbers repeat") }),
 				"unlisted studies":     adviceOfStatus(listed(10, 5), unlisted(2, 5), func(s *site) { s.unsent.Unlisted.OldestAt = since }),
 				"an entry's advice":    entry.Advice,
-				"an entry's commands":  strings.Join(entry.Commands, ", "),
-				"a hold at a failover": adviceFor(resend.Entry{Server: "pacs", State: resend.StateHeld, Hold: resend.HoldFailover, Since: since}),
+				"an entry's commands":  hint.Join(entry.Commands, ", "),
+				"a hold at a failover": adviceFor(resend.Entry{Server: "pacs", State: resend.StateHeld, Hold: resend.HoldFailover, Since: since}).Advice,
 			} {
 				if !strings.Contains(text, want) || strings.Contains(text, want+" --") {
 					t.Errorf("%s after %v: want %q in %q", place, age, want, text)
@@ -55,7 +56,7 @@ func TestAdvice_LeadsToTheSourceOfDeletedImages(t *testing.T) {
 		"unknown jobs":      {jobs: 1, want: []string{"orthanc-oauth verify", "the send command"}},
 		"both in one entry": {images: 2, jobs: 1, want: []string{"their source", "orthanc-oauth verify", "the send command"}},
 	} {
-		entry := adviceFor(resend.Entry{Server: "pacs", State: resend.StateLost, Instances: make([]string, c.images), UnknownJobs: c.jobs})
+		entry := adviceFor(resend.Entry{Server: "pacs", State: resend.StateLost, Instances: make([]string, c.images), UnknownJobs: c.jobs}).Advice
 		for _, text := range []string{"their source", "orthanc-oauth verify", "the send command"} {
 			wantEqual(t, name+": the entry's advice has "+text, strings.Contains(entry, text), slices.Contains(c.want, text))
 		}
@@ -70,7 +71,7 @@ func TestAdvice_LeadsToTheSourceOfDeletedImages(t *testing.T) {
 func TestAdvice_DoesNotRelyOnVerifyAloneForAnUnknownJob(t *testing.T) {
 	for place, text := range map[string]string{
 		"status": adviceOfStatus(withLost(resend.Counts{Studies: 1, UnknownStudies: 1})),
-		"entry":  adviceFor(resend.Entry{State: resend.StateLost, UnknownJobs: 1}),
+		"entry":  adviceFor(resend.Entry{State: resend.StateLost, UnknownJobs: 1}).Advice,
 	} {
 		if !strings.Contains(text, "your RIS") {
 			t.Errorf("%s: %q", place, text)
@@ -82,9 +83,9 @@ func TestAdvice_ToSendAgainExceptsWithheldStudies(t *testing.T) {
 	for place, text := range map[string]string{
 		"status of a lost study":   adviceOfStatus(withLost(studiesSince(1, 0))),
 		"status of a lost job":     adviceOfStatus(withLost(resend.Counts{Studies: 1, UnknownStudies: 1})),
-		"entry of a lost study":    adviceFor(resend.Entry{Study: "a", State: resend.StateLost}),
-		"entry of a lost job":      adviceFor(resend.Entry{State: resend.StateLost, UnknownJobs: 1}),
-		"entry held at a failover": adviceFor(resend.Entry{State: resend.StateHeld, Hold: resend.HoldFailover}),
+		"entry of a lost study":    adviceFor(resend.Entry{Study: "a", State: resend.StateLost}).Advice,
+		"entry of a lost job":      adviceFor(resend.Entry{State: resend.StateLost, UnknownJobs: 1}).Advice,
+		"entry held at a failover": adviceFor(resend.Entry{State: resend.StateHeld, Hold: resend.HoldFailover}).Advice,
 	} {
 		if !strings.Contains(text, "withheld") {
 			t.Errorf("%s: %q", place, text)
@@ -101,12 +102,12 @@ func TestAdvice_NamesResendFirstAndNoAcknowledgementWhileStudiesWait(t *testing.
 			for _, entry := range []resend.Entry{{State: resend.StateLost, UnknownJobs: 1}, {State: resend.StateUnchecked}} {
 				entry.Server = "pacs"
 				commands := UnsentStudyOf(entry, list).Commands
-				acknowledgement := slices.IndexFunc(commands, func(command string) bool { return strings.Contains(command, "acknowledge") })
+				acknowledgement := slices.IndexFunc(commands, func(command hint.Command) bool { return slices.Contains(command, "acknowledge") })
 				want := -1
 				if entry.State == resend.StateLost && !list.IsAnyWaiting {
 					want = len(commands) - 1
 				}
-				if !strings.HasPrefix(commands[0], "orthanc-oauth resend") || acknowledgement != want || want >= 0 && !strings.HasSuffix(commands[want], "--state lost") {
+				if !strings.HasPrefix(commands[0].String(), "orthanc-oauth resend") || acknowledgement != want || want >= 0 && !strings.HasSuffix(commands[want].String(), "--state lost") {
 					t.Errorf("the commands for %+v are %q, while studies wait: %v", entry, commands, list.IsAnyWaiting)
 				}
 			}

@@ -1,10 +1,6 @@
 package diagnosis
 
-import (
-	"slices"
-
-	"orthanc-oauth/internal/util/sanitize"
-)
+import "slices"
 
 // NameGroup is a list of names to which the same text applies.
 type NameGroup struct {
@@ -28,16 +24,6 @@ func GroupBySharing(servers []ServerStatus) (groups []NameGroup) {
 		groups = AddToGroup(groups, s.Name, s.Sharing)
 	}
 	return groups
-}
-
-// ServerArgument returns the server for a command that an operator copies: its name if there is only one
-// candidate, and otherwise a placeholder.
-func ServerArgument(candidates ...string) string {
-	const placeholder = "SERVER"
-	if len(candidates) != 1 {
-		return placeholder
-	}
-	return sanitize.ShellArgOrPlaceholder(candidates[0], placeholder)
 }
 
 func namesOf(servers []ServerStatus) (names []string) {

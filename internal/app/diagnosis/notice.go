@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )
 
@@ -74,13 +75,9 @@ const (
 type Notice struct {
 	Servers []string   `json:"servers,omitempty"` // "" stands for an unknown server; nil means the whole instance
 	Kind    NoticeKind `json:"kind"`
-	Text    string     `json:"text"` // complete sentences, which name the servers
-	Advice  string     `json:"do,omitempty"`
+	Text    string     `json:"text"`            // complete sentences, which name the servers
 	Detail  string     `json:"words,omitempty"` // as in ServerProblem
-
-	Commands    []string `json:"commands,omitempty"`     // the commands that carry out Advice
-	ListCommand string   `json:"list_command,omitempty"` // the command that names the affected studies
-	NoAction    bool     `json:"no_action,omitempty"`    // Advice only says that nothing has to be done
+	hint.Steps
 
 	Cause       string `json:"cause,omitempty"`        // the cause of a failure that Text names
 	NoneWaiting bool   `json:"none_waiting,omitempty"` // Text only says that no study is waiting
@@ -125,11 +122,6 @@ func DescribeNoneWaiting(servers []string) string {
 // HasWaitingStudies reports whether a notice about a failing server also counts the studies that wait for it.
 func (n Notice) HasWaitingStudies() bool { return n.Kind == NoticeCannotSend && n.textFor == nil }
 
-// Steps returns the advice with its commands.
-func (n Notice) Steps() doctor.Steps {
-	return doctor.Steps{Advice: n.Advice, Commands: n.Commands, ListCommand: n.ListCommand, NoAction: n.NoAction}
-}
-
 // replaceAdvice turns a notice with NoAction into a warning that retries fail.
 func (n *Notice) replaceAdvice(advice string) {
 	n.Kind = NoticeRetrying
@@ -139,7 +131,7 @@ func (n *Notice) replaceAdvice(advice string) {
 
 // String returns the text and the advice in one line.
 func (n Notice) String() string {
-	return strings.TrimSuffix(strings.TrimSuffix(n.Text, ".")+"; "+n.Steps().String(), "; ")
+	return strings.TrimSuffix(strings.TrimSuffix(n.Text, ".")+"; "+n.InOneLine().Advice, "; ")
 }
 
 // rank is lower for a more urgent notice. Held studies come before other warnings, because they never

@@ -13,7 +13,7 @@ func (f serverFacts) describeForwardProblem() *Notice {
 	if queue == nil || queue.limitation.Text == "" {
 		return nil
 	}
-	n := &Notice{Kind: NoticeForwardAtRisk, Advice: queue.limitation.Advice}
+	n := &Notice{Kind: NoticeForwardAtRisk, Remedy: queue.limitation.Remedy}
 	headline := "Forward may skip images for "
 	if !queue.Working {
 		n.Kind = NoticeForwardProblem

@@ -5,9 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/util/sanitize"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )
 
@@ -51,8 +50,7 @@ func (f serverFacts) describeLost() *Notice {
 		verb = "are"
 	}
 	if lost.UnknownStudies == lost.Studies && lost.Instances == 0 { // Images that are counted were deleted, so verify cannot see them.
-		f.adviseToVerify(n)
-		n.ListCommand = ""
+		n.Steps = stepsForUnknownLoss(f.server.Name, f.unsent.Lost.OldestAt, f.list)
 	}
 	n.Text = fmt.Sprintf("%s for %s %s lost, and can no longer be resent.", subject, f.name(), verb)
 	if lost.UnknownStudies == lost.Studies && f.server.Name == "" { // A restart leaves such entries, and the images are still in Orthanc.
@@ -69,7 +67,7 @@ func (f serverFacts) describeGap() *Notice {
 		Kind: NoticeLost,
 		Text: "Some images may not have been sent to " + f.name() + ". " + asSentence(f.unsent.GapCause.Text),
 	}
-	f.adviseToVerify(n)
+	n.Steps = stepsForUnknownLoss(f.server.Name, f.unsent.Lost.OldestAt, f.list)
 	if fix := f.unsent.GapCause.Kind.AdviceIfFailing(); fix != "" {
 		n.Advice = fix + "; then " + n.Advice
 	}
@@ -86,17 +84,8 @@ func (f serverFacts) describeUnchecked() *Notice {
 	if cause := f.unsent.UncheckedCause; !cause.IsZero() {
 		n.Text += " " + asSentence(cause.Text)
 	}
-	steps := stepsForUnchecked(f.server.Name, f.list)
-	n.Advice = steps.Advice
-	n.Commands = steps.Commands
+	n.Steps = stepsForUnchecked(f.server.Name, f.list)
 	return n
-}
-
-// adviseToVerify sets the advice for lost entries whose study is unknown.
-func (f serverFacts) adviseToVerify(n *Notice) {
-	steps := stepsForUnknownLoss(f.server.Name, f.unsent.Lost.OldestAt, f.list)
-	n.Advice = steps.Advice
-	n.Commands = steps.Commands
 }
 
 // ListState is what the advice for an entry depends on, besides that entry.
@@ -108,37 +97,37 @@ type ListState struct {
 	IsAnyWaiting    bool // Studies wait for this server or another.
 }
 
-func stepsForUnchecked(server string, list ListState) doctor.Steps {
+func stepsForUnchecked(server string, list ListState) hint.Steps {
 	if list.IsServerRemoved {
-		return withAcknowledgement(doctor.Steps{Advice: "add the server to the configuration again, and run orthanc-oauth resend; or, if its archive needs no more studies, acknowledge the entry"},
+		return withAcknowledgement(hint.Steps{Remedy: hint.Do("add the server to the configuration again, and run {command}; or, if its archive needs no more studies, acknowledge the entry", hint.Command{"resend"})},
 			server, resend.StateUnchecked, list)
 	}
-	return doctor.Steps{
+	return hint.Steps{
 		Advice:   "once the archive works, run resend, which also compares Orthanc with the archive",
-		Commands: []string{"orthanc-oauth resend " + ServerArgument(server)},
+		Commands: []hint.Command{{"resend", hint.ServerArgument(server)}},
 	}
 }
 
 // stepsForUnknownLoss deals with a lost entry whose study is unknown.
-func stepsForUnknownLoss(server string, since time.Time, list ListState) doctor.Steps {
-	steps := doctor.Steps{Advice: adviceToVerify, Commands: []string{verifyCommand(server, since)}}
+func stepsForUnknownLoss(server string, since time.Time, list ListState) hint.Steps {
+	steps := hint.Steps{Advice: adviceToVerify, Commands: []hint.Command{verifyCommand(server, since)}}
 	needsResend := list.IsAnyWaiting || list.Server.Unchecked.Studies > 0 && !list.IsServerRemoved
 	if list.Site.UsesProxyList() && needsResend {
 		steps.Advice = "first run resend; then " + steps.Advice
-		steps.Commands = append([]string{"orthanc-oauth resend"}, steps.Commands...)
+		steps.Commands = append([]hint.Command{{"resend"}}, steps.Commands...)
 	}
 	return withAcknowledgement(steps, server, resend.StateLost, list)
 }
 
 // withAcknowledgement adds the command that ends an entry without a study. At a site that resends only on request, it
 // is left out while studies wait, because a reader who pastes it would erase the warning before the work is done.
-func withAcknowledgement(steps doctor.Steps, server string, state resend.State, list ListState) doctor.Steps {
+func withAcknowledgement(steps hint.Steps, server string, state resend.State, list ListState) hint.Steps {
 	if list.Site.UsesProxyList() && list.IsAnyWaiting {
 		return steps
 	}
-	command := "orthanc-oauth unsent acknowledge --server " + sanitize.ShellArgOrPlaceholder(cmp.Or(server, resend.Unknown), "SERVER") + " --study " + resend.Unknown
+	command := hint.Command{"unsent", "acknowledge", "--server", hint.ServerArgument(cmp.Or(server, resend.Unknown)), "--study", resend.Unknown}
 	if list.Server.Unchecked.Studies > 0 {
-		command += " --state " + string(state)
+		command = append(command, "--state", string(state))
 	}
 	steps.Commands = append(steps.Commands, command)
 	return steps
@@ -160,14 +149,20 @@ const VerifyMargin = 7 * day
 const day = 24 * time.Hour
 
 // verifyCommand returns a command that checks the studies from about VerifyMargin before a time until now.
-func verifyCommand(server string, since time.Time) string {
-	return fmt.Sprintf("orthanc-oauth verify %s --since %dd", ServerArgument(server), (time.Duration(ageInSeconds(since))*time.Second+VerifyMargin)/day)
+func verifyCommand(server string, since time.Time) hint.Command {
+	days := (time.Duration(ageInSeconds(since))*time.Second + VerifyMargin) / day
+	return hint.Command{"verify", hint.ServerArgument(server), "--since", fmt.Sprintf("%dd", days)}
+}
+
+// dryRunCommand returns a command that lists the recent studies which an archive lacks.
+func dryRunCommand(server string) hint.Command {
+	return hint.Command{"send", server, "--since", "7d", "--dry-run"}
 }
 
 // describeRestart is for an Orthanc whose queued jobs no list has. The plugin cannot tell whether there were any.
 func describeRestart(server string) Notice {
 	return Notice{
 		Kind: NoticeRestarted, Text: "A restart of Orthanc drops its queued uploads without listing them.",
-		Advice: "after a restart, find the missing studies", Commands: []string{verifyCommand(server, time.Now())},
+		Advice: "after a restart, find the missing studies", Commands: []hint.Command{verifyCommand(server, time.Now())},
 	}
 }

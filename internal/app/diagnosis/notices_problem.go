@@ -8,6 +8,7 @@ import (
 
 	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )
 
@@ -20,7 +21,7 @@ func (f serverFacts) describeHostProblem() *Notice {
 		return nil
 	}
 	return &Notice{
-		Kind: NoticeCannotSend, Advice: host.Advice, Cause: host.Text, Reasons: []string{host.Text + "; " + host.Advice}, isAboutHost: true,
+		Kind: NoticeCannotSend, Remedy: host.Remedy, Cause: host.Text, Reasons: []string{host.Text + "; " + host.Advice}, isAboutHost: true,
 		textFor: func(string, time.Time) string { return "Cannot send images. " + asSentence(host.Text) },
 	}
 }
@@ -42,7 +43,7 @@ func (f serverFacts) describeProblem() *Notice {
 	if p == nil || f.onlyStuckStudiesFail() {
 		return nil
 	}
-	n := &Notice{Kind: NoticeCannotSend, Cause: p.Cause, Advice: p.Advice, Detail: p.Detail, Reasons: []string{p.Reason(f.server.Name)}}
+	n := &Notice{Kind: NoticeCannotSend, Cause: p.Cause, Remedy: p.Remedy, Detail: p.Detail, Reasons: []string{p.Reason(f.server.Name)}}
 	n.isServersProblem = true
 	n.lacksToken = p.Side == problem.SideToken && !p.StillWorks
 	headline := "Cannot send to %s. "
@@ -102,7 +103,7 @@ func (f serverFacts) describeLastRequest(n *Notice) {
 		check = "to check the token and the connection now, run a test"
 	}
 	n.Advice = strings.TrimPrefix(p.Advice+"; "+check, "; ")
-	n.Commands = []string{"orthanc-oauth test " + f.argument()}
+	n.Commands = []hint.Command{{"test", f.argument()}}
 }
 
 // describeSilence returns a further sentence if an upload hangs, and otherwise "".

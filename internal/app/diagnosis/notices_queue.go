@@ -8,6 +8,7 @@ import (
 
 	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )
 
@@ -40,7 +41,7 @@ func (f serverFacts) describeQueue() *Notice {
 	case !u.SilentSince.IsZero():
 		n.Kind = NoticeNoResponse
 		n.Text = fmt.Sprintf("An upload to %s has had no response for %s. %s waiting", f.name(), f.since(u.SilentSince), wording.Capitalize(left.are()))
-		n.Advice = "if this happens again, ask the archive's operator; orthanc-oauth doctor says whether Orthanc needs more job workers, so that other studies can pass"
+		n.Remedy = hint.Do("if this happens again, ask the archive's operator; {command} says whether Orthanc needs more job workers, so that other studies can pass", hint.Command{"doctor"})
 		f.addWhoResends(n, " when that upload ends or times out")
 	case u.PausedJobs > 0:
 		n.Kind = NoticeWaiting
@@ -70,7 +71,7 @@ func (f serverFacts) describeQueue() *Notice {
 	case isOnlyNew:
 		n.Kind = NoticeUpToDate
 		n.Text = "Forwarding " + left.String() + " to " + f.name() + "."
-		n.ListCommand = ""
+		n.ListCommand = nil
 	default:
 		n.Kind = NoticeCatchingUp
 		n.Text = fmt.Sprintf("Catching up: %s left for %s. %s being sent now.", left.are(), f.name(), left.verb("It is", "They are"))
@@ -83,8 +84,10 @@ func (f serverFacts) describeQueue() *Notice {
 	f.addEmptyUploads(n)
 	f.addFailedRetry(n)
 	if left.studies > u.Unlisted.Studies && u.Unlisted.Studies > 0 && !u.HasFormerQueue {
+		verify := verifyCommand(f.server.Name, u.Unlisted.OldestAt)
+		n.Mentions = append(n.Mentions, verify)
 		n.Text += fmt.Sprintf(" Only %d of them can be seen in the list of unsent studies; %s also names the other %d.",
-			left.studies-u.Unlisted.Studies, verifyCommand(f.server.Name, u.Unlisted.OldestAt), u.Unlisted.Studies)
+			left.studies-u.Unlisted.Studies, verify, u.Unlisted.Studies)
 	}
 	return n
 }
@@ -150,7 +153,7 @@ func (f serverFacts) addWhoResends(n *Notice, condition string) {
 	case f.site.UsesProxyList():
 		n.Text += ". This instance cannot resend automatically."
 		n.Advice = strings.TrimPrefix(n.Advice+"; once the cause is fixed, resend the waiting studies with this command, "+adviceOnResubmit, "; ")
-		n.Commands = []string{"orthanc-oauth resend " + f.argument()}
+		n.Commands = []hint.Command{{"resend", f.argument()}}
 	case f.isResendBroken:
 		n.Text += "."
 	case f.isAutomatic():
@@ -158,7 +161,7 @@ func (f serverFacts) addWhoResends(n *Notice, condition string) {
 	default:
 		n.Text += ". Automatic resending is off."
 		n.Advice = strings.TrimPrefix(n.Advice+"; once the cause is fixed, resend the waiting studies", "; ")
-		n.Commands = []string{"orthanc-oauth resend " + f.argument()}
+		n.Commands = []hint.Command{{"resend", f.argument()}}
 	}
 }
 

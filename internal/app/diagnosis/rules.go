@@ -7,6 +7,7 @@ import (
 	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/rules"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )
 
@@ -75,10 +76,9 @@ func (f serverFacts) describeUnmatched() *Notice {
 		return nil
 	}
 	return &Notice{
-		Kind: NoticeNothingMatches,
-		Text: "The Match of " + f.name() + " has left out " + wording.Count(f.server.Rules.unmatched, "new study", "new studies") + ", and none has passed.",
-		Advice: "if that is not intended, correct Match and reload; to find the studies that were left out by mistake, then run orthanc-oauth send " +
-			f.argument() + " --since 7d --dry-run",
+		Kind:   NoticeNothingMatches,
+		Text:   "The Match of " + f.name() + " has left out " + wording.Count(f.server.Rules.unmatched, "new study", "new studies") + ", and none has passed.",
+		Remedy: hint.Do("if that is not intended, correct Match and reload; to find the studies that were left out by mistake, then run {command}", dryRunCommand(f.argument())),
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )
 
@@ -27,20 +28,19 @@ const (
 // SendingSummary says in one sentence whether images are being sent. If they are not, it gives the
 // cause and advice.
 type SendingSummary struct {
-	State  SendingState `json:"state"`
-	Text   string       `json:"text"`
-	Advice string       `json:"do,omitempty"`
-	Detail string       `json:"words,omitempty"` // the provider's message, or the safe summary of the archive's error
+	State SendingState `json:"state"`
+	hint.Warning
+	Detail string `json:"words,omitempty"` // the provider's message, or the safe summary of the archive's error
 }
 
 // ServerProblem is the JSON form of a problem that stops uploads to a server, or soon will.
 type ServerProblem struct {
 	Side       string `json:"half,omitempty"` // the failing side: "token", "archive" or "instance"
 	Cause      string `json:"cause"`          // the cause, in one sentence
-	Advice     string `json:"do,omitempty"`   // advice for the operator
 	Detail     string `json:"words,omitempty"`
 	Since      string `json:"since,omitempty"` // RFC 3339; set only for a problem of the archive
 	StillWorks bool   `json:"still_works"`     // the cached token is still valid
+	hint.Remedy
 
 	// QueriesOnly says that only queries have failed, so it is unknown whether uploads would.
 	QueriesOnly bool `json:"queries_only,omitempty"`
@@ -94,9 +94,9 @@ func WorstProblem(s *ServerStatus) *ServerProblem {
 // out.
 func ProblemsOf(s *ServerStatus) (all []*ServerProblem) {
 	if p := s.TokenProblem; p != nil {
-		all = append(all, &ServerProblem{Side: problem.SideToken, Cause: p.Reason(), Advice: p.AdviceLine(), Detail: s.LastError, StillWorks: s.TokenValid})
+		all = append(all, &ServerProblem{Side: problem.SideToken, Cause: p.Reason(), Remedy: p.Remedy(), Detail: s.LastError, StillWorks: s.TokenValid})
 	} else if p := s.NoToken; p != nil && !s.TokenValid {
-		all = append(all, &ServerProblem{Side: problem.SideToken, Cause: p.Reason(), Advice: p.AdviceLine(), Detail: p.Detail()})
+		all = append(all, &ServerProblem{Side: problem.SideToken, Cause: p.Reason(), Remedy: p.Remedy(), Detail: p.Detail()})
 	}
 	if len(all) > 0 && !s.TokenValid {
 		return all
@@ -106,7 +106,7 @@ func ProblemsOf(s *ServerStatus) (all []*ServerProblem) {
 		if p.Side == problem.SideInstance {
 			side = p.Side
 		}
-		all = slices.Insert(all, 0, &ServerProblem{Side: side, Cause: p.Reason(), Advice: p.AdviceLine(), Detail: p.Detail(), Since: s.Archive.Since, QueriesOnly: s.Archive.QueriesOnly})
+		all = slices.Insert(all, 0, &ServerProblem{Side: side, Cause: p.Reason(), Remedy: p.Remedy(), Detail: p.Detail(), Since: s.Archive.Since, QueriesOnly: s.Archive.QueriesOnly})
 	}
 	return all
 }
@@ -119,7 +119,7 @@ func SummarizeSending(servers []ServerStatus) *SendingSummary {
 	state := sendingStateOf(servers)
 	stopped := inState(StateStopped)
 	if i := slices.IndexFunc(stopped, func(s ServerStatus) bool { return s.Notice != nil }); i >= 0 {
-		return &SendingSummary{State: state, Text: stopped[i].Notice.Text, Advice: stopped[i].Notice.Advice}
+		return &SendingSummary{State: state, Text: stopped[i].Notice.Text, Remedy: stopped[i].Notice.Remedy}
 	}
 	mayBeOver, atRisk, queriesFail := inState(StateMayBeOver), inState(StateAtRisk), inState(StateQueriesFail)
 	lastFailed := slices.IndexFunc(servers, func(s ServerStatus) bool { return s.LastUploadFailure() != nil })
@@ -136,9 +136,9 @@ func SummarizeSending(servers []ServerStatus) *SendingSummary {
 		return summarizeFailing(state, "Queries to %s fail.", queriesFail)
 	case lastFailed >= 0: // A single failure is no alarm.
 		n := DescribeLastFailure(&servers[lastFailed])
-		return &SendingSummary{State: state, Text: n.Text, Advice: n.Advice}
+		return &SendingSummary{State: state, Text: n.Text, Remedy: n.Remedy}
 	case state == SendingUnknown:
-		return &SendingSummary{State: state, Text: "Nothing has been sent since the start.", Advice: "use Test, or orthanc-oauth test " + ServerArgument(namesOf(servers)...) + ", to check the token and the connection"}
+		return &SendingSummary{State: state, Text: "Nothing has been sent since the start.", Remedy: hint.Do("use Test, or {command}, to check the token and the connection", hint.Command{"test", hint.ServerArgument(namesOf(servers)...)})}
 	}
 	return &SendingSummary{State: state, Text: "Uploads are working."}
 }
@@ -158,7 +158,7 @@ func summarizeFailing(state SendingState, headline string, servers []ServerStatu
 	case others > 1:
 		text += fmt.Sprintf(" %d more servers fail for other reasons.", others)
 	}
-	return &SendingSummary{State: state, Text: text, Advice: first.Advice, Detail: first.Detail}
+	return &SendingSummary{State: state, Text: text, Remedy: first.Remedy, Detail: first.Detail}
 }
 
 // describeFirstExpiry says when the first of the servers' tokens expires, as in "in 57 min".

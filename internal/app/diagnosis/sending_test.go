@@ -1,6 +1,7 @@
 package diagnosis
 
 import (
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -56,20 +57,20 @@ func TestSummarizeSending_DescribesEachState(t *testing.T) {
 		want    SendingSummary
 	}{
 		"no server":        {nil, SendingSummary{State: SendingUnknown, Text: "No server is configured.", Advice: "add an archive to Servers in the configuration, or run orthanc-oauth init"}},
-		"only queries":     {[]ServerStatus{modified(workingServer("a"), func(s *ServerStatus) { s.LastSent = "" })}, SendingSummary{State: SendingUnknown, Text: "Nothing has been sent since the start.", Advice: "use Test, or orthanc-oauth test a, to check the token and the connection"}},
-		"nothing sent":     {[]ServerStatus{idle}, SendingSummary{State: SendingUnknown, Text: "Nothing has been sent since the start.", Advice: "use Test, or orthanc-oauth test idle, to check the token and the connection"}},
+		"only queries":     {[]ServerStatus{modified(workingServer("a"), func(s *ServerStatus) { s.LastSent = "" })}, SendingSummary{State: SendingUnknown, Text: "Nothing has been sent since the start.", Remedy: hint.Do("use Test, or {command}, to check the token and the connection", hint.Command{"test", "a"})}},
+		"nothing sent":     {[]ServerStatus{idle}, SendingSummary{State: SendingUnknown, Text: "Nothing has been sent since the start.", Remedy: hint.Do("use Test, or {command}, to check the token and the connection", hint.Command{"test", "idle"})}},
 		"all is well":      {[]ServerStatus{workingServer("a"), idle}, SendingSummary{State: SendingOK, Text: "Uploads are working."}},
-		"no token":         {[]ServerStatus{serverWithExpiredSecret("a", false), idle}, SendingSummary{SendingStopped, "Cannot send to a. " + secret, "add one", "AADSTS7000222: expired"}},
-		"token ends":       {[]ServerStatus{workingServer("b"), serverWithExpiredSecret("a", true)}, SendingSummary{SendingAtRisk, "Uploads to a will fail in 0 s. " + secret, "add one", "AADSTS7000222: expired"}},
-		"archive down":     {[]ServerStatus{workingServer("b"), unreachableServer("a")}, SendingSummary{SendingPartial, "Cannot send to a. The archive is down.", "start it", "NET-002: refused"}},
-		"two reasons":      {[]ServerStatus{unreachableServer("a"), serverWithExpiredSecret("b", false), unreachableServer("c")}, SendingSummary{SendingStopped, "Cannot send to a, c. The archive is down. 1 more server fails for another reason.", "start it", "NET-002: refused"}},
-		"no token in time": {[]ServerStatus{serverWithTokenTimeout("a", false)}, SendingSummary{SendingStopped, "Cannot send to a. No token in time.", "wait", "NET-001: no token in time"}},
+		"no token":         {[]ServerStatus{serverWithExpiredSecret("a", false), idle}, SendingSummary{State: SendingStopped, Text: "Cannot send to a. " + secret, Advice: "add one", Detail: "AADSTS7000222: expired"}},
+		"token ends":       {[]ServerStatus{workingServer("b"), serverWithExpiredSecret("a", true)}, SendingSummary{State: SendingAtRisk, Text: "Uploads to a will fail in 0 s. " + secret, Advice: "add one", Detail: "AADSTS7000222: expired"}},
+		"archive down":     {[]ServerStatus{workingServer("b"), unreachableServer("a")}, SendingSummary{State: SendingPartial, Text: "Cannot send to a. The archive is down.", Advice: "start it", Detail: "NET-002: refused"}},
+		"two reasons":      {[]ServerStatus{unreachableServer("a"), serverWithExpiredSecret("b", false), unreachableServer("c")}, SendingSummary{State: SendingStopped, Text: "Cannot send to a, c. The archive is down. 1 more server fails for another reason.", Advice: "start it", Detail: "NET-002: refused"}},
+		"no token in time": {[]ServerStatus{serverWithTokenTimeout("a", false)}, SendingSummary{State: SendingStopped, Text: "Cannot send to a. No token in time.", Advice: "wait", Detail: "NET-001: no token in time"}},
 		"token came back":  {[]ServerStatus{serverWithTokenTimeout("a", true)}, SendingSummary{State: SendingOK, Text: "Uploads are working."}},
 	} {
 		for i := range c.servers {
 			c.servers[i].Problem = WorstProblem(&c.servers[i])
 		}
-		if got := summarize(c.servers...); got != c.want {
+		if got := summarize(c.servers...); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s:\n got %+v\nwant %+v", name, got, c.want)
 		}
 	}

@@ -7,7 +7,7 @@ import (
 
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/util/sanitize"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )
 
@@ -76,15 +76,15 @@ func (f serverFacts) name() string { return cmp.Or(f.server.Name, "an unknown se
 
 // argument returns the server's name for a command that an operator copies.
 func (f serverFacts) argument() string {
-	return sanitize.ShellArgOrPlaceholder(cmp.Or(f.server.Name, resend.Unknown), "SERVER")
+	return hint.ServerArgument(cmp.Or(f.server.Name, resend.Unknown))
 }
 
-// listCommand returns the command that names the listed studies, or "" if there are none.
-func (f serverFacts) listCommand(listed resend.Counts) string {
+// listCommand returns the command that names the listed studies, or nil if there are none.
+func (f serverFacts) listCommand(listed resend.Counts) hint.Command {
 	if listed.Studies == 0 {
-		return ""
+		return nil
 	}
-	return "orthanc-oauth unsent --details --server " + f.argument()
+	return hint.Command{"unsent", "--details", "--server", f.argument()}
 }
 
 func (f serverFacts) isAutomatic() bool { return f.unsent.IsAutomatic }

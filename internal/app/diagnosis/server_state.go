@@ -44,7 +44,7 @@ func DescribeLastFailure(s *ServerStatus) Notice {
 	if f.RequestID == "" && f.Job != "" { // None of the job's uploads failed.
 		headline = "The last job for %s failed in Orthanc. "
 	}
-	n := Notice{Servers: []string{s.Name}, Kind: NoticeLastFailed, Cause: f.Cause, Advice: f.Advice}
+	n := Notice{Servers: []string{s.Name}, Kind: NoticeLastFailed, Cause: f.Cause, Remedy: f.Remedy}
 	if f.CauseKind == upload.KindUnreadableResponse { // See addServerReasons.
 		n.Reasons = []string{"server " + s.Name + ": " + f.Cause + "; " + f.Advice}
 	}

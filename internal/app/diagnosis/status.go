@@ -8,6 +8,7 @@ import (
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/proxy"
 	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/util/hint"
 )
 
 // This file defines the JSON data of the admin routes. No field may hold a token or a secret.
@@ -52,6 +53,8 @@ type Status struct {
 
 	Notes []string `json:"notes,omitempty"` // what an operator should know, although it does not affect Status
 
+	Mentions []hint.Command `json:"mentions,omitempty"` // the commands in Reasons and Notes, as in hint.Remedy
+
 	Backlog             *BacklogStatus     `json:"backlog,omitempty"`              // nil if the plugin is idle
 	ExpiringCredentials []CredentialExpiry `json:"expiring_credentials,omitempty"` // those that have Soon set
 
@@ -67,19 +70,18 @@ type TimeZone struct {
 // CredentialExpiry says when a server's client secret or certificate expires. It is a reminder,
 // and never affects the health.
 type CredentialExpiry struct {
-	Server   string    `json:"server"`
-	Kind     string    `json:"kind"` // "client_secret", "signing_certificate" or "client_certificate"
-	Expires  time.Time `json:"expires"`
-	DaysLeft int       `json:"days_left"` // whole days; negative from a day after the expiry
-	Soon     bool      `json:"soon"`      // it expires within 30 days, or has expired
-	Text     string    `json:"text"`
-	Advice   string    `json:"do,omitempty"`       // set if Soon is
-	Commands []string  `json:"commands,omitempty"` // the commands that carry out Advice
+	Server       string         `json:"server"`
+	Kind         string         `json:"kind"` // "client_secret", "signing_certificate" or "client_certificate"
+	Expires      time.Time      `json:"expires"`
+	DaysLeft     int            `json:"days_left"` // whole days; negative from a day after the expiry
+	Soon         bool           `json:"soon"`      // it expires within 30 days, or has expired
+	hint.Warning                // It has advice only if Soon is set.
+	Commands     []hint.Command `json:"commands,omitempty"` // the commands that carry out Advice
 }
 
 // Notice returns the reminder of a credential that expires soon.
 func (e CredentialExpiry) Notice() Notice {
-	return Notice{Servers: []string{e.Server}, Kind: NoticeExpiry, Text: e.Text, Advice: e.Advice, Commands: e.Commands}.judged()
+	return Notice{Servers: []string{e.Server}, Kind: NoticeExpiry, Text: e.Text, Remedy: e.Remedy, Commands: e.Commands}.judged()
 }
 
 // BackendStatus describes the state of the shared token cache.
@@ -144,8 +146,8 @@ type ServerStatus struct {
 	TokenProblem *problem.Problem `json:"-"` // set if the last token request failed
 	NoToken      *problem.Problem `json:"-"` // set if the last transfer had no usable token
 
-	HostProblem Limitation `json:"-"` // set if the program around the instance cannot send any image
-	Unusable    error      `json:"-"` // set if no request can be made, as without a usable CA file
+	HostProblem hint.Warning `json:"-"` // set if the program around the instance cannot send any image
+	Unusable    error        `json:"-"` // set if no request can be made, as without a usable CA file
 
 	LastFailureAt time.Time `json:"-"` // see transfers.Record
 }
@@ -199,6 +201,7 @@ func (t *TestResult) AddServerState(s ServerStatus) {
 		t.Summary += ", but the last upload failed: " + f.Cause
 		if f.Advice != "" && !slices.Contains(t.Archive.Troubleshooting, f.Advice) {
 			t.Archive.Troubleshooting = append(t.Archive.Troubleshooting, f.Advice)
+			t.Archive.Mentions = slices.Concat(t.Archive.Mentions, f.Mentions)
 		}
 	}
 	worst := s.Problem
@@ -209,6 +212,7 @@ func (t *TestResult) AddServerState(s ServerStatus) {
 	t.ResentAutomatically = worst.ResentAutomatically
 	t.NoneWaiting = worst.NoneWaiting
 	t.Archive.Troubleshooting = append(t.Archive.Troubleshooting, worst.Advice)
+	t.Archive.Mentions = slices.Concat(t.Archive.Mentions, worst.Mentions)
 }
 
 // OnlyLastUploadFailed reports whether the token and the query work, and the result is a failure
@@ -279,7 +283,7 @@ type MissingPeer struct {
 	Peer    string `json:"peer"`              // the entry of Gossip.Peers
 	Address string `json:"address,omitempty"` // empty if the name has no address
 	Cause   string `json:"cause,omitempty"`   // set with Advice, if the cause is known
-	Advice  string `json:"do,omitempty"`
+	hint.Remedy
 }
 
 // LeaderStatus names the instance that requests the tokens for a server.

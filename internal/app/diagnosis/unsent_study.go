@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/util/hint"
 )
 
 // UnsentStudy describes the unsent instances of one study that have the same server and state.
@@ -17,15 +18,15 @@ type UnsentStudy struct {
 	Since       time.Time    `json:"since"`
 	AgeSeconds  int64        `json:"age_seconds"`
 	Cause       string       `json:"cause"`
-	Advice      string       `json:"do,omitempty"`
 	Attempts    int          `json:"attempts"`
 	NextAttempt time.Time    `json:"next_attempt,omitzero"`
 	Sending     bool         `json:"sending"`
+	hint.Remedy
 
-	Commands []string `json:"commands,omitempty"` // the commands that carry out Advice, if the study is unknown
-	Label    string   `json:"label,omitempty"`    // the label that the study has in Orthanc
-	Queued   bool     `json:"queued,omitempty"`   // it waits only for the archive of a server with Forward
-	Gap      bool     `json:"gap,omitempty"`      // unknown images may not have been sent
+	Commands []hint.Command `json:"commands,omitempty"` // the commands that carry out Advice, if the study is unknown
+	Label    string         `json:"label,omitempty"`    // the label that the study has in Orthanc
+	Queued   bool           `json:"queued,omitempty"`   // it waits only for the archive of a server with Forward
+	Gap      bool           `json:"gap,omitempty"`      // unknown images may not have been sent
 
 	ID         string `json:"id,omitempty"`         // names the entry, if BacklogStatus.ResentByCommand is set
 	Incomplete bool   `json:"incomplete,omitempty"` // more images of the study than Instances may be unsent
@@ -36,7 +37,7 @@ type UnsentStudy struct {
 func UnsentStudyOf(e resend.Entry, list ListState) UnsentStudy {
 	study := UnsentStudy{
 		Server: e.Server, Study: e.Study, State: e.State, Hold: e.Hold, Instances: len(e.Instances) + e.Unnamed, UnknownJobs: e.UnknownJobs,
-		Since: e.Since.UTC(), AgeSeconds: ageInSeconds(e.Since), Cause: list.describeCause(e.Cause), Advice: adviceFor(e),
+		Since: e.Since.UTC(), AgeSeconds: ageInSeconds(e.Since), Cause: list.describeCause(e.Cause), Remedy: adviceFor(e),
 		Attempts: e.Attempts, NextAttempt: e.NextAttemptAt.UTC(), Sending: e.Sending,
 		Label: e.Label, Queued: e.IsQueued, Gap: e.IsGap, ID: e.ID, Incomplete: e.IsIncomplete, StudyUID: e.StudyUID,
 	}
@@ -45,7 +46,7 @@ func UnsentStudyOf(e resend.Entry, list ListState) UnsentStudy {
 	}
 	if e.State == resend.StateUnchecked {
 		steps := stepsForUnchecked(e.Server, list)
-		study.Advice = steps.Advice
+		study.Remedy = steps.Remedy
 		study.Commands = steps.Commands
 	}
 	return study
@@ -73,35 +74,35 @@ const adviceOnDropped = "somebody may have dropped this study to withhold it, so
 const adviceOnSharedUID = "look up the study in the archive, which may have it under another patient; if it is wrong there, have it deleted there and resend it; " +
 	"if it is right, or has been corrected there, drop it; different images with the same UID need new UIDs"
 
-func adviceFor(e resend.Entry) string {
+func adviceFor(e resend.Entry) hint.Remedy {
 	switch {
 	case needsVerify(e):
-		advice := "run " + verifyCommand(e.Server, e.Since) + " to find the studies that the archive lacks; " + adviceOnSend +
+		advice := "run {command} to find the studies that the archive lacks; " + adviceOnSend +
 			", with the send command that it prints, and first with --dry-run"
 		if len(e.Instances) > 0 {
 			advice += "; verify cannot see the deleted images, so send those again from their source, unless they were withheld on purpose"
 		} else {
 			advice += "; " + adviceOnRecycling
 		}
-		return advice + "; then acknowledge this entry"
+		return hint.Do(advice+"; then acknowledge this entry", verifyCommand(e.Server, e.Since))
 	case e.State == resend.StateLost:
-		return "check whether the archive has these images; if not, and they were not withheld on purpose, send them again from their source (or send the new study, if it was modified in Orthanc); then acknowledge the loss"
+		return hint.Do("check whether the archive has these images; if not, and they were not withheld on purpose, send them again from their source (or send the new study, if it was modified in Orthanc); then acknowledge the loss")
 	case e.WasDropped:
-		return adviceOnDropped
+		return hint.Do(adviceOnDropped)
 	case e.Hold == resend.HoldRefused && e.HasSharedUID:
-		return adviceOnSharedUID
+		return hint.Do(adviceOnSharedUID)
 	case e.State == resend.StateHeld && e.Cause.Kind.AdviceIfHeld() != "":
-		return e.Cause.Kind.AdviceIfHeld()
+		return hint.Do(e.Cause.Kind.AdviceIfHeld())
 	case e.Hold == resend.HoldFailover:
-		return "check with " + verifyCommand(e.Server, e.Since) + " whether the archive has the study; resend it if it should still be sent and was not withheld on purpose, otherwise drop it"
+		return hint.Do("check with {command} whether the archive has the study; resend it if it should still be sent and was not withheld on purpose, otherwise drop it", verifyCommand(e.Server, e.Since))
 	case e.State == resend.StateHeld:
-		return adviceByHold[e.Hold]
+		return hint.Do(adviceByHold[e.Hold])
 	case e.Sending:
-		return ""
+		return hint.Do("")
 	case e.IsQueued:
-		return "the study is sent automatically when the archive works and its turn has come"
+		return hint.Do("the study is sent automatically when the archive works and its turn has come")
 	case e.NextAttemptAt.IsZero():
-		return "resend the study once the cause of the failure is fixed"
+		return hint.Do("resend the study once the cause of the failure is fixed")
 	}
-	return "the study is resent automatically once the cause of the failure is fixed"
+	return hint.Do("the study is resent automatically once the cause of the failure is fixed")
 }

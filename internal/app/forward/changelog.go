@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/util/hint"
 )
 
 const (
@@ -50,7 +51,7 @@ type logPage struct {
 // errSeqOverflow is the error for a negative Seq.
 var errSeqOverflow = errors.New("the numbers in Orthanc's log of changes have overflowed")
 
-const overflowAdvice = "have the database number its changes from 1 again; forwarding then continues, and orthanc-oauth unsent says how to check the archive"
+var overflowAdvice = hint.Do("have the database number its changes from 1 again; forwarding then continues, and {command} says how to check the archive", hint.Command{"unsent"})
 
 func readChanges(client orthanc.Client, query string) (page logPage, err error) {
 	if err := client.Changes(query, &page); err != nil {

@@ -51,7 +51,7 @@ func (s *serverState) spoolChecks(group string) []doctor.Check {
 		dir, err := signer.CheckSpool()
 		if err != nil {
 			p := spoolProblem(err)
-			return []doctor.Finding{{Name: findingSpool, State: doctor.StateFailed, Observed: p.Reason(), Fix: p.AdviceLine()}}
+			return []doctor.Finding{{Name: findingSpool, State: doctor.StateFailed, Observed: p.Reason(), Fix: p.Remedy().Advice}}
 		}
 		return []doctor.Finding{{Name: findingSpool, State: doctor.StateOK, Observed: "uploads can be buffered in " + dir}}
 	}}}

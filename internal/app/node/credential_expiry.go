@@ -9,6 +9,7 @@ import (
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )
 
@@ -59,7 +60,7 @@ func describeExpiry(server string, e config.CredentialExpiry, now time.Time) dia
 		status.Advice = renewalAdvice(e)
 	}
 	if status.Soon && e.Kind == config.ClientSecretCredential {
-		status.Commands = []string{reloadCommand}
+		status.Commands = []hint.Command{reloadCommand}
 	}
 	return status
 }
@@ -79,7 +80,7 @@ func renewalAdvice(e config.CredentialExpiry) string {
 // out of date. If a credential has really expired, the token check fails.
 func (s *serverState) checkExpiries(context.Context) (findings []doctor.Finding) {
 	for _, e := range s.expiryStatus() {
-		f := doctor.Finding{Name: "credential expiry", State: doctor.StateOK, Observed: e.Text}.WithSteps(e.Notice().Steps())
+		f := doctor.Finding{Name: "credential expiry", State: doctor.StateOK, Observed: e.Text}.WithSteps(e.Notice().Steps)
 		if e.Soon {
 			f.State = doctor.StateNote
 		}

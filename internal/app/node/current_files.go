@@ -13,6 +13,7 @@ import (
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )
 
@@ -38,7 +39,7 @@ func (n *Node) applyCurrentFiles(ctx context.Context, name string) (note string,
 	const keepOldSecret = "; until then, the instance uses the previous settings, so do not delete the old secret"
 	for _, f := range n.withheldFiles() {
 		if slices.Contains(f.servers, name) {
-			return "", problem.CallerError(http.StatusConflict, problem.CodeRequest, "nothing was tested: "+f.describe(), withheldAdvice)
+			return "", problem.CallerError(http.StatusConflict, problem.CodeRequest, "nothing was tested: "+f.describe(), "").WithRemedy(withheldAdvice)
 		}
 	}
 	switch conf, err := n.previewConfig(); {
@@ -46,10 +47,10 @@ func (n *Node) applyCurrentFiles(ctx context.Context, name string) (note string,
 		note = "the configuration has errors in other servers, so changes to it were not tested; run orthanc-oauth check FILE"
 	case err != nil:
 		return "", problem.CallerError(http.StatusConflict, string(config.InvalidValue), "nothing was tested, because the configuration files cannot be loaded: "+ErrorLine(err),
-			"correct the configuration, run orthanc-oauth reload, and test again"+keepOldSecret)
+			"correct the configuration, run {command}, and test again"+keepOldSecret, reloadCommand)
 	case n.hasOtherSettings(conf, name):
 		return "", problem.CallerError(http.StatusConflict, problem.CodeRequest, "nothing was tested, because the configuration files have settings for this server that are not in use",
-			"run orthanc-oauth reload, then test again"+keepOldSecret)
+			"run {command}, then test again"+keepOldSecret, reloadCommand)
 	case slices.ContainsFunc(s.credentialFiles(), isSystemdCredential):
 		note = diagnosis.NoteSystemdCopy
 	}
@@ -117,7 +118,7 @@ func (n *Node) compareConfigFiles() doctor.Finding {
 		return failed("the files cannot be loaded now, so the next start would fail: "+ErrorLine(err), reloadAdvice(err))
 	}
 	const notInUse = "the files have changes that are not in use, so the other checks used the previous settings; changed: "
-	reload := doctor.Steps{Commands: []string{reloadCommand}}
+	reload := hint.Steps{Commands: []hint.Command{reloadCommand}}
 	inUse := n.currentState().conf
 	switch change := inUse.Compare(conf); {
 	case len(change.Restart) > 0:
@@ -164,7 +165,7 @@ func (n *Node) checkStaleFiles(context.Context) (findings []doctor.Finding) {
 		findings = append(findings, doctor.Finding{Name: "secret file", State: doctor.StateFailed, Observed: reason, Fix: "correct the file, and keep the old secret valid until then"})
 	}
 	for _, f := range n.withheldFiles() {
-		findings = append(findings, doctor.Finding{Name: "secret file", State: doctor.StateFailed, Observed: f.describe(), Fix: withheldAdvice})
+		findings = append(findings, doctor.Finding{Name: "secret file", State: doctor.StateFailed, Observed: f.describe()}.WithFix(withheldAdvice))
 	}
 	if n.watcher.isApplying.Load() && len(findings) == 0 { // Every poll applies an unusable file again.
 		return []doctor.Finding{{

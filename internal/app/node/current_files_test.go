@@ -93,7 +93,7 @@ func TestTestAndDoctor_DoNotBlameAFileWhileItsKeysAreDerived(t *testing.T) {
 	<-deriving
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, failure := n.applyCurrentFiles(ctx, "pacs"); failure == nil || !strings.Contains(failure.Message, "still applying") || strings.Contains(failure.AdviceLine(), "correct the file") {
+	if _, failure := n.applyCurrentFiles(ctx, "pacs"); failure == nil || !strings.Contains(failure.Message, "still applying") || strings.Contains(failure.Remedy().Advice, "correct the file") {
 		t.Errorf("the test says %+v", failure)
 	}
 	if findings := n.checkStaleFiles(ctx); len(findings) != 1 || !strings.Contains(findings[0].Observed, "still applying") {

@@ -4,7 +4,7 @@ import (
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/forward"
-	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/util/hint"
 )
 
 // forwardStatus returns the state of each server with Forward, by name.
@@ -19,7 +19,7 @@ func (n *Node) forwardStatus() map[string]*diagnosis.ForwardStatus {
 	conf := n.currentState().conf
 	for _, s := range conf.Servers {
 		if s.Forward && conf.Sidecar.Listen != "" {
-			problem := resend.Limitation{Text: config.SidecarCannotForward, Advice: config.SidecarForwardAdvice}
+			problem := hint.Warning{Text: config.SidecarCannotForward, Advice: config.SidecarForwardAdvice}
 			all[s.Name] = diagnosis.StatusOfForwarding(forward.Status{Problem: problem})
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"reflect"
 	"slices"
 	"testing"
 	"time"
@@ -91,7 +92,7 @@ func TestMissingPeers_LeavesOutOfflineMembers(t *testing.T) {
 		{Peer: "east.example.com:7946"},
 		{Peer: "eastern"},
 	}, diagnosis.ClusterStatus{Offline: offline})
-	if want := []diagnosis.MissingPeer{{Peer: "fleet", Address: "10.0.0.2:7946"}, {Peer: "eastern"}}; !slices.Equal(got, want) {
+	if want := []diagnosis.MissingPeer{{Peer: "fleet", Address: "10.0.0.2:7946"}, {Peer: "eastern"}}; !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"orthanc-oauth/internal/app/audit"
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/requestid"
 )
 
@@ -60,11 +61,11 @@ func (n *Node) Reload(ctx context.Context) (config.Change, error) {
 	change, err := n.applyConfigFiles()
 	if err != nil {
 		withholdAgain()
-		hint := "correct the error and reload; run orthanc-oauth check FILE before the next restart, because an invalid configuration prevents the start"
+		advice := "correct the error and reload; run orthanc-oauth check FILE before the next restart, because an invalid configuration prevents the start"
 		if _, isValid := errors.AsType[*RestartError](err); isValid {
-			hint = "restart this instance to apply all changes, or undo the changes to these settings and reload"
+			advice = "restart this instance to apply all changes, or undo the changes to these settings and reload"
 		}
-		n.cfg.Log.Error("cannot apply the changed configuration; the previous configuration stays in use", "error", ErrorLine(err), "hint", hint)
+		n.cfg.Log.Error("cannot apply the changed configuration; the previous configuration stays in use", "error", ErrorLine(err), "hint", advice)
 		next := *n.currentState()
 		next.reloadErr = err
 		n.state.Store(&next)
@@ -126,9 +127,10 @@ func (n *Node) reloadForAdmin(ctx context.Context) (admin.ReloadResult, error) {
 	change, err := n.Reload(ctx)
 	if err == nil {
 		state := n.currentState()
+		notes, mentions := configurationNotes(state.conf)
 		return admin.ReloadResult{
 			Added: change.Added, Changed: change.Changed, Removed: change.Removed, Settings: change.Settings,
-			Servers: len(state.servers), Notes: configurationNotes(state.conf),
+			Servers: len(state.servers), Notes: notes, Mentions: mentions,
 		}, nil
 	}
 	f := problem.CallerError(http.StatusConflict, problem.CodeRequest, "the configuration was not applied: "+strings.ReplaceAll(err.Error(), "\n", "; "), "wait a few seconds, then reload again")
@@ -149,14 +151,16 @@ func (n *Node) reloadForAdmin(ctx context.Context) (admin.ReloadResult, error) {
 
 // configurationNotes describes the settings that skip images. They do not degrade the status, because
 // the operator may want that.
-func configurationNotes(conf *config.Config) (notes []string) {
+func configurationNotes(conf *config.Config) (notes []string, mentions []hint.Command) {
 	for _, name := range conf.DisabledForward {
-		notes = append(notes, "server "+name+": "+config.DescribeDisabledForward(name))
+		note := config.DescribeDisabledForward(name)
+		notes = append(notes, "server "+name+": "+note.Advice)
+		mentions = append(mentions, note.Mentions...)
 	}
-	return notes
+	return notes, mentions
 }
 
-const reloadCommand = "orthanc-oauth reload"
+var reloadCommand = hint.Command{"reload"}
 
 func describeReloadError(err error) string {
 	return "the changed configuration has not been applied: " + ErrorLine(err)

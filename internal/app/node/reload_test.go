@@ -345,7 +345,7 @@ func TestReload_NamesWhatItHasAppliedAndWhatIsSkipped(t *testing.T) {
 	t.Parallel()
 	n := startReloadableNode(t, newTestEnv(t).configSection(secretFile(t, oldSecret), nil))
 	name := n.currentState().servers[0].conf.Name
-	skipped := "server " + name + ": " + config.DescribeDisabledForward(name)
+	skipped := "server " + name + ": " + config.DescribeDisabledForward(name).Advice
 	for _, step := range []struct {
 		key     string
 		value   any

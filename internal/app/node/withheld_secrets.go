@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/util/hint"
 )
 
 // A changed secret file applies within seconds, but changed settings only at a reload. An operator who has
@@ -14,8 +15,8 @@ import (
 // until the configuration files show that the file still belongs to the same client.
 
 // withheldAdvice says what to do about a withheld file. Undoing only the settings would release the file.
-const withheldAdvice = "make sure that the new content is right for every server that names the file, then run " + reloadCommand +
-	"; to undo the change instead, restore that file before the configuration"
+var withheldAdvice = hint.Do("make sure that the new content is right for every server that names the file, then run {command}"+
+	"; to undo the change instead, restore that file before the configuration", reloadCommand)
 
 // withheldFile is a changed secret file that waits for a reload.
 type withheldFile struct {
@@ -87,7 +88,7 @@ func (n *Node) setWithheldFiles(files []withheldFile) {
 	for _, f := range files {
 		if !slices.ContainsFunc(previous, func(old withheldFile) bool { return old.describe() == f.describe() }) {
 			hasChanged = true
-			n.cfg.Log.Warn("secret file changed, but waits for a reload; the old secret stays in use", "file", f.path, "cause", f.cause, "hint", withheldAdvice)
+			n.cfg.Log.Warn("secret file changed, but waits for a reload; the old secret stays in use", "file", f.path, "cause", f.cause, "hint", withheldAdvice.Advice)
 		}
 	}
 	if hasChanged {

@@ -11,9 +11,17 @@ import (
 )
 
 // CallerError returns the problem for a request that is refused locally, without any fault of the
-// archive or the identity provider.
-func CallerError(status int, code, message, advice string) *Problem {
-	return &Problem{Code: code, Side: SideCaller, Message: message, Hints: []string{advice}, Status: status}
+// archive or the identity provider. The last arguments are those of hint.Do.
+func CallerError(status int, code, message, advice string, commands ...hint.Command) *Problem {
+	p := &Problem{Code: code, Side: SideCaller, Message: message, Status: status}
+	return p.WithRemedy(hint.Do(advice, commands...))
+}
+
+// NoServer returns the problem for a request that names an unknown server.
+func NoServer() *Problem {
+	p := CallerError(http.StatusNotFound, CodeRequest, "no server of this name is configured", "run {command} to list the configured servers", hint.Command{"servers"})
+	p.Kind = KindNoServer
+	return p
 }
 
 // ListLoading returns the problem for a request that needs the list of unsent studies before that has been read.

@@ -15,8 +15,8 @@ func TestTokenProblems_AlwaysHaveAdvice(t *testing.T) {
 				FromTokenError("pacs", &tokens.Error{Code: provider.Code(code), Err: new(provider.Error).WithHint(hint.New(cause, ""))}),
 				FromTokenStatus(tokens.SourceStatus{LastError: provider.Code(code), Err: new(provider.Error).WithHint(hint.New(cause, ""))}),
 			} {
-				if p.AdviceLine() == "" || p.Cause != cause {
-					t.Errorf("%s with the hint %q: cause %q, advice %q", code, cause, p.Cause, p.AdviceLine())
+				if p.Remedy().Advice == "" || p.Cause != cause {
+					t.Errorf("%s with the hint %q: cause %q, advice %q", code, cause, p.Cause, p.Remedy().Advice)
 				}
 			}
 		}

@@ -85,7 +85,7 @@ func wantConnectionBlamed(t *testing.T, url string, transport TransportConfig, a
 		if hasStored {
 			(*r.proxy.upstreams.Load())["pacs"].tracker.RecordSuccess(true)
 		}
-		if got := r.proxy.ProbeQuietly(t.Context(), "pacs"); got.Accepted || !strings.Contains(got.Failure.AdviceLine(), advice) {
+		if got := r.proxy.ProbeQuietly(t.Context(), "pacs"); got.Accepted || !strings.Contains(got.Failure.Remedy().Advice, advice) {
 			t.Errorf("the probe, with a stored upload %v: %+v", hasStored, got)
 		}
 	}
@@ -138,7 +138,7 @@ func TestPlainHTTP_OnAnHTTPSPortBlamesNoImage(t *testing.T) {
 		defer server.Close()
 		r := newFixture(t, respondWith(http.StatusOK))
 		r.setUpstream("http://"+server.Listener.Addr().String(), TransportConfig{})
-		if got := r.proxy.Probe(t.Context(), "pacs"); got.Accepted || !strings.Contains(got.Failure.AdviceLine(), "use https in Url") {
+		if got := r.proxy.Probe(t.Context(), "pacs"); got.Accepted || !strings.Contains(got.Failure.Remedy().Advice, "use https in Url") {
 			t.Errorf("%+v", got)
 		}
 	})

@@ -201,8 +201,8 @@ func TestNetworkProblem_DoesNotBlameTheArchiveForALocalFault(t *testing.T) {
 		errBodyPanicked:           "an internal error",
 	} {
 		p := networkProblem(fmt.Errorf("write: %w", err))
-		if !strings.Contains(p.Cause, cause) || strings.Contains(p.AdviceLine(), "Url") {
-			t.Errorf("%v: got the cause %q and the advice %q", err, p.Cause, p.AdviceLine())
+		if !strings.Contains(p.Cause, cause) || strings.Contains(p.Remedy().Advice, "Url") {
+			t.Errorf("%v: got the cause %q and the advice %q", err, p.Cause, p.Remedy().Advice)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
@@ -101,12 +102,12 @@ func (u *upstreamRequest) watchTokenWait() {
 	}
 	u.overload.watch(grace, func() {
 		u.up.slowTokenUntil.Store(time.Now().Add(slowTokenMemory).UnixNano())
-		u.abort(problem.FromTokenError(u.up.Name, &problem.Problem{
+		p := &problem.Problem{
 			Code: problem.CodeTimeout, Status: http.StatusServiceUnavailable,
 			Message:   "stopped waiting for an access token, because Orthanc is running out of HTTP threads",
-			Hints:     []string{"run orthanc-oauth doctor to find out why the identity provider is slow"},
 			SendAgain: problem.AsLastStep,
-		}))
+		}
+		u.abort(problem.FromTokenError(u.up.Name, p.WithRemedy(hint.Do("run {command} to find out why the identity provider is slow", hint.Command{"doctor"}))))
 	})
 }
 

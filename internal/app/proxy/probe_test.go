@@ -117,7 +117,7 @@ func TestProbe_QuotesThePlainTextOfARejectionOnlyToTheCaller(t *testing.T) {
 				}
 				status, err := json.Marshal(r.proxy.Record("pacs").Archive)
 				must(t, err)
-				if public := r.log.String() + string(status) + got.Failure.Error() + got.Failure.AdviceLine(); strings.Contains(public, envoyReason) {
+				if public := r.log.String() + string(status) + got.Failure.Error() + got.Failure.Remedy().Advice; strings.Contains(public, envoyReason) {
 					t.Errorf("others are told: %s", public)
 				}
 			}

@@ -181,7 +181,7 @@ func TestAmbiguousProxy_NoOtherRouteIsTriedAndTheErrorNamesTheFix(t *testing.T) 
 				if err == nil || connections.Load() > 0 {
 					t.Fatalf("%q: the upload has used %s: %v", c.variables, c.byGo, err)
 				}
-				help := sendProblem(t.Context(), sendProblem(t.Context(), err)).AdviceLine() // The data path classifies twice.
+				help := sendProblem(t.Context(), sendProblem(t.Context(), err)).Remedy().Advice // The data path classifies twice.
 				if strings.Count(help, c.fix) != 1 || strings.Contains(help, "canary") {
 					t.Errorf("%q: want %q once, and no password: %s", c.variables, c.fix, help)
 				}
@@ -197,7 +197,7 @@ func TestAmbiguousProxy_ATimeLimitThatEndsTheConnectionAttemptNamesTheFix(t *tes
 			ctx, cancel := context.WithTimeoutCause(t.Context(), 10*time.Second, cause)
 			defer cancel()
 			_, err := n.uploadWithin(ctx, "http://"+archiveAt, "image")
-			if help := sendProblem(ctx, err).AdviceLine(); !strings.Contains(help, "no_proxy is ambiguous") {
+			if help := sendProblem(ctx, err).Remedy().Advice; !strings.Contains(help, "no_proxy is ambiguous") {
 				t.Errorf("%v: %s", cause, help)
 			}
 			time.Sleep(dnscache.LookupTimeout) // The transport may still be dialing.

@@ -5,12 +5,14 @@ import (
 	"strings"
 
 	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/util/hint"
 )
 
 // tokenAdvice says how to get a token that the archive accepts. That depends on the identity provider.
 type tokenAdvice struct {
-	notAccepted      []string // for a 401, which some archives also send for a missing role
-	checkClaims      string   // follows the advice for a likelier cause
+	notAccepted      []string       // for a 401, which some archives also send for a missing role
+	mentions         []hint.Command // the commands in notAccepted
+	checkClaims      string         // follows the advice for a likelier cause
 	assignRole       string
 	ifRoleIsAssigned string
 }
@@ -34,14 +36,15 @@ func keycloakAdvice(claims doctor.Claims) tokenAdvice {
 	const (
 		checkClaims      = "in Keycloak, give the client an Audience mapper for the archive (Client scopes > its dedicated scope), and any role that the archive requires (Service account roles)"
 		ifRoleIsAssigned = `if the token lacks an assigned role, add "roles" to the client's Client scopes as Default, and turn on "Full scope allowed" under its dedicated scope > Scope`
-		checkIssuer      = "check that the archive expects the token's issuer, which orthanc-oauth doctor shows with its audience and roles"
 	)
-	notAccepted := []string{checkClaims, checkIssuer, ifRoleIsAssigned}
+	checkIssuer := hint.Do("check that the archive expects the token's issuer, which {command} shows with its audience and roles", hint.Command{"doctor"})
+	notAccepted := []string{checkClaims, checkIssuer.Advice, ifRoleIsAssigned}
 	if len(claims.Audience) > 0 && len(claims.Roles) == 0 { // Even the default roles are missing, so a scope withholds them.
-		notAccepted = []string{ifRoleIsAssigned, checkClaims, checkIssuer}
+		notAccepted = []string{ifRoleIsAssigned, checkClaims, checkIssuer.Advice}
 	}
 	return tokenAdvice{
 		notAccepted:      notAccepted,
+		mentions:         checkIssuer.Mentions,
 		checkClaims:      checkClaims,
 		assignRole:       "in Keycloak, assign the role to the client under Service account roles",
 		ifRoleIsAssigned: ifRoleIsAssigned,

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/sanitize"
 )
 
@@ -36,6 +37,7 @@ type ErrorBody struct {
 	Message         string         `json:"message"` // the description of this particular failure
 	Details         map[string]any `json:"details"`
 	Troubleshooting []string       `json:"troubleshooting"`
+	Mentions        []hint.Command `json:"mentions,omitempty"` // the commands in Troubleshooting
 }
 
 // JSON sends data in an Envelope.
@@ -88,6 +90,6 @@ func Fail(w http.ResponseWriter, version, server string, p *problem.Problem) {
 	}
 	JSON(w, version, p.StatusCode(), ErrorBody{
 		Error: info.Summary, ErrorCode: p.Code, Kind: p.Kind, Category: info.Category, Severity: info.Severity,
-		Message: p.CallerMessage(), Details: details, Troubleshooting: p.CallerAdvice(),
+		Message: p.CallerMessage(), Details: details, Troubleshooting: p.CallerAdvice(), Mentions: p.Mentions,
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
 	"orthanc-oauth/internal/app/resend/upload"
+	"orthanc-oauth/internal/util/hint"
 )
 
 // MaxFailures is how many failed uploads are kept for each server, which covers the last burst of a
@@ -41,8 +42,8 @@ type Failure struct {
 
 	CauseKind upload.CauseKind `json:"cause_kind,omitempty"` // set for a job that failed although none of its uploads did
 
+	hint.Remedy
 	Cause       string `json:"cause"`            // the cause, in one sentence
-	Advice      string `json:"do,omitempty"`     // advice for the operator
 	Side        string `json:"half,omitempty"`   // the failing side: "token", "archive", "instance" or "caller"; "" for an internal error
 	Detail      string `json:"detail,omitempty"` // the logged error, including the identity provider's message
 	ArchiveText string `json:"said,omitempty"`   // the archive's text, which may name a patient; see proxy.Config.Private

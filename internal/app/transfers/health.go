@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/tokens/provider"
 )
 
@@ -27,9 +28,9 @@ type ArchiveStatus struct {
 	Reason       string `json:"reason,omitempty"`
 	Hint         string `json:"hint,omitempty"`
 	Cause        string `json:"cause,omitempty"`    // the cause, in one sentence
-	Advice       string `json:"do,omitempty"`       // advice for the operator
 	Failures     int    `json:"failures,omitempty"` // the number of consecutive failures
 	Since        string `json:"since,omitempty"`    // the time of the first of these failures, in RFC 3339
+	hint.Remedy
 
 	// QueriesOnly says that the failures were all queries or other requests that store nothing. It
 	// is then unknown whether an upload would fail too.
@@ -240,7 +241,7 @@ func (h *archiveHealth) statusLocked() ArchiveStatus {
 func StatusOfFailingArchive(p *problem.Problem, since time.Time) ArchiveStatus {
 	s := ArchiveStatus{
 		State: ArchiveRefuses, Problem: p, Failures: 1, Since: since.UTC().Format(time.RFC3339),
-		ErrorCode: p.Code, RemoteStatus: p.RemoteStatus, Reason: p.Detail(), Cause: p.Reason(), Advice: p.AdviceLine(), Hint: p.AdviceLine(),
+		ErrorCode: p.Code, RemoteStatus: p.RemoteStatus, Reason: p.Detail(), Cause: p.Reason(), Remedy: p.Remedy(), Hint: p.Remedy().Advice,
 	}
 	switch {
 	case p.Side == problem.SideInstance:

@@ -73,7 +73,9 @@ func (t *Tracker) RecordRefusal(failure Failure, p *problem.Problem, study strin
 
 func (t *Tracker) addFailure(failure Failure, p *problem.Problem) Failure {
 	failure.Time = time.Now().UTC()
-	failure.Cause, failure.Advice = truncateText(p.Reason()), truncateText(p.AdviceLine())
+	failure.Cause = truncateText(p.Reason())
+	failure.Remedy = p.Remedy()
+	failure.Advice = truncateText(failure.Advice)
 	failure.kind = p.CauseKind
 	failure.isStudySpecific = p.StudySpecific
 	failure.ErrorCode, failure.Side = p.Code, p.Side

@@ -66,3 +66,11 @@ func ShellArgOrPlaceholder(text, placeholder string) string {
 	}
 	return strings.ToUpper(placeholder)
 }
+
+// QuoteForShell returns text as one word of a POSIX shell, with quotes if it needs them.
+func QuoteForShell(text string) string {
+	if shellSafePattern.MatchString(text) {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}

@@ -9,6 +9,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
@@ -22,9 +23,8 @@ func FollowResend(cmd *cobra.Command, client *apiclient.Client, started Result, 
 	if isOnlyInstance && terminal.Width(cmd.ErrOrStderr()) > 0 {
 		prefix = ""
 	}
-	printLine := func(text string) {
-		terminal.PrintWrapped(cmd.ErrOrStderr(), "", prefix+terminal.CompleteCommands(cmd.ErrOrStderr(), text, started.URL))
-	}
+	printLine := func(text string) { terminal.PrintWrapped(cmd.ErrOrStderr(), "", prefix+text) }
+	listCommand := terminal.Advise(cmd.ErrOrStderr(), hint.Do("{command}", hint.Command{"unsent"}), started.URL)
 	progress, lastLine := started.Progress, ""
 	if progress == nil || !progress.IsRunning() && !started.hasSelected() { // Any progress belongs to an earlier resend.
 		return true
@@ -38,24 +38,23 @@ func FollowResend(cmd *cobra.Command, client *apiclient.Client, started Result, 
 			break
 		}
 		var failure string
-		if progress, failure = awaitProgress(cmd.Context(), client, started.URL); progress == nil {
+		if progress, failure = awaitProgress(cmd.Context(), client, started.URL, listCommand); progress == nil {
 			printLine("cannot show the progress of the resend any longer: " + failure)
 			return false
 		}
 	}
 	if arrived = progress.Confirmed+progress.AlreadyPresent >= progress.Requested && progress.Error == ""; !arrived {
-		printLine("some images did not arrive; run orthanc-oauth unsent to see why")
+		printLine("some images did not arrive; run " + listCommand + " to see why")
 	}
 	return arrived
 }
 
 // awaitProgress waits for progressInterval and returns an instance's progress, or else the reason
 // why it has none.
-func awaitProgress(ctx context.Context, c *apiclient.Client, instance string) (_ *diagnosis.ResendProgress, failure string) {
+func awaitProgress(ctx context.Context, c *apiclient.Client, instance, listCommand string) (_ *diagnosis.ResendProgress, failure string) {
 	taskgroup.Sleep(ctx, progressInterval)
 	var status diagnosis.Status
 	header := c.Get(ctx, instance, "status", &status)
-	const listCommand = "orthanc-oauth unsent"
 	switch {
 	case header.IsRefused():
 		return nil, header.Error

@@ -118,10 +118,9 @@ func isFromSidecar[T Result](result T) bool {
 	return knows && r.IsSidecar()
 }
 
-// CheckResponded begins the rows of an instance, and reports whether it responded. If it did not, CheckResponded adds a row
+// CheckResponded reports whether an instance responded. If it did not, CheckResponded adds a row
 // and a note with the error.
 func CheckResponded(t *terminal.Table, header ResultHeader) bool {
-	t.SetInstance(header.URL)
 	if header.Error != "" {
 		t.AddRow(header.URL, header.FailureLabel())
 		t.AddNote(header.URL + ": " + header.Error)

@@ -11,6 +11,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/action"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/droprecord"
 	"orthanc-oauth/internal/app/orthanc"
@@ -125,7 +126,7 @@ func (d Drop) dropAt(ctx context.Context, c *apiclient.Client, instance string) 
 	}
 	if d.IsForced {
 		request.Force = true
-		result := records.noteGivenUp(postDrop(ctx, c, instance, request))
+		result := records.noteGivenUp(ctx, postDrop(ctx, c, instance, request))
 		if cause := cmp.Or(err, records.whyAbsent); cause != nil && result.OK && result.Studies > 0 {
 			result.Summary += fmt.Sprintf("; the drop is not recorded in Orthanc, so verify calls these images missing, and send offers them (%v)", cause)
 		}
@@ -139,7 +140,7 @@ func (d Drop) dropAt(ctx context.Context, c *apiclient.Client, instance string) 
 		return withFailure(result, fmt.Sprintf("nothing was dropped, because the drop cannot be recorded in Orthanc: %v", err))
 	}
 	if len(records.recorded) > 0 || len(records.absent) == 0 { // Without any entry, the instance says why there is none.
-		result = records.noteGivenUp(d.dropRecorded(ctx, s, records.recorded))
+		result = records.noteGivenUp(ctx, d.dropRecorded(ctx, s, records.recorded))
 	}
 	if len(records.absent) == 0 {
 		return result
@@ -209,10 +210,10 @@ type dropRecords struct {
 }
 
 // noteGivenUp adds what a sidecar cannot count by itself.
-func (r dropRecords) noteGivenUp(result action.Result) action.Result {
+func (r dropRecords) noteGivenUp(ctx context.Context, result action.Result) action.Result {
 	result.HasGivenUp = result.HasGivenUp || len(r.givenUp) > 0
-	if text, advice := admin.DescribeOtherImages(r.givenUpAsListed, r.otherImages); result.OK && text != "" {
-		result.Summary += "; " + text + " (" + advice + ")"
+	if others := admin.DescribeOtherImages(r.givenUpAsListed, r.otherImages); result.OK && others.Text != "" {
+		result.Summary += "; " + others.Text + " (" + terminal.AdviseIn(ctx, others.Remedy, result.URL) + ")"
 	}
 	return result
 }

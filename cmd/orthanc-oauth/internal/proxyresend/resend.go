@@ -17,6 +17,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )
 
@@ -62,7 +63,7 @@ func (r *Resend) Run(ctx context.Context, c *apiclient.Client, instance string) 
 		parts = append(parts, wording.Count(arrived, "study has", "studies have")+" arrived")
 	}
 	if held := r.results.count(resultHeld); held > 0 {
-		parts = append(parts, wording.Count(held, "held study was", "held studies were")+" not sent (see orthanc-oauth unsent)")
+		parts = append(parts, wording.Count(held, "held study was", "held studies were")+terminal.AdviseIn(ctx, hint.Do(" not sent (see {command})", hint.Command{"unsent"}), instance))
 	}
 	unsent := r.results.describeUnsent()
 	parts = append(parts, unsent...)

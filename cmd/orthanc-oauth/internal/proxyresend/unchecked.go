@@ -16,6 +16,7 @@ import (
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/proxylist"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )
 
@@ -45,7 +46,10 @@ func (r *Resend) readAddedUncheckedEntries(ctx context.Context, server string, k
 
 // endUncheckedEntry removes an unchecked entry from the list, or says why it stays.
 func (r *Resend) endUncheckedEntry(ctx context.Context, d *delivery, uncheckedEntry *entry) error {
-	acknowledge := terminal.CommandLine("unsent", "acknowledge", "--server", terminal.ShellArg(d.server, "server"), "--state", "unchecked")
+	advise := func(text string, commands ...hint.Command) string {
+		return terminal.AdviseIn(ctx, hint.Do(text, commands...), r.site.instance)
+	}
+	acknowledge := advise("{command}", hint.Command{"unsent", "acknowledge", "--server", hint.ServerArgument(d.server), "--state", "unchecked"})
 	if d.url == "" {
 		return errors.New("the server has been removed; add it again, or, if its archive needs no more studies, run " + acknowledge)
 	}
@@ -60,14 +64,16 @@ func (r *Resend) endUncheckedEntry(ctx context.Context, d *delivery, uncheckedEn
 	isOpen, isTakenOut := d.checkJobStudies(listed)
 	switch {
 	case isOpen:
-		return errors.New("a failed job has further images, which have not arrived; resend or drop the studies that orthanc-oauth unsent lists, and then repeat this command")
+		return errors.New(advise("a failed job has further images, which have not arrived; resend or drop the studies that {command} lists, and then repeat this command", hint.Command{"unsent"}))
 	case d.isFor(uncheckedEntry) && d.knowsJobsOf(uncheckedEntry.record) && !d.hasOthersUploads(uncheckedEntry.record, latest) && !isTakenOut:
 	default:
 		search := &search{Resend: r, delivery: d, uncheckedEntry: uncheckedEntry, latest: latest, listed: listed}
 		missing, err := search.findMissing(ctx)
 		if errors.Is(err, errUnknownKind) {
-			compare := terminal.CommandLine("verify", terminal.ShellArg(search.name, "server"), "--since", search.since.Format(time.DateOnly))
-			return fmt.Errorf("%w; if it gets the copies, run %s --anonymized, and otherwise %s --anonymized=false; send what belongs there, and then run %s", err, compare, compare, acknowledge)
+			compare := func(kind string) string {
+				return advise("{command}", hint.Command{"verify", hint.ServerArgument(search.name), "--since", search.since.Format(time.DateOnly), kind})
+			}
+			return fmt.Errorf("%w; if it gets the copies, run %s, and otherwise %s; send what belongs there, and then run %s", err, compare("--anonymized"), compare("--anonymized=false"), acknowledge)
 		}
 		if err != nil {
 			return fmt.Errorf("%w; repeat this command later; if the archive can never be asked, compare it with your RIS, and then run %s", err, acknowledge)
@@ -301,8 +307,8 @@ func (s *search) askWhetherNoneBelongs(missing []*verify.Finding) bool {
 	if isYes, _ := s.Ask(fmt.Sprintf("Send NOTHING more, because none of them belongs in %s (%s)?", s.delivery.server, s.delivery.url)); isYes {
 		return true
 	}
-	command := terminal.CommandLine("send", terminal.ShellArg(s.name, "server"), "--from", "FILE")
-	command = terminal.CompleteCommands(s.Text, "\n  "+command+" --dry-run\n  "+command, s.site.instance)
+	sendListed := hint.Command{"send", hint.ServerArgument(s.name), "--from", "FILE"}
+	command := terminal.Advise(s.Text, hint.Do("\n  {command}\n  {command}", append(slices.Clip(sendListed), "--dry-run"), sendListed), s.site.instance)
 	fmt.Fprintf(s.Text, "Send only the studies that belong in that archive. Write their IDs into a file, one on each line, and run:%s\n"+
 		"Then repeat this command at a terminal, where you can answer yes for the remaining studies.\n", command)
 	return false

@@ -10,6 +10,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/sanitize"
 )
 
@@ -110,8 +111,11 @@ func PrintDoctor(w io.Writer, results []DoctorResult, marks map[doctor.State]str
 		for _, g := range result.Groups {
 			fmt.Fprintf(t, "\n%s\n", sanitize.Line(g.Name))
 			for _, f := range g.Findings {
-				fmt.Fprintf(t, "  %s\t%s\t%s\n", marks[f.State], sanitize.Line(f.Name), sanitize.Line(terminal.CompleteCommands(w, f.Observed, result.URL)))
-				if fix := terminal.CompleteCommands(w, f.Fix, result.URL); fix != "" {
+				if f.State == doctor.StateOK { // The other findings may quote an archive.
+					f.Observed = terminal.Advise(w, hint.Remedy{Advice: f.Observed, Mentions: f.Commands}, result.URL)
+				}
+				fmt.Fprintf(t, "  %s\t%s\t%s\n", marks[f.State], sanitize.Line(f.Name), sanitize.Line(f.Observed))
+				if fix := terminal.Advise(w, hint.Remedy{Advice: f.Fix, Mentions: f.Commands}, result.URL); fix != "" {
 					fmt.Fprintf(t, "  \t\tfix: %s\n", sanitize.Line(fix))
 				}
 			}

@@ -34,7 +34,7 @@ func showFailures(w io.Writer, instances []FailuresResult) error {
 	var uploads, others []failureRow
 	for _, i := range instances {
 		if screen.checkResponded(i.ResultHeader) && len(i.Failures.Failures) == 0 {
-			screen.addNotice(i.URL, "No failures since the instance started.", "")
+			screen.addText(i.URL, "No failures since the instance started.")
 		}
 		for _, f := range i.Failures.Failures {
 			if f.Operation == "STOW" {
@@ -61,7 +61,7 @@ func showFailureGroup(screen *reportScreen, group []failureRow) {
 	if hasOneText && group[0].ArchiveText != "" {
 		screen.AddDetail("", "The archive said: "+group[0].ArchiveText)
 	}
-	screen.addFix(screen.Complete(group[0].Advice, distinct(group, func(r failureRow) string { return r.instance })...))
+	screen.addFix(screen.Advise(group[0].Remedy, distinct(group, func(r failureRow) string { return r.instance })...))
 	grid := &terminal.Grid{
 		Headings: []string{"TIME", "SERVER", "WHAT", "INSTANCE", "REQUEST", "SENT", "JOB", "THE ARCHIVE SAID"},
 		Optional: []string{"JOB", "SENT", "REQUEST"},
@@ -92,7 +92,7 @@ func PrintFailures(w io.Writer, instances []FailuresResult) error {
 		for _, f := range i.Failures.Failures {
 			t.AddRow(i.URL, f.Time.Local().Format(time.DateTime), f.Server, f.Operation, f.Side, uploadProgress(f), f.RequestID, f.Job,
 				JoinNonEmpty(". The archive said: ", f.Cause, f.ArchiveText))
-			todo.Add(f.Cause, t.Complete(f.Advice))
+			todo.Add(f.Cause, terminal.Advise(w, f.Remedy, i.URL))
 		}
 	}
 	return t.Print(todo)

@@ -1,6 +1,7 @@
 package report
 
 import (
+	"context"
 	"io"
 	"testing"
 
@@ -35,6 +36,7 @@ func connected(out io.Writer, width int, addresses ...string) io.Writer {
 		add(unsent, action+" [URL...]", "server", "study")
 	}
 	root.SetOut(sanitize.Writer{To: terminal.Screen{Writer: out, Width: width}})
+	unsent.SetContext(context.Background())
 	terminal.Connect(unsent, addresses)
 	return unsent.OutOrStdout()
 }

@@ -10,6 +10,7 @@ import (
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/util/hint"
 )
 
 func statusOf(name string, situation ...diagnosis.Notice) StatusResult {
@@ -20,7 +21,7 @@ func statusOf(name string, situation ...diagnosis.Notice) StatusResult {
 }
 
 func TestPrintStatus_ShowsEachProblemOnceAtTheInstanceThatHasIt(t *testing.T) {
-	outage := diagnosis.Notice{Kind: diagnosis.NoticeCannotSend, Text: "Cannot send to pacs.", ListCommand: "orthanc-oauth unsent --server pacs"}
+	outage := diagnosis.Notice{Kind: diagnosis.NoticeCannotSend, Text: "Cannot send to pacs.", ListCommand: hint.Command{"unsent", "--server", "pacs"}}
 	trouble := diagnosis.DescribePeerTrouble([]doctor.Peer{peerNamed("north"), peerNamed("west")})
 	offline := func(since string) diagnosis.Notice {
 		return diagnosis.Notice{Kind: diagnosis.NoticePeerOffline, Text: "east has been offline since " + since, Peers: []doctor.Peer{offlineEast}}
@@ -62,7 +63,7 @@ func TestVerifyCommand_OfEachInstanceKeepsItsPeriod(t *testing.T) {
 	var statuses []StatusResult
 	var lists []UnsentResult
 	for i, c := range []struct{ name, period string }{{"east", "2d"}, {"north", "9d"}, {"west", "3d"}} {
-		commands := []string{"orthanc-oauth verify pacs --since " + c.period, "orthanc-oauth unsent acknowledge --all"}
+		commands := []hint.Command{{"verify", "pacs", "--since", c.period}, {"unsent", "acknowledge", "--all"}}
 		status := statusOf(c.name, diagnosis.Notice{Kind: diagnosis.NoticeLost, Text: "Images are lost.", Advice: "find them", Commands: commands})
 		status.URL = "http://" + c.name
 		statuses = append(statuses, status)

@@ -8,6 +8,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )
 
@@ -22,15 +23,12 @@ type reportScreen struct {
 
 // notice is a problem or a remark that one or more instances have in common.
 type notice struct {
-	text, fix string
+	text string
+	hint.Steps
 	instances []string
 
-	commands    []string // They carry out the fix.
-	listCommand string
-
-	isAboutPeers  bool // The instances only report the problem.
-	isGoodNews    bool
-	needsNoAction bool
+	isAboutPeers bool // The instances only report the problem.
+	isGoodNews   bool
 }
 
 func newReportScreen(w io.Writer, instanceCount int) *reportScreen {
@@ -52,19 +50,27 @@ func (s *reportScreen) checkResponded(header apiclient.ResultHeader) bool {
 		if !s.hasSeveralInstances { // The address may be a default that the user has not seen.
 			text += " (" + header.URL + ")"
 		}
-		s.addNotice(header.URL, text+": "+header.Error, "")
+		s.addText(header.URL, text+": "+header.Error)
 	}
 	return header.Error == ""
 }
 
+// addText records a notice that has no advice of its own, but may mention commands.
+func (s *reportScreen) addText(url, text string, mentions ...hint.Command) {
+	s.addNotice(url, wording.Capitalize(text), hint.Steps{Mentions: mentions})
+}
+
 // addNotice records a notice for the next call of flushNotices. The result is valid until the next call.
 // Notices with different commands stay apart, because each instance can need another period for verify.
-func (s *reportScreen) addNotice(url, text, fix string, commands ...string) *notice {
-	i := slices.IndexFunc(s.pending, func(n notice) bool { return n.text == text && n.fix == fix && slices.Equal(n.commands, commands) })
+func (s *reportScreen) addNotice(url, text string, steps hint.Steps) *notice {
+	i := slices.IndexFunc(s.pending, func(n notice) bool {
+		return n.text == text && n.Advice == steps.Advice && slices.EqualFunc(n.Commands, steps.Commands, slices.Equal)
+	})
 	if i < 0 {
 		i = len(s.pending)
-		s.pending = append(s.pending, notice{text: text, fix: fix, commands: commands})
+		s.pending = append(s.pending, notice{text: text})
 	}
+	s.pending[i].Steps = steps
 	s.pending[i].instances = appendIfNew(s.pending[i].instances, url)
 	return &s.pending[i]
 }
@@ -76,15 +82,15 @@ func (s *reportScreen) flushNotices() {
 		slices.Reverse(groups)
 	}
 	for _, n := range slices.Concat(groups...) {
-		s.AddParagraph(s.Complete(n.text, n.instances...))
+		s.AddParagraph(s.textOf(n))
 		s.AddDetail(n.instancesLabel(), s.instanceCell(strings.Join(n.instances, ", ")))
-		s.addAdvice(s.Complete(n.fix, n.instances...), n.needsNoAction)
-		for _, command := range n.commands {
+		s.addAdvice(s.Advise(n.Remedy, n.instances...), n.NoAction)
+		for _, command := range n.Commands {
 			s.AddCommand(command, n.instances...)
 		}
-		if n.listCommand != "" {
+		if n.ListCommand != nil {
 			s.AddDetail("", "To list the studies:")
-			s.AddCommand(n.listCommand, n.instances...)
+			s.AddCommand(n.ListCommand, n.instances...)
 		}
 	}
 	s.pending = nil
@@ -93,7 +99,7 @@ func (s *reportScreen) flushNotices() {
 // flushGoodNews adds the recorded good news and some further sentences to the page, as one block. News that
 // all instances have in common does not name them.
 func (s *reportScreen) flushGoodNews(instanceCount int, more []string) {
-	isPlainGoodNews := func(n notice) bool { return n.isGoodNews && n.fix == "" && n.listCommand == "" }
+	isPlainGoodNews := func(n notice) bool { return n.isGoodNews && n.Advice == "" && n.ListCommand == nil }
 	if len(more) > 0 || slices.ContainsFunc(s.pending, isPlainGoodNews) {
 		s.StartBlock()
 	}
@@ -101,7 +107,7 @@ func (s *reportScreen) flushGoodNews(instanceCount int, more []string) {
 		if !isPlainGoodNews(n) {
 			continue
 		}
-		s.AddLine(n.text)
+		s.AddLine(s.textOf(n))
 		if len(n.instances) < instanceCount {
 			s.AddDetail(n.instancesLabel(), strings.Join(n.instances, ", "))
 		}
@@ -110,6 +116,10 @@ func (s *reportScreen) flushGoodNews(instanceCount int, more []string) {
 		s.AddLine(sentence)
 	}
 	s.pending = slices.DeleteFunc(s.pending, isPlainGoodNews)
+}
+
+func (s *reportScreen) textOf(n notice) string {
+	return s.Advise(hint.Remedy{Advice: n.text, Mentions: n.Mentions}, n.instances...)
 }
 
 func (n notice) instancesLabel() string {
@@ -149,7 +159,7 @@ func (s *reportScreen) addServerProblems(url string, servers []diagnosis.ServerS
 	for _, group := range groupBy(failing, keyOf) {
 		names := distinct(group, func(s diagnosis.ServerStatus) string { return s.Name })
 		p := group[0].Problem
-		s.addNotice(url, wording.Capitalize(p.Effect())+" ("+wording.AbbreviateNames(names)+"): "+p.Cause, p.Advice)
+		s.addNotice(url, wording.Capitalize(p.Effect())+" ("+wording.AbbreviateNames(names)+"): "+p.Cause, hint.Steps{Remedy: p.Remedy})
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/sanitize"
 )
 
@@ -35,7 +36,7 @@ func showServers(w io.Writer, instances []ServersResult) error {
 	grid := &terminal.Grid{Headings: []string{"UPLOADS", "SERVER", "INSTANCE", "LAST SUCCESS", "URL"}, Optional: []string{"URL", "LAST SUCCESS"}}
 	for _, i := range instances {
 		if screen.checkResponded(i.ResultHeader) && len(i.Servers) == 0 {
-			screen.addNotice(i.URL, "No server is configured.", "")
+			screen.addText(i.URL, "No server is configured.")
 		}
 		screen.addServerProblems(i.URL, i.Servers)
 		for _, s := range i.Servers {
@@ -62,18 +63,18 @@ func PrintServers(w io.Writer, instances []ServersResult) error {
 			t.AddRow(i.URL, "none", "", "", "", "no server is configured")
 		}
 		for _, s := range i.Servers {
-			var cause, advice string
+			var why hint.Warning
 			if n := explainState(s); n != nil {
-				cause, advice = cmp.Or(n.Cause, n.Text), n.Advice
+				why = hint.Warning{Text: cmp.Or(n.Cause, n.Text), Remedy: n.Remedy}
 			} else if p := s.Problem; p != nil {
-				cause, advice = p.Cause, p.Advice
+				why = hint.Warning{Text: p.Cause, Remedy: p.Remedy}
 			}
 			label := stateLabel(s.State)
 			if s.State == diagnosis.StateStopped {
 				label = "not sending" // Scripts rely on this term.
 			}
-			t.AddRow(i.URL, s.Name, s.URL, label, formatLocalTime(s.LastSuccess), cause)
-			todo.Add(cause, t.Complete(advice))
+			t.AddRow(i.URL, s.Name, s.URL, label, formatLocalTime(s.LastSuccess), why.Text)
+			todo.Add(why.Text, terminal.Advise(w, why.Remedy, i.URL))
 		}
 	}
 	return t.Print(todo)

@@ -14,6 +14,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/sanitize"
 )
 
@@ -35,12 +36,15 @@ type TokenResult struct {
 // Succeeded implements apiclient.Result.
 func (r TokenResult) Succeeded() bool { return r.Valid }
 
+// NoServer is the error for a name that no server has.
+var NoServer = hint.Do("no server of this name is configured; to list the servers, run: {command}", hint.Command{"servers"})
+
 // FetchTokenInfo fetches what an instance knows about one server's token.
 func FetchTokenInfo(ctx context.Context, c *apiclient.Client, url, server string) TokenResult {
 	all := FetchServers(ctx, c, url)
 	i := slices.IndexFunc(all.Servers, func(s diagnosis.ServerStatus) bool { return s.Name == server })
 	if i < 0 {
-		return TokenResult{URL: url, Error: cmp.Or(all.Error, "no server of this name is configured; to list the servers, run: orthanc-oauth servers")}
+		return TokenResult{URL: url, Error: cmp.Or(all.Error, terminal.AdviseIn(ctx, NoServer, url))}
 	}
 	s := all.Servers[i]
 	result := TokenResult{
@@ -49,6 +53,7 @@ func FetchTokenInfo(ctx context.Context, c *apiclient.Client, url, server string
 	}
 	if s.Problem != nil && s.Problem.Side == "token" {
 		result.Trouble = s.Problem
+		result.Trouble.Advice = terminal.AdviseIn(ctx, s.Problem.Remedy, url)
 	}
 	return result
 }

@@ -8,6 +8,7 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )
 
@@ -47,13 +48,14 @@ func showUnsent(w io.Writer, instances []UnsentResult, withDetails bool) error {
 			continue
 		}
 		if len(i.Studies) == 0 {
-			screen.addNotice(i.URL, wording.Capitalize(i.describeEmptyList()), "")
+			empty := i.describeEmptyList()
+			screen.addText(i.URL, empty.Advice, empty.Mentions...)
 		}
 		for _, note := range slices.Concat(i.labelNotes(), i.notes()) {
-			screen.addNotice(i.URL, wording.Capitalize(note), "")
+			screen.addText(i.URL, note)
 		}
 		for _, l := range i.relevantLimitations() {
-			screen.addNotice(i.URL, wording.Capitalize(l.Text), l.Advice)
+			screen.addNotice(i.URL, wording.Capitalize(l.Text), hint.Steps{Remedy: l.Remedy})
 		}
 	}
 	return screen.finish()
@@ -86,12 +88,16 @@ func showUnsentGroup(screen *reportScreen, group []unsentRow, withDetails bool) 
 	screen.AddParagraph(wording.Capitalize(string(first.State)) + ", " + wording.AbbreviateNames(counts) + first.shownCause())
 	// The advice for the oldest entry comes first, because its period for verify covers the others too.
 	oldestFirst := slices.SortedStableFunc(slices.Values(group), func(a, b unsentRow) int { return cmp.Compare(b.AgeSeconds, a.AgeSeconds) })
-	advice := cmp.Or(distinct(oldestFirst, func(r unsentRow) string { return r.Advice })...)
-	if !first.isExplained && advice != "" {
+	advised := slices.IndexFunc(oldestFirst, func(r unsentRow) bool { return r.Advice != "" })
+	if !first.isExplained && advised >= 0 {
 		instances := distinct(group, func(r unsentRow) string { return r.instance })
-		screen.addFix(screen.Complete(advice, instances...))
-		for _, command := range distinctCommands(oldestFirst) {
-			screen.AddCommand(command, instances...)
+		screen.addFix(screen.Advise(oldestFirst[advised].Remedy, instances...))
+		var commands []hint.Command
+		for _, r := range oldestFirst {
+			commands = append(commands, actionsOn(r.UnsentStudy)...)
+		}
+		for _, same := range groupBy(commands, hint.Command.String) {
+			screen.AddCommand(same[0], instances...)
 		}
 	}
 	grid := &terminal.Grid{
@@ -122,16 +128,4 @@ func showUnsentGroup(screen *reportScreen, group []unsentRow, withDetails bool) 
 	if more := len(group) - len(shown); more > 0 {
 		screen.AddDetail("", fmt.Sprintf("and %d more; add --wide to list all", more))
 	}
-}
-
-// distinctCommands returns the commands that carry out the advice for a group, each once.
-func distinctCommands(group []unsentRow) (commands []string) {
-	for _, r := range group {
-		for _, command := range actionsOn(r.UnsentStudy) {
-			if !slices.Contains(commands, command) {
-				commands = append(commands, command)
-			}
-		}
-	}
-	return commands
 }

@@ -1,12 +1,12 @@
 package report
 
 import (
-	"slices"
 	"strings"
 	"testing"
 
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/util/hint"
 )
 
 func TestUnsent_NamesACommandThatSelectsALostEntry(t *testing.T) {
@@ -18,7 +18,7 @@ func TestUnsent_NamesACommandThatSelectsALostEntry(t *testing.T) {
 		entry.State = resend.StateLost
 		entry.Advice = "check the archive"
 		want := "orthanc-oauth unsent acknowledge " + selection
-		if onScreen, piped := actionsOn(entry), adviceWithCommand(entry); !slices.Equal(onScreen, []string{want}) || !strings.HasSuffix(piped, want) {
+		if onScreen, piped := hint.Join(actionsOn(entry), ", "), adviceWithCommand(entry).Advice; onScreen != want || !strings.HasSuffix(piped, want) {
 			t.Errorf("want %q, got %q and %q", want, onScreen, piped)
 		}
 	}
@@ -55,7 +55,7 @@ func TestUnsent_DoesNotCallAnIncompleteListEmpty(t *testing.T) {
 
 func TestUnsent_OffersNoResendForARemovedServer(t *testing.T) {
 	commands := actionsOn(diagnosis.UnsentStudy{Server: "old", Study: "s", State: resend.StateHeld, Hold: resend.HoldServerRemoved})
-	if len(commands) != 1 || !strings.Contains(commands[0], "unsent drop") {
+	if len(commands) != 1 || !strings.Contains(commands[0].String(), "unsent drop") {
 		t.Errorf("the commands are %q", commands)
 	}
 }
@@ -63,7 +63,7 @@ func TestUnsent_OffersNoResendForARemovedServer(t *testing.T) {
 func TestUnsent_OffersToDropOnlyTheRejectedImagesOfAStudy(t *testing.T) {
 	for hold, want := range map[resend.Hold]string{resend.HoldRefused: "--study STUDY --state held", resend.HoldCancelled: "--study STUDY"} {
 		commands := actionsOn(diagnosis.UnsentStudy{Server: "pacs", Study: "s", State: resend.StateHeld, Hold: hold})
-		if got := commands[len(commands)-1]; got != "orthanc-oauth unsent drop --server pacs "+want {
+		if got := commands[len(commands)-1].String(); got != "orthanc-oauth unsent drop --server pacs "+want {
 			t.Errorf("the command for %s is %q", hold, got)
 		}
 	}

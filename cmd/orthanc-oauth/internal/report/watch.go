@@ -13,6 +13,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/sanitize"
 	"orthanc-oauth/internal/util/taskgroup"
 	"orthanc-oauth/internal/util/wording"
@@ -82,8 +83,10 @@ func (v watchView) render(instances []StatusResult) string {
 		}
 	}
 	_ = t.Print(nil) // writing to a buffer cannot fail
-	for _, problem := range groupProblems(instances) {
-		fmt.Fprintf(&b, "\n%s:\n  %s\n", wording.AbbreviateNames(problem.Names), sanitize.Line(terminal.CompleteCommands(v.out, problem.Text, problem.Names...)))
+	problems, mentions := groupProblems(instances)
+	for _, problem := range problems {
+		text := terminal.Advise(v.out, hint.Remedy{Advice: problem.Text, Mentions: mentions[problem.Text]}, problem.Names...)
+		fmt.Fprintf(&b, "\n%s:\n  %s\n", wording.AbbreviateNames(problem.Names), sanitize.Line(text))
 	}
 	return b.String()
 }
@@ -126,19 +129,24 @@ func (v watchView) formatAge(at time.Time) string {
 	return age.Truncate(unit).String() + " ago"
 }
 
-// groupProblems returns each distinct problem or notice with the instances that have it.
-func groupProblems(instances []StatusResult) (all []diagnosis.NameGroup) {
+// groupProblems returns each distinct problem or notice with the instances that have it, and the commands in each text.
+func groupProblems(instances []StatusResult) (all []diagnosis.NameGroup, mentions map[string][]hint.Command) {
+	mentions = map[string][]hint.Command{}
 	for _, i := range instances {
-		texts := []string{i.Error}
-		if i.Error == "" {
-			texts = unexplainedReasons(i.Status.Reasons, i.Status.Situation)
-			for _, n := range i.Status.Situation {
-				texts = append(texts, n.String())
-			}
-		}
-		for _, text := range texts {
+		add := func(text string, commands []hint.Command) {
 			all = diagnosis.AddToGroup(all, i.URL, text)
+			mentions[text] = commands
+		}
+		if i.Error != "" {
+			add(i.Error, nil)
+			continue
+		}
+		for _, reason := range unexplainedReasons(i.Status.Reasons, i.Status.Situation) {
+			add(reason, i.Status.Mentions)
+		}
+		for _, n := range i.Status.Situation {
+			add(n.String(), n.InOneLine().Mentions)
 		}
 	}
-	return all
+	return all, mentions
 }

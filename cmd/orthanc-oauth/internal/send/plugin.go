@@ -11,6 +11,7 @@ import (
 	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
@@ -22,8 +23,7 @@ const settleTime = 3 * time.Second
 // dropRecordTime is how long a job waits for the plugin to record dropped studies in their metadata.
 const dropRecordTime = 30 * time.Second
 
-var errUnrecordedDrops = stopError("stopped, because the plugin has not yet recorded which studies were dropped, so they could be sent by mistake; " +
-	"run this command again later, and orthanc-oauth status if this keeps happening")
+var errUnrecordedDrops = stopError("stopped, because the plugin has not yet recorded which studies were dropped, so they could be sent by mistake")
 
 // HeldStudies returns the studies that the plugin holds for an operator's decision. It leaves out those
 // that the archive has rejected, as a plain resend does. That is the hold which a failure of this run or
@@ -48,7 +48,8 @@ func (o Orthanc) HeldStudies(ctx context.Context) (map[string]bool, error) {
 		case backlog == nil || backlog.UnrecordedDrops == 0:
 			return held, nil
 		case time.Since(began) >= dropRecordTime:
-			return nil, errUnrecordedDrops
+			return nil, fmt.Errorf("%w; %s", errUnrecordedDrops,
+				terminal.AdviseIn(ctx, hint.Do("run this command again later, and {command} if this keeps happening", hint.Command{"status"})))
 		case !taskgroup.Sleep(ctx, time.Second):
 			return nil, ctx.Err()
 		}
@@ -117,7 +118,7 @@ func (o Orthanc) eachUnsent(ctx context.Context, state resend.State, visit func(
 func (o Orthanc) failureCause(ctx context.Context, id string, job orthanc.Job) string {
 	var recent struct{ Data admin.Failures }
 	if err := o.API.With(ctx).Get("/dicomweb-oauth/failures?server="+url.QueryEscape(o.Server), &recent); err != nil {
-		return "the upload failed; for the archive's response, run " + terminal.CommandLine("failures", "--sidecar")
+		return terminal.AdviseIn(ctx, hint.Do("the upload failed; for the archive's response, run {command}", hint.Command{"failures", "--sidecar"}))
 	}
 	if createdAt := orthanc.ParseTime(job.CreationTime); !createdAt.IsZero() {
 		for _, f := range recent.Data.Failures {

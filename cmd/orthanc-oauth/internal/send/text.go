@@ -10,6 +10,7 @@ import (
 	"golang.org/x/text/message"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )
 
@@ -43,7 +44,7 @@ func (r *Report) WriteStudies(out io.Writer) error {
 
 // WritePlan writes what is selected, and what would be sent. The argument address is what a printed
 // command needs to reach this Orthanc.
-func (r *Report) WritePlan(out io.Writer, address string) {
+func (r *Report) WritePlan(out io.Writer) {
 	terminal.PrintWrapped(out, "To:       ", fmt.Sprintf("%s (%s)", r.Server, r.ArchiveURL))
 	terminal.PrintWrapped(out, "Selected: ", r.describeSelection())
 	r.WriteEffects(out)
@@ -54,7 +55,7 @@ func (r *Report) WritePlan(out io.Writer, address string) {
 		terminal.PrintWrapped(out, "Skipped:  ", wording.Studies(r.otherKind)+", anonymized. To select only such copies, add --anonymized.")
 	}
 	terminal.PrintWrapped(out, "Present:  ", strconv.Itoa(r.Counts[Present]))
-	r.writeLeftOut(out, address, nil)
+	r.writeLeftOut(out, nil)
 	toSend := "nothing"
 	if r.ToSend.Studies > 0 {
 		toSend = fmt.Sprintf("%s, %s, %s", wording.Studies(r.ToSend.Studies), countImages(r.ToSend.Images), formatBytes(r.ToSend.Bytes))
@@ -63,8 +64,8 @@ func (r *Report) WritePlan(out io.Writer, address string) {
 }
 
 // WriteResult writes the totals. It names the studies that were left out since the plan, whose counts are given.
-func (r *Report) WriteResult(out io.Writer, address string, planned map[State]int, isStopped bool) {
-	r.writeLeftOut(out, address, planned)
+func (r *Report) WriteResult(out io.Writer, planned map[State]int, isStopped bool) {
+	r.writeLeftOut(out, planned)
 	heading := "Done: "
 	if isStopped {
 		heading = "Stopped: "
@@ -96,12 +97,12 @@ func (r *Report) WriteResult(out io.Writer, address string, planned map[State]in
 }
 
 // writeLeftOut explains each state whose count differs from the one that was shown before.
-func (r *Report) writeLeftOut(out io.Writer, address string, shown map[State]int) {
+func (r *Report) writeLeftOut(out io.Writer, shown map[State]int) {
 	for _, state := range leftOutStates {
 		if r.Counts[state] == shown[state] {
 			continue
 		}
-		terminal.PrintWrapped(out, "Left out: ", wording.Studies(r.Counts[state])+", "+r.explain(state, address))
+		terminal.PrintWrapped(out, "Left out: ", wording.Studies(r.Counts[state])+", "+terminal.Advise(out, r.explain(state)))
 		named := 0
 		lastCause := ""
 		for _, s := range r.Studies {
@@ -121,33 +122,33 @@ func (r *Report) writeLeftOut(out io.Writer, address string, shown map[State]int
 	}
 }
 
-func (r *Report) explain(state State, address string) string {
+func (r *Report) explain(state State) hint.Remedy {
 	const onPurpose = "To send one on purpose, use Orthanc Explorer."
 	switch state {
 	case Held:
 		if r.HasSidecar {
-			return "held by the sidecar. To see why, and how to send one on purpose, run: " + terminal.CommandLine("unsent", "--sidecar")
+			return hint.Do("held by the sidecar. To see why, and how to send one on purpose, run: {command}", hint.Command{"unsent", "--sidecar"})
 		}
-		command := terminal.CommandLine("unsent", "resend", "--server", terminal.ShellArg(r.Server, "server"), "--study", "STUDY")
-		return "held by the plugin. To send one on purpose, run: " + strings.TrimSpace(command+" "+address)
+		command := hint.Command{"unsent", "resend", "--server", hint.ServerArgument(r.Server), "--study", "STUDY"}
+		return hint.Do("held by the plugin. To send one on purpose, run: {command}", command)
 	case Queued:
-		command := terminal.CommandLine("resend", terminal.ShellArg(r.Server, "server"), "--wait")
-		return "being sent by the plugin. Wait for that, and then repeat this command. To wait, run: " + strings.TrimSpace(command+" "+address)
+		command := hint.Command{"resend", hint.ServerArgument(r.Server), "--wait"}
+		return hint.Do("being sent by the plugin. Wait for that, and then repeat this command. To wait, run: {command}", command)
 	case Dropped:
-		return "with images that were dropped for this archive. " + onPurpose
+		return hint.Do("with images that were dropped for this archive. " + onPurpose)
 	case Arriving:
-		return "still arriving. Repeat this command after Orthanc's StableAge."
+		return hint.Do("still arriving. Repeat this command after Orthanc's StableAge.")
 	case Deselected:
-		return "no longer selected, after a change in Orthanc."
+		return hint.Do("no longer selected, after a change in Orthanc.")
 	case Deleted:
-		return "deleted from Orthanc in the meantime."
+		return hint.Do("deleted from Orthanc in the meantime.")
 	case Unchecked:
-		return "not checked. Fix the cause, and repeat this command. " + onPurpose
+		return hint.Do("not checked. Fix the cause, and repeat this command. " + onPurpose)
 	}
 	if r.Anonymized {
-		return "not anonymized. To send identified studies, leave out --anonymized."
+		return hint.Do("not anonymized. To send identified studies, leave out --anonymized.")
 	}
-	return "anonymized. To send such copies, add --anonymized."
+	return hint.Do("anonymized. To send such copies, add --anonymized.")
 }
 
 func (r *Report) describeSelection() string {

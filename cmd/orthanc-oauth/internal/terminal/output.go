@@ -42,7 +42,7 @@ func WriteJSON(w io.Writer, value any) error {
 func PrintErrors(cmd *cobra.Command, err error) {
 	joined, ok := err.(interface{ Unwrap() []error })
 	if !ok {
-		cmd.PrintErrf("error: %s\n", sanitize.Line(CompleteCommands(cmd.ErrOrStderr(), secret.HideQuotedPasswords(err.Error()))))
+		cmd.PrintErrf("error: %s\n", sanitize.Line(secret.HideQuotedPasswords(err.Error())))
 		return
 	}
 	for _, err := range joined.Unwrap() {

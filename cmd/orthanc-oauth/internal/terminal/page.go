@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/sanitize"
 )
 
@@ -29,35 +30,33 @@ func (p *Page) AddParagraph(text string) {
 
 // AddLine adds text to the current block.
 func (p *Page) AddLine(text string) {
-	p.lines = append(p.lines, hangText("", p.prepare(text), p.width)...)
+	p.lines = append(p.lines, hangText("", sanitize.Line(text), p.width)...)
 }
 
 // AddItem adds text to the current block, aligned after a mark.
 func (p *Page) AddItem(mark, text string) {
-	p.lines = append(p.lines, hangText(mark, p.prepare(text), p.width)...)
+	p.lines = append(p.lines, hangText(mark, sanitize.Line(text), p.width)...)
 }
 
 // AddDetail adds indented text after a label such as "Fix: ". It ignores empty text.
 func (p *Page) AddDetail(label, text string) {
 	if text != "" {
-		p.lines = append(p.lines, hangText(detailIndent+label, p.prepare(text), p.width)...)
+		p.lines = append(p.lines, hangText(detailIndent+label, sanitize.Line(text), p.width)...)
 	}
 }
 
 // AddCommand adds a command, which is never wrapped, so that it can be copied.
 // It is for the given instances, or else for all.
-func (p *Page) AddCommand(command string, instances ...string) {
-	for line := range strings.SplitSeq(p.Complete(command, instances...), commandSeparator) {
+func (p *Page) AddCommand(command hint.Command, instances ...string) {
+	for _, line := range CommandLines(p.out, command, instances...) {
 		p.lines = append(p.lines, detailIndent+detailIndent+sanitize.Line(line))
 	}
 }
 
-// Complete calls CompleteCommands for the page's stream.
-func (p *Page) Complete(text string, instances ...string) string {
-	return CompleteCommands(p.out, text, instances...)
+// Advise calls the function Advise for the page's stream.
+func (p *Page) Advise(r hint.Remedy, instances ...string) string {
+	return Advise(p.out, r, instances...)
 }
-
-func (p *Page) prepare(text string) string { return sanitize.Line(p.Complete(text)) }
 
 // AddGrid adds g as a block of its own, unless it has no rows.
 func (p *Page) AddGrid(g *Grid) {

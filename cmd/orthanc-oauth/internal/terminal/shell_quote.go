@@ -1,17 +1,22 @@
 package terminal
 
 import (
+	"cmp"
+	"fmt"
 	"regexp"
 	"runtime"
 	"slices"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/oscmd"
 	"orthanc-oauth/internal/util/sanitize"
 )
 
 // ShellArg formats text as one argument of a command that users copy into this system's shell, with
-// quotes if it needs them. Text that cannot be copied safely, such as unprintable characters, is
+// quotes if it needs them. Text that cannot be copied safely, such as control characters, is
 // replaced by placeholder in capitals.
 func ShellArg(text, placeholder string) string {
 	if runtime.GOOS == "windows" {
@@ -21,11 +26,24 @@ func ShellArg(text, placeholder string) string {
 }
 
 func posixShellArg(text, placeholder string) string {
-	word := sanitize.ShellArgOrPlaceholder(text, placeholder)
-	if word == text || sanitize.Line(text) != text {
-		return word
+	isUnsafe := func(r rune) bool { return !unicode.IsGraphic(r) && !unicode.Is(unicode.Join_Control, r) }
+	switch {
+	case sanitize.Line(text) == text:
+		return sanitize.QuoteForShell(text)
+	case strings.ContainsFunc(text, isUnsafe) || !utf8.ValidString(text):
+		return strings.ToUpper(placeholder)
 	}
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+	var escaped strings.Builder // The output would escape a wide space or a joiner in a form that no shell reads.
+	for _, r := range text {
+		if unicode.IsPrint(r) && r != '\'' && r != '\\' {
+			escaped.WriteRune(r)
+			continue
+		}
+		for _, b := range []byte(string(r)) {
+			fmt.Fprintf(&escaped, `\%03o`, b)
+		}
+	}
+	return "$'" + escaped.String() + "'"
 }
 
 var (
@@ -62,4 +80,19 @@ func ShellArgs(files ...string) string {
 func CommandLine(args ...string) string {
 	words := append([]string{oscmd.ProgramName()}, args...)
 	return strings.Join(slices.DeleteFunc(words, func(word string) bool { return word == "" }), " ")
+}
+
+// QuoteCommand is like CommandLine for arguments without quotes. The placeholder of a value is the name of its flag.
+func QuoteCommand(command hint.Command) string {
+	words := make([]string, len(command))
+	placeholder := "server"
+	for i, word := range command {
+		flag := hint.FlagOf(word)
+		placeholder = cmp.Or(strings.Trim(flag, "-="), placeholder)
+		words[i] = flag
+		if flag == "" || flag != word {
+			words[i] += ShellArg(word[len(flag):], placeholder)
+		}
+	}
+	return CommandLine(words...)
 }

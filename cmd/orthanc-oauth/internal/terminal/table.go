@@ -14,10 +14,9 @@ import (
 // each row and all columns, because scripts depend on that. At a terminal, it fits the width. It
 // escapes all text, so that an instance cannot send control sequences to the terminal.
 type Table struct {
-	out       io.Writer
-	grid      Grid
-	notes     []string
-	instances []string // See SetInstance.
+	out   io.Writer
+	grid  Grid
+	notes []string
 }
 
 // NewTable returns a table that is written to out when Print is called.
@@ -26,19 +25,7 @@ func NewTable(out io.Writer, headings ...string) *Table {
 }
 
 // AddRow adds a row. Missing cells at the end stay empty.
-func (t *Table) AddRow(cells ...string) {
-	cells = slices.Clone(cells)
-	for i, cell := range cells {
-		cells[i] = t.Complete(cell)
-	}
-	t.grid.AddRow(cells...)
-}
-
-// SetInstance says which instance the commands in the next rows and notes are for.
-func (t *Table) SetInstance(url string) { t.instances = []string{url} }
-
-// Complete calls CompleteCommands for that instance.
-func (t *Table) Complete(text string) string { return CompleteCommands(t.out, text, t.instances...) }
+func (t *Table) AddRow(cells ...string) { t.grid.AddRow(cells...) }
 
 // SetOptional names the columns that a narrow terminal may leave out, the least important first.
 func (t *Table) SetOptional(headings ...string) { t.grid.Optional = headings }
@@ -47,7 +34,7 @@ func (t *Table) SetOptional(headings ...string) { t.grid.Optional = headings }
 func (t *Table) HideAtTerminal(heading string) { t.grid.hidden = append(t.grid.hidden, heading) }
 
 // AddNote adds a line below the table.
-func (t *Table) AddNote(text string) { t.notes = append(t.notes, sanitize.Line(t.Complete(text))) }
+func (t *Table) AddNote(text string) { t.notes = append(t.notes, sanitize.Line(text)) }
 
 // Print writes the table, then the notes, then any advice.
 func (t *Table) Print(todo AdviceList) error {
@@ -63,7 +50,7 @@ func (t *Table) Print(todo AdviceList) error {
 		notes = append(notes, "\nWhat to do:")
 	}
 	for _, a := range todo {
-		notes = append(notes, a.cause+":\n  "+CompleteCommands(t.out, a.fix))
+		notes = append(notes, a.cause+":\n  "+a.fix)
 	}
 	err := rows.Flush()
 	if err == nil && len(notes) > 0 {

@@ -26,11 +26,17 @@ func textWidth(text string) (columns int) {
 	return columns
 }
 
+const (
+	// quoted and value match arguments of a command.
+	quoted = `\$?'[^']*'(?:\\''[^']*')*`
+	value  = `(?:"[^"]*"|` + quoted + `|[\w./\\~@][^\s,;)]*)`
+)
+
 var (
 	// wordPattern matches the text between two possible line breaks. A command counts as one
 	// word, so that it can be copied. The pattern affects only where lines break.
 	wordPattern = regexp.MustCompile(`\S*orthanc-oauth(?: unsent (?:resend|drop|acknowledge)| service [a-z]+| [a-z-]+)\b` +
-		`(?:(?: [\w.-]+)?(?: --[a-z-]+(?:[= ](?:'[^']*'|"[^"]*"|[\w./\\~@][^\s,;)]*))?| '?https?://[^\s,;)]+)+)?\S*` +
+		`(?:(?: ` + value + `)?(?: --[a-z-]+(?:[= ]` + value + `)?| ['"]?https?://[^\s,;)]+)+| ` + quoted + `)?\S*` +
 		`|(?:chmod|chown|getent|dig) \S+ \S+|(?:openssl|systemctl|timedatectl|icacls|certutil|w32tm|curl\.exe|(?:ss|netstat) -\w+)\b[^;,"]*[^;," ]\S*|\S+`)
 	// prosePattern matches what never occurs in a command, an ID or a URL. An archive's error can be
 	// JSON, HTML or in a script without spaces.
@@ -105,7 +111,7 @@ func hangText(prefix, text string, screenWidth int) (lines []string) {
 // PrintWrapped prints prefix and text as one line. At a terminal, it wraps the text and aligns it
 // after the prefix.
 func PrintWrapped(out io.Writer, prefix, text string) {
-	fmt.Fprintln(out, strings.Join(hangText(prefix, sanitize.Line(CompleteCommands(out, text)), Width(out)), "\n"))
+	fmt.Fprintln(out, strings.Join(hangText(prefix, sanitize.Line(text), Width(out)), "\n"))
 }
 
 // definitionPattern matches the start of an indented line up to the text that hangs: a term and the

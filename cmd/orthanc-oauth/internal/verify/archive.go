@@ -315,7 +315,7 @@ func (a *archive) fetchPage(ctx context.Context, s scope, offset int) ([]match, 
 	arguments := map[string]string{"limit": strconv.Itoa(imagePageSize), "offset": strconv.Itoa(offset)}
 	switch {
 	case offset > 0 && a.withoutOffset.Load():
-		return nil, errUnsupported
+		return nil, seeFailures(ctx, errUnsupported)
 	case offset > 0:
 		return a.queries.searchOptional(ctx, s.query(laterPage, arguments))
 	case s.seriesUID != "": // There is no other way to fall back to.
@@ -329,7 +329,7 @@ func (a *archive) fetchPage(ctx context.Context, s scope, offset int) ([]match, 
 func (a *archive) listWithoutOffset(ctx context.Context, s scope, listed *listing) error {
 	matches, err := a.queries.send(ctx, s.query(allImages, nil))
 	if mayMeanNoMatch(err) { // The first page had results, so this is not "no match".
-		return errUnsupported
+		return seeFailures(ctx, errUnsupported)
 	}
 	if err != nil {
 		return err

@@ -149,7 +149,7 @@ func (c *querier) searchOptional(ctx context.Context, q query) ([]match, error) 
 		return nil, err
 	}
 	if matches, err = c.search(ctx, q); errors.Is(err, errRejected) {
-		return nil, errUnsupported
+		return nil, seeFailures(ctx, errUnsupported)
 	}
 	return matches, err
 }

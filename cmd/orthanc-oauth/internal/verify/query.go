@@ -12,7 +12,9 @@ import (
 	"strings"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
+	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/util/hint"
 )
 
 // These limits bound the memory for the response of an archive that ignores the limit or the filter.
@@ -25,13 +27,17 @@ const (
 var (
 	errNotFound      = errors.New("the query failed with HTTP 404, and no similar query succeeded, so this may not mean \"no match\"; check the server's Url")
 	errNull          = errors.New("the archive answered \"null\", and no similar query succeeded, so this may not mean \"no match\"; check the server's Url")
-	errRejected      = errors.New("the query failed with HTTP 400: the archive rejects it, or its rate limit is exceeded; " + seeFailures)
-	errArchiveFailed = errors.New(seeFailures)
+	errRejected      = errors.New("the query failed with HTTP 400: the archive rejects it, or its rate limit is exceeded")
+	errArchiveFailed = errors.New("the query failed")
 	errXML           = errors.New("the archive answers in XML, although JSON was requested; enable application/dicom+json for queries in the archive or its gateway")
 	errTooLong       = fmt.Errorf("the response to a query exceeds the limit of %d results or %d MiB; check whether the archive ignores the query's filter and limit", maxQueryMatches, maxQueryBytes>>20)
 )
 
-const seeFailures = "for the archive's response, run orthanc-oauth failures, or with a sidecar, orthanc-oauth failures --sidecar"
+// seeFailures adds to the error of a query where to find the archive's response.
+func seeFailures(ctx context.Context, err error) error {
+	advice := hint.Do("for the archive's response, run {command}, or with a sidecar, {command}", hint.Command{"failures"}, hint.Command{"failures", "--sidecar"})
+	return fmt.Errorf("%w; %s", err, terminal.AdviseIn(ctx, advice))
+}
 
 // mayMeanNoMatch reports whether err is a response that some archives use for an empty result. A
 // wrong Url or an unsupported route causes the same responses.
@@ -110,7 +116,7 @@ func (q query) send(ctx context.Context, rest orthancrest.API, route string) ([]
 		return err
 	})
 	if err != nil {
-		return nil, explainQueryError(err)
+		return nil, explainQueryError(ctx, err)
 	}
 	return matches, nil
 }
@@ -144,7 +150,7 @@ func decodeMatches(body io.Reader) (matches []match, err error) {
 }
 
 // explainQueryError says what the failure of a query means.
-func explainQueryError(err error) error {
+func explainQueryError(ctx context.Context, err error) error {
 	switch status, isStatus := errors.AsType[orthancrest.StatusError](err); {
 	case errors.Is(err, errNull), errors.Is(err, errXML), errors.Is(err, errTooLong), errors.Is(err, orthancrest.ErrDenied):
 		return err
@@ -155,8 +161,8 @@ func explainQueryError(err error) error {
 	case status == http.StatusNotFound:
 		return errNotFound
 	case status == http.StatusBadRequest:
-		return errRejected
+		return seeFailures(ctx, errRejected)
 	default:
-		return fmt.Errorf("the query failed with HTTP %d from Orthanc; %w", int(status), errArchiveFailed)
+		return seeFailures(ctx, fmt.Errorf("%w with HTTP %d from Orthanc", errArchiveFailed, int(status)))
 	}
 }

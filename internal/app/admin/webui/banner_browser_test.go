@@ -13,6 +13,7 @@ import (
 	"orthanc-oauth/internal/app/forward"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/util/hint"
 )
 
 func (b *browserTab) bannerLevel() string { return eval[string](b, "byId('banner').dataset.level") }
@@ -96,7 +97,7 @@ func TestBanner_ShowsTheSituationOfAServerWithForward(t *testing.T) {
 		"arriving": {deliverAll(forward.Status{IsWorking: true, ArrivingStudies: 1, ArrivingImages: 120}), "good", "Sending", "1 study (120 images) is arriving"},
 		"deleted":  {deliverAll(forward.Status{IsWorking: true, DeletedImages: 72, HasForwarded: true}), "good", "Sending", "72 new images were deleted before"},
 		"broken": {
-			deliverAll(forward.Status{Problem: resend.Limitation{Text: "Orthanc is ReadOnly", Advice: "remove Forward"}}),
+			deliverAll(forward.Status{Problem: hint.Warning{Text: "Orthanc is ReadOnly", Advice: "remove Forward"}}),
 			"bad", "Cannot send", "Forward does not work for azure. Orthanc is ReadOnly.",
 		},
 	} {
@@ -127,7 +128,7 @@ func TestRows_HaveTheColourOfTheirNotice(t *testing.T) {
 	for want, change := range map[string]func(*nodeScene){
 		"good Sending|good Sending|good Sending": func(*nodeScene) {},
 		"bad Cannot send|bad Cannot send|good Sending": func(s *nodeScene) {
-			s.servers[0].Forward = diagnosis.StatusOfForwarding(forward.Status{Problem: resend.Limitation{Text: "Orthanc is ReadOnly"}})
+			s.servers[0].Forward = diagnosis.StatusOfForwarding(forward.Status{Problem: hint.Warning{Text: "Orthanc is ReadOnly"}})
 		},
 		"bad Cannot send|bad Cannot send|warning Studies are lost": func(s *nodeScene) {
 			s.servers[0].Archive = rejectingArchive()

@@ -217,7 +217,7 @@ func failingScene() *nodeScene {
 		},
 		{
 			Time: time.Now().Add(-4 * time.Minute), Server: "teleradiology", Operation: "STOW", RequestID: "b3c1f09be2d47715", Side: "archive", ErrorCode: "NET-002",
-			Cause: night.Archive.Problem.Cause, Advice: night.Archive.Problem.AdviceLine(), Size: 41_200_000,
+			Cause: night.Archive.Problem.Cause, Advice: night.Archive.Problem.Remedy().Advice, Size: 41_200_000,
 		},
 	}, s.failures...)
 	s.failures[0].Job, s.failures[0].Study, s.failures[0].Unsent = "7f2d", waitingStudy, true
