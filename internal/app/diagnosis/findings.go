@@ -94,7 +94,7 @@ func isAboutStudies(notice Notice) bool {
 
 // findingOf converts a notice. The finding fails if the notice degrades the status.
 func findingOf(name string, notice Notice) doctor.Finding {
-	finding := doctor.Finding{Name: name, State: doctor.StateNote, Observed: notice.Text}.WithSteps(notice.Steps)
+	finding := doctor.Finding{Name: name, State: doctor.StateNote, Observed: notice.Text, Subject: notice.subjectOrKind()}.WithSteps(notice.Steps)
 	switch {
 	case notice.Degrades:
 		finding.State = doctor.StateFailed

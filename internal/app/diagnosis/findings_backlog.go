@@ -52,7 +52,7 @@ func hasFailedUploads(assessment Assessment) bool {
 func (a Assessment) faultFinding() doctor.Finding {
 	if a.Backlog.IsLoading {
 		return doctor.Finding{
-			Name: findingResend, State: doctor.StateFailed,
+			Name: findingResend, State: doctor.StateFailed, Subject: subjectResendFault,
 			Observed: "the list of unsent studies is still being read after the start, so its counts are incomplete",
 			Fix:      "try again in a minute; if this lasts, check the disk or database that stores the list",
 		}
@@ -60,13 +60,13 @@ func (a Assessment) faultFinding() doctor.Finding {
 	fault := a.Backlog.Fault
 	if a.site.IsSidecar {
 		return doctor.Finding{
-			Name: findingResend, State: doctor.StateFailed,
+			Name: findingResend, State: doctor.StateFailed, Subject: subjectResendFault,
 			Observed: "uploads work, but a restart would forget the unsent studies: " + fault.Error,
 			Fix:      "check that the folder exists, has free space, and that the sidecar may write to it; or name another in the environment variable STATE_DIRECTORY",
 		}
 	}
 	return doctor.Finding{
-		Name: findingResend, State: doctor.StateFailed,
+		Name: findingResend, State: doctor.StateFailed, Subject: subjectResendFault,
 		Observed: fmt.Sprintf("resending is not working: the plugin cannot %s: %s", fault.Activity, fault.Error),
 		Fix:      "check Orthanc's database and log; after an internal error, restart Orthanc and report the bug",
 	}

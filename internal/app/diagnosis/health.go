@@ -14,8 +14,11 @@ import (
 // This file collects the notices that lower the health of an instance.
 
 // Degrade records a problem that has no notice in Situation. The advice may be empty.
-func (s *Status) Degrade(text, advice string) {
-	s.addOther(Notice{Kind: NoticeOther, Text: text, Advice: advice}, strings.TrimSuffix(text+"; "+advice, "; "))
+func (s *Status) Degrade(text, advice string) { s.DegradeFor("", text, advice) }
+
+// DegradeFor is like Degrade for a problem that the doctor reports with the given subject.
+func (s *Status) DegradeFor(subject, text, advice string) {
+	s.addOther(Notice{Kind: NoticeOther, Text: text, Advice: advice, subject: subject}, strings.TrimSuffix(text+"; "+advice, "; "))
 }
 
 // addOther adds a reason that appears neither as a server's Problem nor in Backlog, and the notice for it.
@@ -36,7 +39,7 @@ func (s *Status) addOther(n Notice, reason string) {
 
 // AddWaitingSecret records that a changed secret file of the servers is not used until a reload.
 func (s *Status) AddWaitingSecret(servers []string, text string, r hint.Remedy) {
-	s.addOther(Notice{Kind: NoticeSecretWaits, Servers: servers, Text: text, Remedy: r}, text+"; "+r.Advice)
+	s.addOther(Notice{Kind: NoticeSecretWaits, Servers: servers, Text: text, Remedy: r, subject: SubjectWaitingFile}, text+"; "+r.Advice)
 }
 
 // AddSharingProblem records the problem of the backend. If this instance is alone because its peers have gone,
@@ -57,15 +60,15 @@ func (s *Status) AddSharingProblem(backend string, isAlone bool) {
 
 // AddTokenProblems records the problems of a token source that fail no request yet.
 func (s *Status) AddTokenProblems(server string, source tokens.SourceStatus, endsEarly bool) {
-	subject := "server " + server + ": "
+	prefix := "server " + server + ": "
 	if endsEarly {
-		s.Degrade(subject+"the archive repeatedly rejects tokens before they expire", hint.EndsEarly)
+		s.DegradeFor(SubjectEndsEarly+server, prefix+"the archive repeatedly rejects tokens before they expire", hint.EndsEarly)
 	}
 	if source.OwnRefusal != nil {
-		s.Degrade(subject+ownRefusalText, "run orthanc-oauth doctor on it")
+		s.Degrade(prefix+ownRefusalText, "run orthanc-oauth doctor on it")
 	}
 	if source.Asked.Near() {
-		s.Degrade(subject+source.Asked.String(), budgetAdvice)
+		s.Degrade(prefix+source.Asked.String(), budgetAdvice)
 	}
 }
 
@@ -73,7 +76,7 @@ func (s *Status) AddTokenProblems(server string, source tokens.SourceStatus, end
 func (s *Status) Complete(a Assessment) {
 	if a.Backlog.Fault != nil {
 		f := a.faultFinding()
-		s.Degrade(f.Observed, f.Fix)
+		s.DegradeFor(f.Subject, f.Observed, f.Fix)
 	}
 	for _, n := range a.Notices {
 		s.lowerHealth(n)

@@ -98,6 +98,8 @@ type Notice struct {
 	isServersProblem bool // The status of its server has it too.
 	isAboutHost      bool // The program around the instance is at fault.
 
+	subject string // It is set if a check of the doctor words the same problem itself.
+
 	// IsAboutOldPeers says that the peers run a version before PreviousRelease.
 	IsAboutOldPeers bool `json:"-"`
 

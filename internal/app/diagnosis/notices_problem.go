@@ -21,7 +21,7 @@ func (f serverFacts) describeHostProblem() *Notice {
 		return nil
 	}
 	return &Notice{
-		Kind: NoticeCannotSend, Remedy: host.Remedy, Cause: host.Text, Reasons: []string{host.Text + "; " + host.Advice}, isAboutHost: true,
+		Kind: NoticeCannotSend, Remedy: host.Remedy, Cause: host.Text, Reasons: []string{host.Text + "; " + host.Advice}, isAboutHost: true, subject: SubjectHost,
 		textFor: func(string, time.Time) string { return "Cannot send images. " + asSentence(host.Text) },
 	}
 }

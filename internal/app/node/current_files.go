@@ -162,10 +162,10 @@ func (n *Node) diagnoseWithCurrentFiles(ctx context.Context) (doctor.Report, err
 // checkStaleFiles reports the files whose current content is not in use.
 func (n *Node) checkStaleFiles(context.Context) (findings []doctor.Finding) {
 	for _, reason := range n.watcher.unusableFiles() {
-		findings = append(findings, doctor.Finding{Name: "secret file", State: doctor.StateFailed, Observed: reason, Fix: "correct the file, and keep the old secret valid until then"})
+		findings = append(findings, doctor.Finding{Name: "secret file", State: doctor.StateFailed, Subject: diagnosis.SubjectUnusableFile, Observed: reason, Fix: "correct the file, and keep the old secret valid until then"})
 	}
 	for _, f := range n.withheldFiles() {
-		findings = append(findings, doctor.Finding{Name: "secret file", State: doctor.StateFailed, Observed: f.describe()}.WithFix(withheldAdvice))
+		findings = append(findings, doctor.Finding{Name: "secret file", State: doctor.StateFailed, Subject: diagnosis.SubjectWaitingFile, Observed: f.describe()}.WithFix(withheldAdvice))
 	}
 	if n.watcher.isApplying.Load() && len(findings) == 0 { // Every poll applies an unusable file again.
 		return []doctor.Finding{{
