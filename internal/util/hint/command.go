@@ -11,6 +11,14 @@ import (
 // login, because only the reader knows how it has reached the instance.
 type Command []string
 
+// Name returns the subcommand, such as "verify" or "unsent drop".
+func (c Command) Name() string {
+	if len(c) > 1 && c[0] == "unsent" && FlagOf(c[1]) == "" {
+		return c[0] + " " + c[1]
+	}
+	return strings.Join(c[:min(1, len(c))], "")
+}
+
 // String returns the command line for a POSIX shell.
 func (c Command) String() string {
 	words := []string{"orthanc-oauth"}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/util/hint"
 )
 
 func TestPrintStatus_FitsThreeInstancesOnOneScreen(t *testing.T) {
@@ -53,5 +54,27 @@ func TestPrintStatus_KeepsTheNumberOfTokenRequests(t *testing.T) {
 	}
 	if out := printStatusAt(t, 0, fleetOf("gossip")); !strings.Contains(out, "417 (1251 without sharing), since 2026-12-27") {
 		t.Errorf("a pipe gets\n%s", out)
+	}
+}
+
+func TestPrintStatus_PrintsEachCommandOnceForEachInstance(t *testing.T) {
+	resend := []hint.Command{{"resend", "pacs"}}
+	list := hint.Command{"unsent", "--server", "pacs"}
+	situation := []diagnosis.Notice{
+		{Kind: diagnosis.NoticeCannotSend, Text: "Studies wait.", Advice: "resend them", Commands: resend, ListCommand: list},
+		{Kind: diagnosis.NoticeHeld, Text: "Studies are held.", Advice: "decide", ListCommand: list},
+		{Kind: diagnosis.NoticeUnchecked, Text: "Some are unchecked.", Advice: "compare", Commands: resend},
+	}
+	for _, width := range []int{0, 200} {
+		east, west := statusOf("east", situation...), statusOf("west", situation[2])
+		var out strings.Builder
+		if err := PrintStatus(connected(&out, width, east.URL, west.URL), []StatusResult{east, west}); err != nil {
+			t.Fatal(err)
+		}
+		for _, want := range []string{"resend pacs " + east.URL, "resend pacs " + west.URL, "unsent --server pacs", "compare (see the resend command above)"} {
+			if strings.Count(out.String(), want) != 1 {
+				t.Errorf("want %q once in\n%s", want, out.String())
+			}
+		}
 	}
 }
