@@ -21,6 +21,7 @@ const (
 type fakeStudy struct {
 	text, lastUpdate        string
 	revision, writes        int
+	lastChange              int
 	beforeWrite, afterWrite func()
 	readError, writeError   error
 }
@@ -33,6 +34,12 @@ func (s *fakeStudy) store(text string) {
 func (s *fakeStudy) Do(request orthanc.Request) (orthanc.Response, error) {
 	if path.Base(request.URI) == "LastUpdate" {
 		return orthanc.Response{Body: []byte(s.lastUpdate)}, nil
+	}
+	if request.URI == "/changes?last" {
+		return orthanc.Response{Body: []byte(`{"Last":` + strconv.Itoa(s.lastChange) + `}`)}, nil
+	}
+	if path.Base(request.URI) == "series" {
+		return orthanc.Response{Body: []byte(`[{"Instances":["` + first + `","` + second + `"]}]`)}, nil
 	}
 	if request.Method == http.MethodGet {
 		if s.revision == 0 && s.readError == nil {
@@ -156,5 +163,35 @@ func TestGiveUp_NamesItsImagesInASecondListUntilTheStudyIsWithheld(t *testing.T)
 	record := Parse(study.text)
 	if strings.Contains(study.text, "archive/") || !record.Has("archive", second) || !slices.Equal(record.ServersWithGivenUp(), []string{"offsite"}) {
 		t.Errorf("after the study was withheld, the record is %s", study.text)
+	}
+}
+
+func TestWithholdStudy_AndGiveUpKeepEachOthersLists(t *testing.T) {
+	const later = "33333333-cccccccc-00000000-00000000-00000000"
+	study := &fakeStudy{lastUpdate: "20270101T000000", lastChange: 7}
+	for _, server := range []string{"archive", "offsite"} {
+		if err := GiveUp(orthanc.Client{Transport: study}, "study", server, []string{first}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := WithholdStudy(orthanc.Client{Transport: study}, "study", "archive"); err != nil {
+		t.Fatal(err)
+	}
+	study.lastUpdate = "20270102T000000"
+	if err := GiveUp(orthanc.Client{Transport: study}, "study", "archive", []string{first, later}); err != nil {
+		t.Fatal(err)
+	}
+	const want = `{"archive":["11111111-aaaaaaaa","22222222-bbbbbbbb","33333333-cccccccc"],"archive/given_up":["33333333-cccccccc"],` +
+		`"archive/given_up_at":["33333333-cccccccc 20270102T000000"],"archive/last_change":["7"],` +
+		`"offsite":["11111111-aaaaaaaa"],"offsite/given_up":["11111111-aaaaaaaa"],"offsite/given_up_at":["11111111-aaaaaaaa 20270101T000000"]}`
+	if study.text != want {
+		t.Errorf("the record is %s", study.text)
+	}
+	record := Parse(study.text)
+	if !record.WithholdsChange("archive", first, 7) || record.WithholdsChange("archive", first, 8) || record.WithholdsChange("offsite", first, 7) {
+		t.Error("want only the changes up to 7 withheld, and only from archive")
+	}
+	if servers := record.ServersWithGivenUp(); !slices.Equal(servers, []string{"archive", "offsite"}) {
+		t.Errorf("images were given up for %q", servers)
 	}
 }
