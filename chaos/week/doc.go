@@ -13,5 +13,7 @@
 // generous deadline. The plugin must recover without help, with one exception: slow 504s cause pauses of
 // five minutes, which the command resend skips.
 //
+// A third site has the installed Orthanc of Debian 12 and larger studies. It must lose no image and need no command.
+//
 // The suite needs Orthanc 1.13 with its DICOMweb and PostgreSQL plugins, a PostgreSQL server and DCMTK.
 package week

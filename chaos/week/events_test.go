@@ -25,6 +25,7 @@ const (
 func (p *play) apply(e Event) {
 	map[Kind]func(Event){
 		QuietDay:       func(e Event) { p.modalities.send(e.Studies...) },
+		Reload:         p.reload,
 		Restart:        func(e Event) { p.interrupt(e, len(p.orthancs), (*testsite.Orthanc).Terminate) },
 		Kill:           func(e Event) { p.interrupt(e, 1, func(o *testsite.Orthanc) { o.Kill() }) },
 		ProviderOutage: p.failProvider,
@@ -32,6 +33,15 @@ func (p *play) apply(e Event) {
 		SlowFailures:   p.failSlowly,
 		HangAndRestart: p.hangAndRestart,
 	}[e.Kind](e)
+}
+
+// reload reloads the configuration while studies arrive.
+func (p *play) reload(e Event) {
+	wait := p.modalities.sendMeanwhile(e.Studies)
+	if err := p.orthancs[e.Orthanc].Post(p.T.Context(), "/dicomweb-oauth/reload", struct{}{}, nil); err != nil {
+		p.T.Error(err)
+	}
+	wait()
 }
 
 // interrupt ends and starts a number of Orthancs in turn. Each ends while it receives studies, and while the

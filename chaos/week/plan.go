@@ -11,6 +11,7 @@ type Kind string
 // The values of Kind.
 const (
 	QuietDay       Kind = "quiet day"
+	Reload         Kind = "reload"
 	Restart        Kind = "restart" // Several Orthancs restart one after the other.
 	Kill           Kind = "kill"
 	ProviderOutage Kind = "provider outage"
@@ -60,6 +61,17 @@ func NewPlans(seed uint64) []Plan {
 	killed := p.random.IntN(len(kinds))
 	kinds[killed] = append(kinds[killed], Kill)
 	return []Plan{p.drawPlan("SQLite", 1, kinds[0]), p.drawPlan("PostgreSQL", 2, kinds[1])}
+}
+
+// NewDebian12Plan returns the week of a site that must need no command. It has no kill, which leaves an unchecked entry there.
+func NewDebian12Plan(seed uint64) Plan {
+	p := &planner{random: rand.New(rand.NewPCG(seed, 0))}
+	plan := p.drawPlan("Debian 12", 1, []Kind{QuietDay, Reload, Restart, Restart, ProviderOutage, ArchiveOutage})
+	for _, event := range plan.Events { // A restart interrupts the upload of the first study, and the arrival of the fourth.
+		event.Studies[0].ImageBytes = slices.Repeat([]int{ctImageBytes}, 300)
+		event.Studies[3].ImageBytes = slices.Repeat([]int{ctImageBytes}, 100)
+	}
+	return plan
 }
 
 // planner draws everything in advance, so that the timing of a run cannot change what a build meets.

@@ -14,6 +14,8 @@ import (
 	"sync"
 	"testing"
 
+	"orthanc-oauth/chaos/testsite"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/testkit/compattest"
 	"orthanc-oauth/internal/testkit/testenv"
 )
@@ -33,11 +35,7 @@ func TestWeek_TheCandidateIsNotWorseThanTheReference(t *testing.T) {
 	testenv.RequireCommand(t, "dcmsend")
 	builds := selectBuilds(t)
 	plans := map[string]Plan{}
-	for text := range strings.FieldsSeq(cmp.Or(strings.TrimSpace(*seedFlag), strconv.Itoa(rand.N(1_000_000)))) {
-		seed, err := strconv.ParseUint(text, 10, 64)
-		if err != nil {
-			t.Fatalf("the seed %q is not a number", text)
-		}
+	for _, seed := range selectSeeds(t) {
 		for _, plan := range selectEvents(t, NewPlans(seed)) {
 			plans[fmt.Sprintf("seed %d, %s", seed, plan.Site)] = plan
 		}
@@ -47,6 +45,40 @@ func TestWeek_TheCandidateIsNotWorseThanTheReference(t *testing.T) {
 		sites.Go(func() { t.Run(name, func(t *testing.T) { compareBuilds(t, plan, builds) }) })
 	}
 	sites.Wait()
+}
+
+// The previous release does not forward on Debian 12, so this week has no reference.
+func TestWeek_Debian12NeedsNoCommand(t *testing.T) {
+	testenv.RequireCommand(t, "storescu")
+	testenv.RequireCommand(t, "dcmsend")
+	for _, seed := range selectSeeds(t) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			plan := NewDebian12Plan(seed)
+			plan.Events = slices.DeleteFunc(plan.Events, func(e Event) bool { return !regexp.MustCompile(*eventsFlag).MatchString(string(e.Kind)) })
+			p := newPlay(t, plan, findBuild(t, cmp.Or(*candidateFlag, currentBuild)).Plugin)
+			if counts := p.run(); counts.Missing+counts.Held+counts.Listed > 0 {
+				t.Errorf("the week ends with %+v", counts)
+			}
+			testsite.Await(t, stepTimeout, func() error {
+				var status struct{ Data diagnosis.Status }
+				if err := p.orthancs[0].Get(t.Context(), "/dicomweb-oauth/status", &status); err != nil || status.Data.Status == diagnosis.Healthy {
+					return err
+				}
+				return fmt.Errorf("the status is %+v", status.Data)
+			})
+		})
+	}
+}
+
+func selectSeeds(t *testing.T) (seeds []uint64) {
+	for text := range strings.FieldsSeq(cmp.Or(strings.TrimSpace(*seedFlag), strconv.Itoa(rand.N(1_000_000)))) {
+		seed, err := strconv.ParseUint(text, 10, 64)
+		if err != nil {
+			t.Fatalf("the seed %q is not a number", text)
+		}
+		seeds = append(seeds, seed)
+	}
+	return seeds
 }
 
 // compareBuilds lets all builds play at once, so that other load on the machine hits them alike. The first
