@@ -67,8 +67,12 @@ func TestLibraryFleet_NamesAPeerDuringItsOutage(t *testing.T) {
 	if failures := north.mustCall(t, http.MethodGet, "/dicomweb-oauth/failures", ""); strings.Contains(failures, "discarded") {
 		t.Errorf("a study that was kept is shown as dropped: %s", failures)
 	}
+	dropped := "dropped 1 study (1 image): "
+	if north.dicomWebMinorVersion(t) < reportsRunningJobs { // A drop can withhold more images than are listed there.
+		dropped = "dropped 1 study: "
+	}
 	for _, study := range studies {
-		act("drop", admin.UnsentSelection{Study: study}, 1, "dropped 1 study (1 image): "+study)
+		act("drop", admin.UnsentSelection{Study: study}, 1, dropped+study)
 	}
 	north.awaitUnsent(0)
 	north.awaitText("status", "The last request to pacs failed")

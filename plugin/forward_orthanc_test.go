@@ -12,6 +12,7 @@ import (
 
 	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/testkit/testenv"
 )
 
 // This file tests the setting Forward.
@@ -47,7 +48,9 @@ func (l *forwardLab) start() {
 	l.t.Helper()
 	l.orthancProcess = startOrthanc(l.t, l.library, l.settings)
 	l.awaitRegistration(l.t, 0)
-	l.skipUnlessJobsListResources(l.t, reportsRunningJobs)
+	if l.settings["PostgreSQL"] != nil {
+		l.skipUnlessJobsListResources(l.t, reportsRunningJobs)
+	}
 }
 
 func (l *forwardLab) reload(forwarding ...string) {
@@ -135,6 +138,9 @@ func (l *forwardLab) testWhatIsSent() {
 	l.mustCall(l.t, http.MethodPost, "/studies/"+study+"/anonymize", `{"Keep": ["SOPInstanceUID"], "Force": true}`)
 	l.importStudy("3.1")
 	l.awaitForwarded("pacs:3.1")
+	if l.dicomWebMinorVersion(l.t) < reportsRunningJobs { // Debian 12's Orthanc has no labels.
+		return
+	}
 	if labels := l.mustCall(l.t, http.MethodGet, "/tools/labels", ""); strings.Contains(labels, "unsent") {
 		l.t.Errorf("the labels are %s", labels)
 	}
@@ -158,6 +164,10 @@ func (l *forwardLab) testRestarts() {
 	l.respond(l.storeAll)
 	l.start()
 	l.awaitForwarded("pacs:1.1", "pacs:2.1")
+	if l.dicomWebMinorVersion(l.t) < reportsRunningJobs { // The kill may have hidden the failure of a user's job.
+		l.actOnUnsent("acknowledge", admin.UnsentSelection{State: "unchecked", Server: "pacs"}, 1)
+		l.actOnUnsent("acknowledge", admin.UnsentSelection{State: "unchecked", Server: "other"}, 1)
+	}
 	if unsent := l.listUnsent(""); len(unsent) > 0 {
 		l.t.Errorf("these studies are listed: %+v", unsent)
 	}
@@ -228,17 +238,72 @@ func (l *forwardLab) testResendingJustAfterTurningOff() {
 	})
 }
 
-// Both Orthancs that cannot forward must start and say so. The oldest one is only tested where it is installed.
-func (l *forwardLab) testCannotWork() {
-	l.orthancProcess = startOrthanc(l.t, l.library, l.settings)
-	l.awaitRegistration(l.t, 0)
-	want := "is too old for Forward"
-	if strings.Contains(l.mustCall(l.t, http.MethodGet, "/system", ""), `"ReadOnly"`) {
-		l.stopCleanly(l.t)
-		l.settings["ReadOnly"] = true
-		l.orthancProcess = startOrthanc(l.t, l.library, l.settings)
-		want = "this Orthanc is ReadOnly"
+// failInBothLists has Forward and a user's job fail for a new study. Before DICOMweb plugin 1.18, each has its own list.
+func (l *forwardLab) failInBothLists(images ...string) (study string) {
+	l.t.Helper()
+	listed := len(l.listUnsent(""))
+	study = l.importStudy(images...)
+	l.awaitUnsent(listed + 1)
+	l.send("pacs", study)
+	l.awaitJobs(0, pending, running)
+	l.awaitUnsent(listed + 1)
+	return study
+}
+
+func (l *forwardLab) failAll(w http.ResponseWriter, _ *http.Request, _ []string) {
+	w.WriteHeader(http.StatusBadGateway)
+}
+
+func (l *forwardLab) testUsersJobBesideForward() {
+	l.respond(l.failAll)
+	l.start()
+	withheld := l.failInBothLists("1.1", "1.2")
+	l.failInBothLists("2.1")
+	l.actOnUnsent("drop", admin.UnsentSelection{All: true}, 0)
+	l.actOnUnsent("drop", admin.UnsentSelection{Study: withheld}, 1)
+	l.awaitUnsent(1)
+	l.respond(l.storeAll)
+	l.mustCall(l.t, http.MethodPost, "/dicomweb-oauth/resend", "")
+	l.awaitForwarded("pacs:2.1")
+	l.awaitUnsent(0)
+	l.stopCleanly(l.t)
+	l.start()
+	l.importStudy("3.1")
+	l.awaitForwarded("pacs:3.1")
+}
+
+func (l *forwardLab) testDropOfAnArrivingStudy() {
+	l.settings["StableAge"] = neverStable
+	l.respond(l.failAll)
+	l.start()
+	if l.dicomWebMinorVersion(l.t) >= reportsRunningJobs {
+		return // The engine's drop names the queued images instead.
 	}
+	study := l.importStudy("1.1")
+	l.awaitQueued("pacs", 1)
+	l.send("pacs", study)
+	l.awaitUnsent(1)
+	l.actOnUnsent("drop", admin.UnsentSelection{All: true}, 0)
+	if result := l.actOnUnsent("drop", admin.UnsentSelection{Study: study}, 1); strings.Contains(result, "will still send") {
+		l.t.Errorf("the drop responds %s", result)
+	}
+	l.stopCleanly(l.t)
+	l.respond(l.storeAll)
+	l.settings["StableAge"] = 1
+	l.start()
+	l.importStudy("2.1")
+	l.awaitForwarded("pacs:2.1")
+}
+
+func (l *forwardLab) testCannotWork() {
+	l.start()
+	if !strings.Contains(l.mustCall(l.t, http.MethodGet, "/system", ""), `"ReadOnly"`) {
+		testenv.NeedsNewerOrthanc(l.t, "this one cannot be read-only")
+	}
+	l.stopCleanly(l.t)
+	l.settings["ReadOnly"] = true
+	l.orthancProcess = startOrthanc(l.t, l.library, l.settings)
+	const want = "this Orthanc is ReadOnly"
 	for route, text := range map[string]string{"status": `"status":"degraded"`, "unsent": want, "metrics": `orthanc_oauth_forward_ok{server="pacs"} 0`} {
 		eventually(l.t, func() error {
 			if body := l.mustCall(l.t, http.MethodGet, "/dicomweb-oauth/"+route, ""); !strings.Contains(body, text) {
@@ -259,6 +324,8 @@ func TestLibraryForward(t *testing.T) {
 		"sends a correction that arrives during the upload":      (*forwardLab).testCorrectionDuringUpload,
 		"resends the queue just after it is turned off":          (*forwardLab).testResendingJustAfterTurningOff,
 		"lists the queue when it is turned off":                  (*forwardLab).testTurningOff,
+		"has one list with users' jobs, which one drop covers":   (*forwardLab).testUsersJobBesideForward,
+		"does not send a study that was dropped as it arrived":   (*forwardLab).testDropOfAnArrivingStudy,
 		"says when it cannot work":                               (*forwardLab).testCannotWork,
 	} {
 		t.Run(name, func(t *testing.T) {

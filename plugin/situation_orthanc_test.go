@@ -64,6 +64,9 @@ func (l *forwardLab) testSituationInAnOutage(httpStatus int) {
 		}
 	}
 	eventually(l.t, func() error {
+		if l.dicomWebMinorVersion(l.t) < reportsRunningJobs { // Debian 12's Orthanc has no labels.
+			return nil
+		}
 		label, labels := l.listUnsent("")[0].Label, l.mustCall(l.t, http.MethodGet, "/studies/"+study+"/labels", "")
 		if label == "" || !strings.Contains(labels, `"`+label+`"`) {
 			return fmt.Errorf("the list names the label %q, but the study has %s", label, labels)

@@ -24,9 +24,8 @@ settings that init has no flag for are kept, and so are Forward and Resend. --fo
 the whole file.
 
 With --forward, Orthanc sends every new image to this archive, and retries failed uploads.
-With --resend, it only retries failed uploads, to all archives. Both need the plugin, and
-Orthanc's DICOMweb plugin 1.18 or newer, as in Debian 13. With an older one, as in Debian 12
-or Ubuntu 24.04, forward with the script forward.lua, and retry failed uploads with the
+With --resend, it only retries failed uploads, to all archives. Both need the plugin. --resend
+also needs Orthanc's DICOMweb plugin 1.18 or newer, as in Debian 13; with an older one, use the
 command resend. Orthanc reports the version at /plugins/dicom-web.
 
 If --update comes with only --forward, --resend, --peers or --client-secret-expires, init

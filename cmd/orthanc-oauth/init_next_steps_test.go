@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -120,8 +121,11 @@ func TestInit_SaysWhereUploadsAreRetriedAndWhichScriptToRemove(t *testing.T) {
 		{[]string{"--update", "--forward=false"}, false},
 	} {
 		got := e.runInit(initSecret, step.args...)
-		for _, text := range []string{"resubmits failed jobs", "retried only with Orthanc's DICOMweb plugin 1.18", "Older versions, as in Debian 12 or Ubuntu 24.04, retry nothing", "resend archive"} {
-			if got.code != exitOK || strings.Contains(got.out, text) != step.want {
+		if got.code != exitOK || strings.Contains(got.out, "resubmits failed jobs") != step.want {
+			t.Errorf("%v: %+v", step.args, got)
+		}
+		for _, text := range []string{"retried only with Orthanc's DICOMweb plugin 1.18", "Older versions, as in Debian 12 or Ubuntu 24.04, retry nothing", "resend archive"} {
+			if strings.Contains(got.out, text) != (step.want && slices.Contains(step.args, "--resend")) { // Forward works with each version.
 				t.Errorf("%v: %q: %+v", step.args, text, got)
 			}
 		}

@@ -201,7 +201,7 @@ func (f serverFacts) isListEmpty() bool {
 
 // isListComplete reports whether the counts of unsent studies cover all that Orthanc was asked to send to the server.
 func (f serverFacts) isListComplete() bool {
-	isCurrent := !f.site.UsesProxyList() && !f.isReadingJobs && !f.isResendBroken
+	isCurrent := (!f.site.UsesProxyList() || f.unsent.IsAutomatic) && !f.isReadingJobs && !f.isResendBroken
 	return isCurrent && !f.unsent.HasFormerQueue && f.unsent.UnfinishedJobs.Total == 0
 }
 

@@ -168,7 +168,7 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 		incomplete = "info list_incomplete: The list of unsent studies is incomplete, because the images that Forward had queued for pacs are still being added to it; look again in a few seconds"
 		catchingUp = "Catching up: 12 studies (36 images) are left for pacs. They are being sent now; no action is needed"
 		byCommand  = `resend the waiting studies with this command, and not with Orthanc's "Resubmit", which skips images: orthanc-oauth resend pacs [list]`
-		restarted  = "\nok restarted: A restart of Orthanc drops its queued uploads without listing them; after a restart, find the missing studies: orthanc-oauth verify pacs --since 7d"
+		restarted  = "\nok restarted: A restart of Orthanc drops the queued uploads of users and scripts without listing them; after a restart, find the missing studies: orthanc-oauth verify pacs --since 7d"
 		clears     = "; this message clears after the next successful upload"
 		stuck      = "warning keeps_failing!: 1 study (3 images) for pacs keeps failing, although other studies have arrived. A gateway fails. " +
 			"It is still waiting, and will be sent automatically once the cause is fixed; " +
@@ -354,6 +354,14 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 		"Debian 12 just after an outage": {
 			changes{withOldPlugin, listed(2, 1)},
 			"warning waiting!: 2 studies (6 images) are waiting for pacs. This instance cannot resend automatically; once the cause is fixed, " + byCommand + forwardOff + restarted,
+		},
+		"Debian 12 with Forward and a user's failed job": {
+			changes{withOldPlugin, listed(2, 1), func(s *site) {
+				s.unsent.IsAutomatic = true
+				s.unsent.ByCommand = 1
+			}},
+			"warning waiting!: 2 studies (6 images) are waiting for pacs. Forward retries only its own uploads, and not the 1 study that a user or a script has sent; " +
+				"once the cause is fixed, " + byCommand + forwardOff + restarted,
 		},
 		"held and lost studies": {
 			changes{func(s *site) {

@@ -39,7 +39,7 @@ type BacklogStatus struct {
 	UnrecordedDrops int `json:"unrecorded_drops,omitempty"`
 	// TracksFailedJobs is nil while Orthanc is starting, and otherwise true.
 	TracksFailedJobs *bool `json:"tracks_failed_jobs,omitempty"`
-	// ResentByCommand says that the instance cannot submit jobs, so that the command resend does.
+	// ResentByCommand says that only the command resend sends the entries that have an ID.
 	ResentByCommand bool `json:"resent_by_command,omitempty"`
 	// Sidecar says that the instance's address is not that of Orthanc.
 	Sidecar bool `json:"sidecar,omitempty"`
@@ -102,7 +102,7 @@ func StatusOfBacklog(b Backlog, summary resend.Summary) *BacklogStatus {
 
 // awaitsRequest reports whether a server has a waiting study that nothing will retry.
 func awaitsRequest(server resend.ServerSummary) bool {
-	return !server.IsAutomatic && server.Sending.Studies < server.Waiting.Studies
+	return server.ByCommand > 0 || !server.IsAutomatic && server.Sending.Studies < server.Waiting.Studies
 }
 
 // RelevantLimitations returns the limitations that matter for the current list. The doctor and the

@@ -25,7 +25,7 @@ type Fleet struct {
 // MemberFlags is what a member reports about its studies.
 type MemberFlags struct {
 	HasList       bool `json:"has_list"`             // It keeps a list of unsent studies.
-	ProxyList     bool `json:"proxy_list,omitempty"` // Its proxy keeps that list, so it cannot forward.
+	ProxyList     bool `json:"proxy_list,omitempty"` // Its proxy keeps all of that list, because it cannot forward.
 	Forwards      bool `json:"forwards"`             // At least one server has Forward.
 	ForwardsToAll bool `json:"forwards_to_all"`      // Every server has Forward.
 	Waiting       bool `json:"waiting"`              // Studies have failed or are delayed.

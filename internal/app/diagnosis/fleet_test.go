@@ -126,5 +126,6 @@ func TestCompareForwarding_NotesOnlyKnownDifferences(t *testing.T) {
 	wantEqual(t, "both on", compare(on), "")
 	wantEqual(t, "both off", compare(off, withManualResending), "")
 	wantEqual(t, "an older peer", compare(MemberStatus{Name: "north"}), "")
-	wantEqual(t, "unable to forward", compare(on, withOldPlugin), "")
+	wantEqual(t, "unable to forward", compare(on, asSidecar), "")
+	wantEqual(t, "off on Debian 12", compare(on, withOldPlugin), compare(on, withManualResending))
 }

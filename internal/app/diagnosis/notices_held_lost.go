@@ -162,7 +162,7 @@ func dryRunCommand(server string) hint.Command {
 // describeRestart is for an Orthanc whose queued jobs no list has. The plugin cannot tell whether there were any.
 func describeRestart(server string) Notice {
 	return Notice{
-		Kind: NoticeRestarted, Text: "A restart of Orthanc drops its queued uploads without listing them.",
+		Kind: NoticeRestarted, Text: "A restart of Orthanc drops the queued uploads of users and scripts without listing them.",
 		Advice: "after a restart, find the missing studies", Commands: []hint.Command{verifyCommand(server, time.Now())},
 	}
 }

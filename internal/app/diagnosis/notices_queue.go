@@ -150,8 +150,12 @@ const adviceOnResubmit = `and not with Orthanc's "Resubmit", which skips images`
 func (f serverFacts) addWhoResends(n *Notice, condition string) {
 	n.isLate = n.isLate || awaitsRequest(f.unsent)
 	switch {
-	case f.site.UsesProxyList():
-		n.Text += ". This instance cannot resend automatically."
+	case f.site.UsesProxyList() && !f.isAutomatic():
+		if f.unsent.IsAutomatic {
+			n.Text += ". Forward retries only its own uploads, and not the " + wording.Studies(f.unsent.ByCommand) + " that a user or a script has sent."
+		} else {
+			n.Text += ". This instance cannot resend automatically."
+		}
 		n.Advice = strings.TrimPrefix(n.Advice+"; once the cause is fixed, resend the waiting studies with this command, "+adviceOnResubmit, "; ")
 		n.Commands = []hint.Command{{"resend", f.argument()}}
 	case f.isResendBroken:

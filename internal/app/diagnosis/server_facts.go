@@ -87,7 +87,7 @@ func (f serverFacts) listCommand(listed resend.Counts) hint.Command {
 	return hint.Command{"unsent", "--details", "--server", f.argument()}
 }
 
-func (f serverFacts) isAutomatic() bool { return f.unsent.IsAutomatic }
+func (f serverFacts) isAutomatic() bool { return f.unsent.IsAutomatic && f.unsent.ByCommand == 0 }
 
 // waiting counts the due studies, whether they are listed or not.
 func (f serverFacts) waiting() amount {

@@ -211,7 +211,7 @@ func (a Assessment) Flags() MemberFlags {
 	forwards := hasServer(func(s ServerStatus) bool { return s.Forward != nil })
 	hasCurrentProblem := hasServer(func(s ServerStatus) bool { return s.State == StateStopped || s.State == StateAtRisk })
 	return MemberFlags{
-		HasList: true, ProxyList: a.site.UsesProxyList(), Forwards: forwards, ForwardsToAll: forwards && len(a.serversWithoutForward()) == 0,
+		HasList: true, ProxyList: a.site.RefusesForward(), Forwards: forwards, ForwardsToAll: forwards && len(a.serversWithoutForward()) == 0,
 		Waiting:   slices.ContainsFunc(a.Notices, Notice.HasDelayedStudies),
 		Held:      hasFlag(flagHeld),
 		Unchecked: hasFlag(flagUnchecked),

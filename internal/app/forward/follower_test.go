@@ -191,7 +191,7 @@ func TestStatus_SaysWhyForwardingCannotWork(t *testing.T) {
 		prepare   func(*member)
 		isWorking bool
 	}{
-		"too old":                  {func(m *member) { m.caps.TracksFailedJobs = false }, false},
+		"untested with a database": {func(m *member) { m.caps.TracksFailedJobs = false }, false},
 		"ReadOnly":                 {func(m *member) { m.caps.ReadOnly = true }, false},
 		"DatabaseServerIdentifier": {func(m *member) { m.caps.FixedIdentifier = false }, true},
 		"cannot save the position": {func(m *member) { m.db.isFull = true }, false},

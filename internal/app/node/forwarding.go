@@ -1,8 +1,11 @@
 package node
 
 import (
+	"context"
+
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/forward"
 	"orthanc-oauth/internal/util/hint"
 )
@@ -24,4 +27,18 @@ func (n *Node) forwardStatus() map[string]*diagnosis.ForwardStatus {
 		}
 	}
 	return all
+}
+
+// scriptChecks returns a note for an Orthanc that forwards with forward.lua, although it could use Forward.
+func (n *Node) scriptChecks() []doctor.Check {
+	conf := n.currentState().conf
+	if n.cfg.Resend == nil || n.cfg.Resend.Capabilities().RefusesForward() || conf.CountForwarding() > 0 || !conf.HasForwardScript() {
+		return nil
+	}
+	note := doctor.Finding{
+		Name: diagnosis.FindingForward, State: doctor.StateNote,
+		Observed: "Orthanc forwards with forward.lua, which can fail or skip a study without showing in the status",
+		Fix:      `switch to the setting Forward, as in "Switch from the script" of docs/operations/forwarding-script.md`,
+	}
+	return []doctor.Check{{Group: diagnosis.FindingForward, Name: "script", Run: func(context.Context) []doctor.Finding { return []doctor.Finding{note} }}}
 }

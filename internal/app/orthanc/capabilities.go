@@ -87,8 +87,8 @@ func (c Capabilities) Limitations() []hint.Warning {
 	switch {
 	case !c.TracksFailedJobs:
 		list = append(list, hint.Warning{
-			Text: fmt.Sprintf("uploads are resent only by the command resend, and the jobs that a restart of Orthanc drops are not shown as unsent, because version %s of the DICOMweb plugin does not report what a job sends", c.DICOMwebVersion),
-			Advice: "upgrade the DICOMweb plugin: version 1.18 or newer can resend automatically, and 1.23 or newer also lists the jobs that were queued when Orthanc stopped; " +
+			Text: fmt.Sprintf("the uploads of users and scripts are resent only by the command resend, and those that a restart of Orthanc drops are not shown as unsent, because version %s of the DICOMweb plugin does not report what a job sends", c.DICOMwebVersion),
+			Advice: "upgrade the DICOMweb plugin: version 1.18 or newer can resend them automatically, and 1.23 or newer also lists the jobs that were queued when Orthanc stopped; " +
 				`until then, let the job queue empty before a restart, and do not use Orthanc's "Resubmit", which skips images; ` +
 				"after a restart, the command send can send the missing studies that belong in this archive, and verify finds them",
 		})
@@ -119,8 +119,14 @@ func (c Capabilities) Limitations() []hint.Warning {
 	return list
 }
 
-// UsesProxyList reports whether the proxy keeps the list of unsent studies, and a command has to resend them.
+// UsesProxyList reports whether the proxy lists the failed uploads of users and scripts, and a command has to resend them.
 func (c Capabilities) UsesProxyList() bool { return c.Known && !c.TracksFailedJobs }
+
+// RefusesForward is true for a sidecar, and for an old DICOMweb plugin together with a database plugin, which is untested.
+// Forward does not need the content of jobs, because the engine marks its own.
+func (c Capabilities) RefusesForward() bool {
+	return c.IsSidecar || c.UsesProxyList() && c.SharedDatabase
+}
 
 // ListsEveryFailure reports whether a failed upload is certain to enter the backlog and to stay there.
 func (c Capabilities) ListsEveryFailure() bool {

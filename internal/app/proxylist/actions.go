@@ -20,15 +20,24 @@ import (
 // ErrUseCommand is the error of a resend of this list's entries.
 var ErrUseCommand = errors.New("this instance cannot submit jobs to Orthanc itself, so nothing was sent")
 
-// Resend fails for the entries of this list, because the command submits their jobs.
+// Resend starts to send the engine's entries, and counts those of this list, because the command submits their jobs. It
+// fails if there are only those.
 func (l *List) Resend(ctx context.Context, selection resend.Selection) (resend.Selected, error) {
-	switch {
-	case len(l.selectEntries(ctx, selection, isResendable)) > 0:
+	entries := l.selectEntries(ctx, selection, isResendable)
+	selected, err := l.inEngine(ctx, selection, (*resend.Engine).Resend)
+	if len(entries) > 0 && isEmptyResult(selected, err) {
 		return resend.Selected{}, ErrUseCommand
-	case l.cfg.Engine != nil:
-		return l.cfg.Engine.Resend(ctx, selection)
 	}
-	return resend.Selected{}, errorIfNamed(selection)
+	selected.LeftToCommand = len(entries)
+	return selected, err
+}
+
+// inEngine applies an action to the engine's entries, of which a sidecar has none.
+func (l *List) inEngine(ctx context.Context, selection resend.Selection, action func(*resend.Engine, context.Context, resend.Selection) (resend.Selected, error)) (resend.Selected, error) {
+	if l.cfg.Engine == nil {
+		return resend.Selected{}, errorIfNamed(selection)
+	}
+	return action(l.cfg.Engine, ctx, selection)
 }
 
 // Drop removes the selected entries that have a study.
@@ -42,8 +51,9 @@ func (l *List) Drop(ctx context.Context, selection resend.Selection) (resend.Sel
 
 func (l *List) drop(ctx context.Context, selection resend.Selection) (resend.Selected, error) {
 	entries := l.selectEntries(ctx, selection, isDroppable)
-	if len(entries) == 0 && l.cfg.Engine != nil {
-		return l.cfg.Engine.Drop(ctx, selection)
+	selected, err := l.inEngine(ctx, selection, (*resend.Engine).Drop)
+	if selection.Study == "" {
+		entries = l.withoutForwarded(entries, &selected)
 	}
 	if selection.Recorded != nil {
 		entries = slices.DeleteFunc(entries, func(e *entry) bool {
@@ -53,11 +63,14 @@ func (l *List) drop(ctx context.Context, selection resend.Selection) (resend.Sel
 	}
 	l.unlocatedDrops.Add(int64(len(entries))) // They must be counted before they leave the list, until recordDrops counts them.
 	defer l.unlocatedDrops.Add(-int64(len(entries)))
-	selected, dropped := l.remove(ctx, entries, upload.FateDropped)
-	selected.LogDrop(l.cfg.Log)
+	own, dropped := l.remove(ctx, entries, upload.FateDropped)
+	if own.Studies == 0 {
+		return selected, err
+	}
+	own.LogDrop(l.cfg.Log)
+	selected = combine(selected, own)
+	l.withholdFromForward(ctx, dropped, &selected)
 	switch {
-	case selected.Studies == 0:
-		return selected, errorIfNamed(selection)
 	case l.Capabilities().ReadOnly:
 		selected.IsReadOnly = true
 		selected.Unrecorded = selected.Studies
@@ -127,15 +140,13 @@ func CountOtherImages(client orthanc.Client, givenUp []resend.StudyName) (total 
 // Acknowledge removes the selected lost and unchecked entries.
 func (l *List) Acknowledge(ctx context.Context, selection resend.Selection) (resend.Selected, error) {
 	entries := l.selectEntries(ctx, selection, isAcknowledgeable)
-	if len(entries) == 0 && l.cfg.Engine != nil {
-		return l.cfg.Engine.Acknowledge(ctx, selection)
+	selected, err := l.inEngine(ctx, selection, (*resend.Engine).Acknowledge)
+	own, _ := l.remove(ctx, entries, upload.FateAcknowledged)
+	if own.Studies == 0 {
+		return selected, err
 	}
-	selected, _ := l.remove(ctx, entries, upload.FateAcknowledged)
-	selected.LogAcknowledgement(l.cfg.Log)
-	if selected.Studies == 0 {
-		return selected, errorIfNamed(selection)
-	}
-	return selected, nil
+	own.LogAcknowledgement(l.cfg.Log)
+	return combine(selected, own), nil
 }
 
 // errorIfNamed returns the error of an action that has found nothing.
@@ -160,13 +171,21 @@ func (l *List) selectEntries(ctx context.Context, selection resend.Selection, ap
 		return nil
 	}
 	matches := func(wanted, value string) bool { return wanted == "" || wanted == cmp.Or(value, resend.Unknown) }
+	isCountedInEngine := map[resend.StudyName]bool{} // The operator cannot have counted an entry that is behind one of these.
+	if selection.Counted != nil && l.cfg.Engine != nil {
+		for _, e := range l.cfg.Engine.List(ctx) {
+			if e.State == resend.StateWaiting && selection.Counted[e.Fingerprint()] {
+				isCountedInEngine[resend.StudyName{Server: e.Server, Study: e.Study}] = true
+			}
+		}
+	}
 	configured := l.destinations()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, e := range l.entries {
 		described := configured.describe(e)
 		isNamed := matches(selection.Server, e.To.Server) && matches(string(selection.State), string(described.State))
-		isCounted := selection.Counted == nil || selection.Counted[described.Fingerprint()]
+		isCounted := selection.Counted == nil || selection.Counted[described.Fingerprint()] || isCountedInEngine[resend.StudyName{Server: described.Server, Study: described.Study}]
 		isSelected := matches(selection.Study, described.Study) && (isNamed && isCounted || slices.Contains(selection.AlsoFor, e.To.Server))
 		if isSelected && applies(described) {
 			entries = append(entries, e)
@@ -184,6 +203,9 @@ type removal struct {
 
 // remove removes those of the entries that are still listed, and returns their counts and records.
 func (l *List) remove(ctx context.Context, entries []*entry, fate upload.Fate) (selected resend.Selected, removed []removal) {
+	if len(entries) == 0 {
+		return selected, nil
+	}
 	defer l.flushSoon(ctx) // A crash must not bring the studies back.
 	configured := l.destinations()
 	l.mu.Lock()

@@ -9,7 +9,7 @@
 // says only that this cannot be ruled out; see unchecked.go.
 //
 // A List is the only list that its node knows. In an Orthanc whose jobs can be followed, it passes every call on to the
-// engine, and moves its own entries there.
+// engine, and moves its own entries there. In any other Orthanc, the engine still keeps the studies of Forward; see both.go.
 //
 // docs/design/resending.md has the rules, and the format of the stored data.
 package proxylist

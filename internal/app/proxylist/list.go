@@ -99,7 +99,7 @@ func (l *List) Capabilities() resend.Capabilities {
 	return caps
 }
 
-// isInUse reports whether this list replaces the engine's.
+// isInUse reports whether this list, and not the engine, takes the failed jobs of users and scripts.
 func (l *List) isInUse() bool { return l.Capabilities().UsesProxyList() }
 
 // addLocked enters a failure into the entry of its study, within the limits. It returns the entry that has taken it.

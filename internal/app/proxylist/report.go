@@ -61,23 +61,29 @@ func (d destinations) describe(e *entry) resend.Entry {
 	return described
 }
 
+// describeAll returns the entries that operators see.
+func (l *List) describeAll() []resend.Entry {
+	configured := l.destinations()
+	l.mu.Lock()
+	list := make([]resend.Entry, 0, len(l.entries))
+	for _, e := range l.entries {
+		list = append(list, configured.describe(e))
+	}
+	l.mu.Unlock()
+	return slices.DeleteFunc(list, func(e resend.Entry) bool { return l.isBehindEngine(e, configured) })
+}
+
 // List returns the entries, the oldest first.
 func (l *List) List(ctx context.Context) []resend.Entry {
 	l.awaitLoading(ctx)
 	var list []resend.Entry
-	if l.cfg.Engine != nil { // It can have entries even if this list is in use, after a downgrade of the DICOMweb plugin.
+	if l.cfg.Engine != nil {
 		list = l.cfg.Engine.List(ctx)
 	}
 	if !l.isInUse() {
 		return list
 	}
-	configured := l.destinations()
-	l.mu.Lock()
-	list = slices.Grow(list, len(l.entries))
-	for _, e := range l.entries {
-		list = append(list, configured.describe(e))
-	}
-	l.mu.Unlock()
+	list = append(list, l.describeAll()...)
 	for i := range list {
 		if list[i].IsIncomplete {
 			list[i].Cause.Text += noteIncomplete
@@ -102,6 +108,14 @@ func (l *List) Summary() resend.Summary {
 	}
 	isInUse := l.isInUse()
 	configured := l.destinations()
+	entries := l.describeAll()
+	for name, hash := range configured {
+		server := summary.Servers[name]
+		if isInUse && server.Waiting.Studies == 0 && !l.forwards(hash) { // The setting Resend covers only the engine's entries.
+			server.IsAutomatic = false
+			summary.Servers[name] = server
+		}
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	summary.Fault = cmp.Or(summary.Fault, l.fault)
@@ -114,13 +128,12 @@ func (l *List) Summary() resend.Summary {
 	for name, hash := range configured {
 		server := summary.Servers[name]
 		if outage, isRestored := l.restoredOutages[hash]; isRestored {
-			server.Outage = &outage
+			server.Outage = cmp.Or(server.Outage, &outage)
 		}
-		server.IsAutomatic = false
 		summary.Servers[name] = server
 	}
-	for _, e := range l.entries {
-		summary.Add(configured.describe(e))
+	for _, e := range entries {
+		summary.Add(e)
 	}
 	return summary
 }

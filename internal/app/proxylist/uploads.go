@@ -37,14 +37,19 @@ func (l *List) BeginUpload(request upload.Request) (policy upload.Policy, finish
 	if l.cfg.Engine != nil {
 		policy, finishInEngine = l.cfg.Engine.BeginUpload(request)
 	}
-	// With any DICOMweb plugin, the engine follows its own jobs, which resend what version 1.0.0 has listed.
-	if isEnginesJob := l.cfg.Engine != nil && request.Batch != ""; isEnginesJob || l.Capabilities().TracksFailedJobs {
+	if l.Capabilities().TracksFailedJobs {
 		return policy, finishInEngine
+	}
+	to := archives.NewDestination(request.Server, request.URL)
+	if isEnginesJob := l.cfg.Engine != nil && request.Batch != ""; isEnginesJob { // The engine lists its own failures.
+		return policy, func(result upload.Result) {
+			l.confirmForwarded(to, result)
+			finishInEngine(result)
+		}
 	}
 	policy.ReadRest = true
 	beganAt := time.Now()
 	done, isTracked := l.uploads.Track("upload")
-	to := archives.NewDestination(request.Server, request.URL)
 	key := studyKey{to.Hash, request.First.Study}
 	l.countRunning(key, 1)
 	forgetRunning := l.storeWhileRunning(to, beganAt)

@@ -36,3 +36,10 @@ func (e *Engine) AwaitDropRecords(ctx context.Context) (left int) {
 	e.rt.WithLock(func() { left = e.drops.countLocked() })
 	return left
 }
+
+// IsWaiting reports whether the backlog has waiting images of a study.
+func (e *Engine) IsWaiting(hash, study string) bool {
+	e.rt.Lock()
+	defer e.rt.Unlock()
+	return e.backlog.IsWaiting(studyKey{Destination: hash, ID: study})
+}

@@ -83,6 +83,21 @@ func (r *Resend) Run(ctx context.Context, c *apiclient.Client, instance string) 
 	return result
 }
 
+// AfterForward joins the result of the instance's resend for Forward with that of the Run which has followed it.
+func AfterForward(forwarded, own action.Result, hasFailed bool) action.Result {
+	own.Studies += forwarded.Studies
+	text := forwarded.Summary + "; from other jobs, " + cmp.Or(own.Summary, own.Error)
+	switch {
+	case hasFailed:
+		return action.Result{URL: own.URL, Studies: own.Studies, Error: text + "; some images of Forward did not arrive"}
+	case own.OK:
+		own.Summary = text
+	default:
+		own.Error = text
+	}
+	return own
+}
+
 // route is the way to an archive: Orthanc's name for a server, and the instance's. A study can have several
 // entries for one route, which are sent in separate rounds.
 type route struct {

@@ -1,4 +1,4 @@
-// Package proxyresend resends and drops the studies of an instance that cannot call Orthanc's jobs itself: a sidecar, or
+// Package proxyresend resends and drops the studies of jobs that the instance cannot follow: at a sidecar, or in
 // the plugin with a DICOMweb plugin before 1.18. It reads their entries from the instance (see package proxylist), and
 // sends their images with package send.
 package proxyresend

@@ -1,0 +1,97 @@
+package proxylist
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"orthanc-oauth/internal/app/droprecord"
+	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/app/resend/archives"
+	"orthanc-oauth/internal/app/resend/upload"
+)
+
+// With Forward and a DICOMweb plugin before 1.18, the engine lists the studies of Forward, and this list those of other
+// jobs. A study can be in both. This file makes the two behave as one list.
+
+// forwards reports whether Forward sends to a destination.
+func (l *List) forwards(hash string) bool {
+	return !l.Capabilities().RefusesForward() && slices.ContainsFunc(l.cfg.Servers(), func(s resend.Server) bool { return s.Forward && s.Hash() == hash })
+}
+
+// isBehindEngine reports whether the engine shows the study of a waiting entry too. The study then appears only once, as
+// the engine's. The engine's upload clears the entry, or leaves the images that only the other job had.
+func (l *List) isBehindEngine(e resend.Entry, configured destinations) bool {
+	return l.cfg.Engine != nil && e.State == resend.StateWaiting && l.cfg.Engine.IsWaiting(configured[e.Server], e.Study)
+}
+
+// confirmForwarded removes the images that an upload of the engine has delivered.
+func (l *List) confirmForwarded(to archives.Destination, result upload.Result) {
+	l.awaitLoading(l.tasks.Context())
+	doubtful := l.findDoubtfulDuplicates(to.Hash, result)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	_, confirmed := l.sortImagesLocked(result, Record{To: to}, doubtful)
+	result.Failed = true // The upload repeats no job of this list, so it must not end an incomplete entry.
+	l.confirmLocked(to, "", confirmed, result)
+}
+
+// withoutForwarded leaves out the waiting studies that Forward is going to send, because a drop has to name those.
+func (l *List) withoutForwarded(entries []*entry, selected *resend.Selected) []*entry {
+	return slices.DeleteFunc(entries, func(e *entry) bool {
+		r := l.Record(e.id)
+		if r.Hold != "" || !l.forwards(r.To.Hash) {
+			return false
+		}
+		if l.cfg.Engine.IsWaiting(r.To.Hash, r.shownStudy()) { // The engine has counted it.
+			return true
+		}
+		isQueued := slices.Contains(l.ServersQueuing(r.shownStudy()), r.To.Server)
+		if isQueued {
+			selected.LeftQueued++
+		}
+		return isQueued
+	})
+}
+
+// withholdFromForward keeps Forward from sending the studies that a drop has withheld, whether they are listed, due or still
+// arriving. After an error, Selected.StillQueuedFor or the list shows what is left.
+func (l *List) withholdFromForward(ctx context.Context, dropped []removal, selected *resend.Selected) {
+	for _, r := range dropped {
+		if r.isGivenUp || !l.forwards(r.To.Hash) {
+			continue
+		}
+		server, study := r.To.Server, r.shownStudy()
+		if _, err := droprecord.WithholdStudy(orthanc.NewClient(l.cfg.Orthanc), study, server); err != nil {
+			continue
+		}
+		if l.cfg.Engine.IsWaiting(r.To.Hash, study) || slices.Contains(l.ServersQueuing(study), server) {
+			forwarded, _ := l.cfg.Engine.Drop(ctx, resend.Selection{Server: server, Study: study}) // A study that is still arriving is no match.
+			*selected = combine(*selected, forwarded)
+		}
+		selected.StillQueuedFor = slices.DeleteFunc(selected.StillQueuedFor, func(name string) bool { return name == server })
+	}
+}
+
+// combine adds to the result of an action that of the other list. A study that was in both counts once.
+func combine(a, b resend.Selected) resend.Selected {
+	union := func(x, y []resend.StudyName) []resend.StudyName {
+		return slices.Concat(x, slices.DeleteFunc(slices.Clone(y), func(name resend.StudyName) bool { return slices.Contains(x, name) }))
+	}
+	a.Names = union(a.Names, b.Names)
+	a.Uploading = union(a.Uploading, b.Uploading)
+	a.GivenUp = union(a.GivenUp, b.GivenUp)
+	if len(a.Names) > a.Studies {
+		a.Instances += b.Instances
+		a.UnknownStudies += b.UnknownStudies
+	}
+	a.Studies = len(a.Names)
+	a.LeftQueued += b.LeftQueued
+	return a
+}
+
+// isEmptyResult reports whether the engine has had nothing to say about a resend.
+func isEmptyResult(s resend.Selected, err error) bool {
+	return errors.Is(err, resend.ErrNoMatch) || err == nil && s.Studies+s.Queued+s.LeftHeld == 0 && !s.AwaitsFormerQueue
+}

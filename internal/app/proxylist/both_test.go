@@ -1,0 +1,54 @@
+package proxylist
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/app/resend/upload"
+)
+
+func TestPlugin_AnUploadOfForwardClearsOnlyItsImages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := (&database{properties: map[int]string{}, dicomWeb: "1.7"}).startPlugin(t, "north")
+		s.upload(attempt{}, "a.1", "a.2", "b.1")
+		s.upload(attempt{isIncomplete: true}, "c.1")
+		s.upload(attempt{batch: "of the engine"}, "b.1")
+		s.want("pacs a 2", "pacs b 1", "pacs c 1+", "pacs unchecked")
+		s.upload(attempt{batch: "of the engine", outcome: upload.OutcomeStored}, "a.1", "b.1", "c.1")
+		s.want("pacs a 1", "pacs c unchecked", "pacs unchecked") // The user's job may have had older images of c.
+	})
+}
+
+func TestPlugin_ActionsCoverBothLists(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := (&database{properties: map[int]string{}, dicomWeb: "1.7"}).startPlugin(t, "north")
+		s.upload(attempt{}, "b.1")
+		if _, err := s.Resend(t.Context(), resend.Selection{}); !errors.Is(err, ErrUseCommand) {
+			t.Errorf("without entries of the engine, a resend returns %v", err)
+		}
+		s.cfg.Engine.Deliver(resend.Order{To: s.servers[0], Study: "real-a", Images: []string{"a.1"}, ListOnly: true, Done: func() {}})
+		time.Sleep(time.Minute)
+		s.upload(attempt{}, "real-a.1")
+		s.want("pacs b 1", "pacs real-a 0")
+		if byCommand := s.Summary().Servers["pacs"].ByCommand; byCommand != 1 {
+			t.Errorf("%d studies need the command, want 1", byCommand)
+		}
+		counted := map[resend.Fingerprint]bool{}
+		for _, e := range s.List.List(t.Context()) {
+			counted[e.Fingerprint()] = e.Study == "real-a"
+		}
+		if selected, err := s.Drop(t.Context(), resend.Selection{Counted: counted}); err != nil || selected.Studies != 1 {
+			t.Errorf("the drop returns %+v, %v", selected, err)
+		}
+		s.want("pacs b 1")
+
+		s.NoteOwnHeaders("pacs", s.servers[0].URL)
+		s.cfg.Engine.ReportGap(s.servers[0], "the log has a gap")
+		s.want("pacs b 1", "pacs unknown", "pacs unknown")
+		s.Acknowledge(t.Context(), resend.Selection{})
+		s.want("pacs b 1")
+	})
+}
