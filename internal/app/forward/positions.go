@@ -76,7 +76,7 @@ func readPositions(client orthanc.Client) (positions, error) {
 	}
 	stored := positions{}
 	if text != "" && (json.Unmarshal([]byte(text), &stored) != nil || stored == nil) {
-		return nil, fmt.Errorf("global property %d in Orthanc's database is damaged; delete it, and run orthanc-oauth send SERVER --since 7d --dry-run with a period that covers the time without forwarding; then send the studies that belong in that archive", positionsProperty)
+		return nil, fmt.Errorf("global property %d in Orthanc's database is damaged; delete it, and run the command send with --dry-run and a --since that covers the time without forwarding; then send the studies that belong in that archive", positionsProperty)
 	}
 	return stored, nil
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"orthanc-oauth/backend"
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/tokens"
 )
 
@@ -17,5 +18,16 @@ func TestDetail_LeavesOutTheTimeUntilTheNextAttempt(t *testing.T) {
 	p := FromTokenError("pacs", &tokens.Error{Code: "AUTH-003", RetryAfter: refusal.RetryAfter, Err: refusal})
 	if !strings.HasSuffix(p.Error(), "status 503; next attempt in 30s") || !strings.HasSuffix(p.Detail(), "status 503") {
 		t.Errorf("the error is %q, and the detail is %q", p.Error(), p.Detail())
+	}
+}
+
+func TestRemedy_MentionsTheDoctorWhereTheAdviceOfACodeNamesIt(t *testing.T) {
+	for code := range codeInfos {
+		p := &Problem{Code: code}
+		p.AddHint("try again")
+		r := p.Remedy()
+		if strings.Contains(r.Advice, "orthanc-oauth doctor") != (hint.Join(r.Mentions, "") == "orthanc-oauth doctor") {
+			t.Errorf("%s: %q mentions %q", code, r.Advice, r.Mentions)
+		}
 	}
 }

@@ -32,9 +32,8 @@ func (u *upstream) nameDroppedHeaders(f *problem.Problem, r *http.Request) {
 	for i, name := range names {
 		names[i] = name[:min(len(name), maxHeaderName)]
 	}
-	hint := "these headers of the request were not forwarded: " + strings.Join(names, ", ") + more +
-		"; if the archive needs one of them, set it in HttpHeaders of this OAuth server"
-	f.Hints = append(slices.Clip(f.Advice()), hint) // Other failures share the advice.
+	f.AddHint("these headers of the request were not forwarded: " + strings.Join(names, ", ") + more +
+		"; if the archive needs one of them, set it in HttpHeaders of this OAuth server")
 }
 
 // droppedHeaders returns the names of a request's headers that are withheld for security and

@@ -90,6 +90,6 @@ func Fail(w http.ResponseWriter, version, server string, p *problem.Problem) {
 	}
 	JSON(w, version, p.StatusCode(), ErrorBody{
 		Error: info.Summary, ErrorCode: p.Code, Kind: p.Kind, Category: info.Category, Severity: info.Severity,
-		Message: p.CallerMessage(), Details: details, Troubleshooting: p.CallerAdvice(), Mentions: p.Mentions,
+		Message: p.CallerMessage(), Details: details, Troubleshooting: p.CallerAdvice(), Mentions: p.Commands(),
 	})
 }

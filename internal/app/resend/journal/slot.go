@@ -156,7 +156,7 @@ func (s *Slot) writeHeader(pages int, closed bool) error {
 
 func (s *Slot) writePage(page int, text string) error {
 	if page >= maxPages {
-		return errors.New("the list of unsent studies is too long to save; run orthanc-oauth resend, or give up on some studies with orthanc-oauth unsent drop --study STUDY")
+		return errors.New("the list of unsent studies is too long to save; resend the studies, or drop some of them")
 	}
 	return s.write(s.pageProperty(page), text)
 }
