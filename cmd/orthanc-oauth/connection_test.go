@@ -81,7 +81,7 @@ func TestTable_LeavesACommandInAUsersTextAsItIs(t *testing.T) {
 	table := terminal.NewTable(out, "DESCRIPTION")
 	table.AddRow("orthanc-oauth test")
 	table.AddNote("the archive said: orthanc-oauth status")
-	must(t, table.Print(nil))
+	must(t, table.Print())
 	terminal.PrintWrapped(out, "", "orthanc-oauth doctor")
 	if strings.Contains(screen.String(), "a:1") {
 		t.Error(screen.String())

@@ -15,14 +15,10 @@ const (
 	ownRefusalAdvice = "compare its key, IP address and proxy with those of the other instances"
 )
 
-// adviceForOwnRefusal returns what to do about [tokens.SourceStatus.OwnRefusal].
-func adviceForOwnRefusal(e *tokens.Error) string {
-	return ownRefusalAdvice + "; " + cmp.Or(e.Hint, "the identity provider's log may name the reason")
-}
-
 // OwnRefusalFinding returns the failed check for the refusal, with its cause.
 func OwnRefusalFinding(e *tokens.Error) doctor.Finding {
 	return doctor.Finding{
-		Name: "token", State: doctor.StateFailed, Cause: ownRefusalText, Observed: ownRefusalText + DetailsFollow + e.Err.Error(), Fix: adviceForOwnRefusal(e),
+		Name: "token", State: doctor.StateFailed, Cause: ownRefusalText, Observed: ownRefusalText + DetailsFollow + e.Err.Error(),
+		Fix: ownRefusalAdvice + "; " + cmp.Or(e.Hint, "the identity provider's log may name the reason"),
 	}
 }

@@ -222,7 +222,7 @@ func (r *Resend) askAboutUnwanted(d *delivery, studies []*study, reasons map[*st
 
 func (r *Resend) askToSend(details *terminal.Table, question string) (isYes, isAnswered bool) {
 	switch {
-	case details.Print(nil) != nil:
+	case details.Print() != nil:
 		return false, false
 	case r.SendsWithoutAsking:
 		return true, true

@@ -301,7 +301,7 @@ func (s *search) askWhetherNoneBelongs(missing []*verify.Finding) bool {
 		table.AddRow(f.ID, f.AccessionNumber, verify.FormatDate(f.Date), wording.Count(f.MissingImages, "image", "images"), patient)
 	}
 	table.AddNote("The archive lacks these studies. A failed job may have had some of them, or nobody has meant to send them. This command sends none of them.")
-	if table.Print(nil) != nil {
+	if table.Print() != nil {
 		return false
 	}
 	if isYes, _ := s.Ask(fmt.Sprintf("Send NOTHING more, because none of them belongs in %s (%s)?", s.delivery.server, s.delivery.url)); isYes {

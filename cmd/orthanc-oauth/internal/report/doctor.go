@@ -52,11 +52,8 @@ func (r DoctorResult) findings() (all []*doctor.Finding) {
 	return all
 }
 
-func instancesOf(results []DoctorResult) (instances []StatusResult) {
-	for _, result := range results {
-		instances = append(instances, result.Instance)
-	}
-	return instances
+func instancesOf(results []DoctorResult) []StatusResult {
+	return mapItems(results, func(r DoctorResult) StatusResult { return r.Instance })
 }
 
 // stateOff selects the mark of a finding with IsOff, which must not look like a feature that works.

@@ -25,16 +25,13 @@ const (
 // tokens that have stayed. Of two instances that share, one has the other's token by then.
 func WarnAboutSeparateTokens(results []DoctorResult, fetchAgain func() []DoctorResult) {
 	noteSharingObstacles(results)
-	tokens := make([][]doctor.SharedToken, len(results))
-	for i, result := range results {
-		tokens[i] = slices.Clone(result.sharedTokens())
-	}
+	tokens := mapItems(results, DoctorResult.sharedTokens)
 	if len(separateTokenNotes(results, tokens)) == 0 {
 		return
 	}
 	later := fetchAgain()
 	for i := range tokens {
-		tokens[i] = slices.DeleteFunc(tokens[i], func(t doctor.SharedToken) bool { return !slices.Contains(later[i].sharedTokens(), t) })
+		tokens[i] = filter(tokens[i], func(t doctor.SharedToken) bool { return slices.Contains(later[i].sharedTokens(), t) })
 	}
 	notes := separateTokenNotes(results, tokens)
 	for i := range results {
@@ -44,12 +41,8 @@ func WarnAboutSeparateTokens(results []DoctorResult, fetchAgain func() []DoctorR
 	}
 }
 
-func sharingObstaclesOf(results []DoctorResult) []sharingObstacle {
-	return findSharingObstacles(instancesOf(results))
-}
-
 func noteSharingObstacles(results []DoctorResult) {
-	for _, obstacle := range sharingObstaclesOf(results) {
+	for _, obstacle := range findSharingObstacles(instancesOf(results)) {
 		note := doctor.Finding{
 			Name: doctor.FindingNotShared, State: doctor.StateNote,
 			Observed: "not shared with the other instances, because " + obstacle.cause, Fix: obstacle.fix + unlessSeparateSites,
@@ -68,7 +61,7 @@ func noteSharingObstacles(results []DoctorResult) {
 
 // describeSeparation returns a clause for each reason why the asked instances do not share their tokens.
 func (s doctorSummary) describeSeparation() (clauses []string) {
-	for _, obstacle := range sharingObstaclesOf(s.results) {
+	for _, obstacle := range findSharingObstacles(instancesOf(s.results)) {
 		clauses = append(clauses, obstacle.clause(s.listNames(obstacle.urls)))
 	}
 	hasNote := slices.ContainsFunc(s.notes, func(note sharedFinding) bool {

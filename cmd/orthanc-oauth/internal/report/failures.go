@@ -61,7 +61,7 @@ func showFailureGroup(screen *reportScreen, group []failureRow) {
 	if hasOneText && group[0].ArchiveText != "" {
 		screen.AddDetail("", "The archive said: "+group[0].ArchiveText)
 	}
-	screen.addFix(screen.Advise(group[0].Remedy, distinct(group, func(r failureRow) string { return r.instance })...))
+	screen.addAdvice(screen.Advise(group[0].Remedy, distinct(group, func(r failureRow) string { return r.instance })...), false)
 	grid := &terminal.Grid{
 		Headings: []string{"TIME", "SERVER", "WHAT", "INSTANCE", "REQUEST", "SENT", "JOB", "THE ARCHIVE SAID"},
 		Optional: []string{"JOB", "SENT", "REQUEST"},
@@ -84,7 +84,6 @@ func PrintFailures(w io.Writer, instances []FailuresResult) error {
 		return showFailures(w, instances)
 	}
 	t := terminal.NewTable(w, "INSTANCE", "TIME", "SERVER", "WHAT", "FAILED", "SENT", "REQUEST", "JOB", "WHY")
-	var todo terminal.AdviceList
 	for _, i := range instances {
 		if apiclient.CheckResponded(t, i.ResultHeader) && len(i.Failures.Failures) == 0 {
 			t.AddRow(i.URL, "none", "", "", "", "", "", "", "no failures since the instance started")
@@ -92,10 +91,10 @@ func PrintFailures(w io.Writer, instances []FailuresResult) error {
 		for _, f := range i.Failures.Failures {
 			t.AddRow(i.URL, f.Time.Local().Format(time.DateTime), f.Server, f.Operation, f.Side, uploadProgress(f), f.RequestID, f.Job,
 				JoinNonEmpty(". The archive said: ", f.Cause, f.ArchiveText))
-			todo.Add(f.Cause, terminal.Advise(w, f.Remedy, i.URL))
+			t.AddAdvice(f.Cause, f.Remedy, i.URL)
 		}
 	}
-	return t.Print(todo)
+	return t.Print()
 }
 
 // uploadProgress formats how much of a failed upload was sent.

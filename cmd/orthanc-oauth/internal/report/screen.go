@@ -23,12 +23,8 @@ type reportScreen struct {
 
 // notice is a problem or a remark that one or more instances have in common.
 type notice struct {
-	text string
-	hint.Steps
+	diagnosis.Notice
 	instances []string
-
-	isAboutPeers bool // The instances only report the problem.
-	isGoodNews   bool
 }
 
 func newReportScreen(w io.Writer, instanceCount int) *reportScreen {
@@ -46,7 +42,7 @@ func (s *reportScreen) instanceCell(url string) string {
 // checkResponded reports whether the instance responded, and adds a notice if it did not.
 func (s *reportScreen) checkResponded(header apiclient.ResultHeader) bool {
 	if header.Error != "" {
-		text := wording.Capitalize(header.FailureLabel())
+		text := header.FailureLabel()
 		if !s.hasSeveralInstances { // The address may be a default that the user has not seen.
 			text += " (" + header.URL + ")"
 		}
@@ -57,31 +53,28 @@ func (s *reportScreen) checkResponded(header apiclient.ResultHeader) bool {
 
 // addText records a notice that has no advice of its own, but may mention commands.
 func (s *reportScreen) addText(url, text string, mentions ...hint.Command) {
-	s.addNotice(url, wording.Capitalize(text), hint.Steps{Mentions: mentions})
+	s.addNotices(url, diagnosis.Notice{Text: wording.Capitalize(text), Mentions: mentions})
 }
 
-// addNotice records a notice for the next call of flushNotices. The result is valid until the next call.
-// Notices with different commands stay apart, because each instance can need another period for verify.
-func (s *reportScreen) addNotice(url, text string, steps hint.Steps) *notice {
-	i := slices.IndexFunc(s.pending, func(n notice) bool {
-		return n.text == text && n.Advice == steps.Advice && slices.EqualFunc(n.Commands, steps.Commands, slices.Equal)
-	})
-	if i < 0 {
-		i = len(s.pending)
-		s.pending = append(s.pending, notice{text: text})
+// addNotices records notices for the next call of flushNotices. Those with different commands stay apart,
+// because each instance can need another period for verify.
+func (s *reportScreen) addNotices(url string, notices ...diagnosis.Notice) {
+	for _, n := range withoutRepeatedCommands(notices) {
+		i := slices.IndexFunc(s.pending, func(other notice) bool {
+			return other.Text == n.Text && other.Advice == n.Advice && slices.EqualFunc(other.Commands, n.Commands, slices.Equal)
+		})
+		if i < 0 {
+			i = len(s.pending)
+			s.pending = append(s.pending, notice{})
+		}
+		s.pending[i] = notice{n, appendIfNew(s.pending[i].instances, url)}
 	}
-	s.pending[i].Steps = steps
-	s.pending[i].instances = appendIfNew(s.pending[i].instances, url)
-	return &s.pending[i]
 }
 
 // flushNotices adds the recorded notices to the page, the good news last.
 func (s *reportScreen) flushNotices() {
-	groups := groupBy(s.pending, func(n notice) bool { return n.isGoodNews })
-	if len(groups) > 0 && groups[0][0].isGoodNews {
-		slices.Reverse(groups)
-	}
-	for _, n := range slices.Concat(groups...) {
+	goodNews := filter(s.pending, notice.isGoodNews)
+	for _, n := range append(slices.DeleteFunc(s.pending, notice.isGoodNews), goodNews...) {
 		s.AddParagraph(s.textOf(n))
 		s.AddDetail(n.instancesLabel(), s.instanceCell(strings.Join(n.instances, ", ")))
 		s.addAdvice(s.Advise(n.Remedy, n.instances...), n.NoAction)
@@ -99,7 +92,7 @@ func (s *reportScreen) flushNotices() {
 // flushGoodNews adds the recorded good news and some further sentences to the page, as one block. News that
 // all instances have in common does not name them.
 func (s *reportScreen) flushGoodNews(instanceCount int, more []string) {
-	isPlainGoodNews := func(n notice) bool { return n.isGoodNews && n.Advice == "" && n.ListCommand == nil }
+	isPlainGoodNews := func(n notice) bool { return n.isGoodNews() && n.Advice == "" && n.ListCommand == nil }
 	if len(more) > 0 || slices.ContainsFunc(s.pending, isPlainGoodNews) {
 		s.StartBlock()
 	}
@@ -119,34 +112,29 @@ func (s *reportScreen) flushGoodNews(instanceCount int, more []string) {
 }
 
 func (s *reportScreen) textOf(n notice) string {
-	return s.Advise(hint.Remedy{Advice: n.text, Mentions: n.Mentions}, n.instances...)
+	return s.Advise(hint.Remedy{Advice: n.Text, Mentions: n.Mentions}, n.instances...)
 }
 
+func (n notice) isGoodNews() bool { return n.Level == diagnosis.LevelOK }
+
 func (n notice) instancesLabel() string {
-	if n.isAboutPeers {
+	if n.IsAboutPeers() {
 		return "Reported by: "
 	}
 	return "On:  "
 }
 
-// addAdvice is like addFix, but does not call it a fix that nothing has to be done.
+// addAdvice adds advice to the current block, or refers to the same advice in an earlier one.
 func (s *reportScreen) addAdvice(advice string, needsNoAction bool) {
-	if needsNoAction {
-		s.AddDetail("", wording.Capitalize(advice)+".")
-		return
-	}
-	s.addFix(advice)
-}
-
-// addFix adds advice to the current block, or refers to the same advice in an earlier one.
-func (s *reportScreen) addFix(fix string) {
 	switch {
-	case fix == "":
-	case slices.Contains(s.shownFixes, fix):
+	case advice == "":
+	case needsNoAction: // That is no fix.
+		s.AddDetail("", wording.Capitalize(advice)+".")
+	case slices.Contains(s.shownFixes, advice):
 		s.AddDetail("Fix: ", "as above")
 	default:
-		s.shownFixes = append(s.shownFixes, fix)
-		s.AddDetail("Fix: ", fix)
+		s.shownFixes = append(s.shownFixes, advice)
+		s.AddDetail("Fix: ", advice)
 	}
 }
 
@@ -159,7 +147,7 @@ func (s *reportScreen) addServerProblems(url string, servers []diagnosis.ServerS
 	for _, group := range groupBy(failing, keyOf) {
 		names := distinct(group, func(s diagnosis.ServerStatus) string { return s.Name })
 		p := group[0].Problem
-		s.addNotice(url, wording.Capitalize(p.Effect())+" ("+wording.AbbreviateNames(names)+"): "+p.Cause, hint.Steps{Remedy: p.Remedy})
+		s.addNotices(url, diagnosis.Notice{Text: wording.Capitalize(p.Effect()) + " (" + wording.AbbreviateNames(names) + "): " + p.Cause, Remedy: p.Remedy})
 	}
 }
 
@@ -194,9 +182,19 @@ func groupBy[T any, K comparable](items []T, keyOf func(T) K) (groups [][]T) {
 }
 
 // distinct returns the different values that valueOf selects, in the order of the items.
-func distinct[T any](items []T, valueOf func(T) string) (values []string) {
-	for _, group := range groupBy(items, valueOf) {
-		values = append(values, valueOf(group[0]))
+func distinct[T any](items []T, valueOf func(T) string) []string {
+	return mapItems(groupBy(items, valueOf), func(group []T) string { return valueOf(group[0]) })
+}
+
+// filter returns the items that pass a test.
+func filter[T any](items []T, test func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(items), func(item T) bool { return !test(item) })
+}
+
+// mapItems returns the value that valueOf selects for each item.
+func mapItems[T, V any](items []T, valueOf func(T) V) (values []V) {
+	for _, item := range items {
+		values = append(values, valueOf(item))
 	}
 	return values
 }

@@ -41,7 +41,7 @@ func showServers(w io.Writer, instances []ServersResult) error {
 		screen.addServerProblems(i.URL, i.Servers)
 		for _, s := range i.Servers {
 			if n := explainState(s); n != nil {
-				screen.addSituation(i.URL, []diagnosis.Notice{*n})
+				screen.addNotices(i.URL, *n)
 			}
 			grid.AddRow(stateLabel(s.State), s.Name, screen.instanceCell(i.URL), formatLocalTime(s.LastSuccess), s.URL)
 		}
@@ -57,7 +57,6 @@ func PrintServers(w io.Writer, instances []ServersResult) error {
 		return showServers(w, instances)
 	}
 	t := terminal.NewTable(w, "INSTANCE", "SERVER", "URL", "IMAGES", "LAST SUCCESS", "WHY")
-	var todo terminal.AdviceList
 	for _, i := range instances {
 		if apiclient.CheckResponded(t, i.ResultHeader) && len(i.Servers) == 0 {
 			t.AddRow(i.URL, "none", "", "", "", "no server is configured")
@@ -74,10 +73,10 @@ func PrintServers(w io.Writer, instances []ServersResult) error {
 				label = "not sending" // Scripts rely on this term.
 			}
 			t.AddRow(i.URL, s.Name, s.URL, label, formatLocalTime(s.LastSuccess), why.Text)
-			todo.Add(why.Text, terminal.Advise(w, why.Remedy, i.URL))
+			t.AddAdvice(why.Text, why.Remedy, i.URL)
 		}
 	}
-	return t.Print(todo)
+	return t.Print()
 }
 
 // explainState returns why a server is in its state, unless that is good news or its Problem says so.

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
@@ -31,7 +32,7 @@ func showUnsent(w io.Writer, instances []UnsentResult, withDetails bool) error {
 	var rows []unsentRow
 	for _, i := range instances {
 		if screen.checkResponded(i.ResultHeader) {
-			screen.addSituation(i.URL, i.situation())
+			screen.addNotices(i.URL, i.situation()...)
 			for _, s := range i.Studies {
 				rows = append(rows, unsentRow{i.URL, s, i.isExplained(s.UnsentStudy), i.showsCause(s.UnsentStudy)})
 			}
@@ -55,7 +56,7 @@ func showUnsent(w io.Writer, instances []UnsentResult, withDetails bool) error {
 			screen.addText(i.URL, note)
 		}
 		for _, l := range i.relevantLimitations() {
-			screen.addNotice(i.URL, wording.Capitalize(l.Text), hint.Steps{Remedy: l.Remedy})
+			screen.addNotices(i.URL, diagnosis.Notice{Text: wording.Capitalize(l.Text), Remedy: l.Remedy})
 		}
 	}
 	return screen.finish()
@@ -91,7 +92,7 @@ func showUnsentGroup(screen *reportScreen, group []unsentRow, withDetails bool) 
 	advised := slices.IndexFunc(oldestFirst, func(r unsentRow) bool { return r.Advice != "" })
 	if !first.isExplained && advised >= 0 {
 		instances := distinct(group, func(r unsentRow) string { return r.instance })
-		screen.addFix(screen.Advise(oldestFirst[advised].Remedy, instances...))
+		screen.addAdvice(screen.Advise(oldestFirst[advised].Remedy, instances...), false)
 		var commands []hint.Command
 		for _, r := range oldestFirst {
 			commands = append(commands, actionsOn(r.UnsentStudy)...)

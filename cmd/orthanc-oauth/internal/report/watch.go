@@ -82,7 +82,7 @@ func (v watchView) render(instances []StatusResult) string {
 			t.AddRow(i.URL, i.FailureLabel())
 		}
 	}
-	_ = t.Print(nil) // writing to a buffer cannot fail
+	_ = t.Print() // writing to a buffer cannot fail
 	problems, mentions := groupProblems(instances)
 	for _, problem := range problems {
 		text := terminal.Advise(v.out, hint.Remedy{Advice: problem.Text, Mentions: mentions[problem.Text]}, problem.Names...)

@@ -39,7 +39,7 @@ func (r *Report) WriteStudies(out io.Writer) error {
 		table.AddRow(cells[:len(headings)]...)
 	}
 	defer fmt.Fprintln(out)
-	return table.Print(nil)
+	return table.Print()
 }
 
 // WritePlan writes what is selected, and what would be sent. The argument address is what a printed

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/sanitize"
 )
 
@@ -17,6 +18,7 @@ type Table struct {
 	out   io.Writer
 	grid  Grid
 	notes []string
+	todo  []string // the advice, each after its cause
 }
 
 // NewTable returns a table that is written to out when Print is called.
@@ -36,54 +38,35 @@ func (t *Table) HideAtTerminal(heading string) { t.grid.hidden = append(t.grid.h
 // AddNote adds a line below the table.
 func (t *Table) AddNote(text string) { t.notes = append(t.notes, sanitize.Line(text)) }
 
+// AddAdvice adds what to do about a cause on an instance, unless the table has that already. Only the
+// output for a pipe shows it.
+func (t *Table) AddAdvice(cause string, r hint.Remedy, instance string) {
+	if text := sanitize.Line(cause) + ":\n  " + sanitize.Line(Advise(t.out, r, instance)); r.Advice != "" && !slices.Contains(t.todo, text) {
+		t.todo = append(t.todo, text)
+	}
+}
+
 // Print writes the table, then the notes, then any advice.
-func (t *Table) Print(todo AdviceList) error {
+func (t *Table) Print() error {
 	if Width(t.out) > 0 {
-		return t.printFitted(todo)
+		page := NewPage(t.out)
+		page.AddGrid(&t.grid)
+		for _, note := range t.notes {
+			page.AddParagraph(note)
+		}
+		return page.Print()
 	}
 	rows := tabwriter.NewWriter(t.out, 0, 0, 2, ' ', 0)
 	for _, row := range append([][]string{t.grid.Headings}, t.grid.rows...) {
 		fmt.Fprintln(rows, strings.Join(row, "\t"))
 	}
-	notes := slices.Clone(t.notes)
-	if len(todo) > 0 {
-		notes = append(notes, "\nWhat to do:")
-	}
-	for _, a := range todo {
-		notes = append(notes, a.cause+":\n  "+a.fix)
+	notes := t.notes
+	if len(t.todo) > 0 {
+		notes = slices.Concat(notes, []string{"\nWhat to do:"}, t.todo)
 	}
 	err := rows.Flush()
 	if err == nil && len(notes) > 0 {
 		_, err = fmt.Fprintln(t.out, strings.Join(notes, "\n"))
 	}
 	return err
-}
-
-func (t *Table) printFitted(todo AdviceList) error {
-	page := NewPage(t.out)
-	page.AddGrid(&t.grid)
-	for _, note := range t.notes {
-		page.AddParagraph(note)
-	}
-	if len(todo) > 0 {
-		page.AddParagraph("What to do:")
-	}
-	for _, a := range todo {
-		page.AddLine(a.cause + ":")
-		page.AddDetail("", a.fix)
-	}
-	return page.Print()
-}
-
-// AdviceList collects advice for each cause of a problem, without duplicates.
-type AdviceList []advice
-
-type advice struct{ cause, fix string }
-
-// Add records the advice for a cause. It ignores empty advice.
-func (l *AdviceList) Add(cause, fix string) {
-	a := advice{sanitize.Line(cause), sanitize.Line(fix)}
-	if fix != "" && !slices.Contains(*l, a) {
-		*l = append(*l, a)
-	}
 }

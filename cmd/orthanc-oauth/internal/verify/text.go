@@ -25,7 +25,7 @@ func (r *Report) WriteText(out io.Writer) error {
 			}
 			table.AddRow(s.ID, string(s.State), missing)
 		}
-		if err := table.Print(nil); err != nil {
+		if err := table.Print(); err != nil {
 			return err
 		}
 		fmt.Fprintln(out)
