@@ -1,12 +1,13 @@
 package doctor
 
 import (
-	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
+
+	"orthanc-oauth/internal/util/jwt"
 )
 
 // Claims holds the JWT claims that describe a token's permissions. They are not verified.
@@ -25,11 +26,6 @@ const maxExpiryUnix = 253402300800
 // because they can identify people. It returns false if the token is not a JWT; only the provider
 // can read such a token.
 func ReadClaims(token string) (c Claims, ok bool) {
-	parts := strings.Split(token, ".")
-	if len(parts) != 3 {
-		return c, false
-	}
-	raw, err := base64.RawURLEncoding.DecodeString(strings.TrimRight(parts[1], "="))
 	var payload struct {
 		Iss   claimList   `json:"iss"`
 		Aud   claimList   `json:"aud"`
@@ -39,7 +35,7 @@ func ReadClaims(token string) (c Claims, ok bool) {
 		Exp   json.Number `json:"exp"`
 		keycloakClaims
 	}
-	if err != nil || json.Unmarshal(raw, &payload) != nil {
+	if !jwt.DecodeClaims(token, &payload) {
 		return c, false
 	}
 	if exp, err := payload.Exp.Float64(); err == nil && exp > 0 && exp < maxExpiryUnix {

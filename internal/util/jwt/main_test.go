@@ -1,4 +1,4 @@
-package jwtclock
+package jwt
 
 import (
 	"testing"

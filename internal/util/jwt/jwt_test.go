@@ -1,4 +1,4 @@
-package jwtclock
+package jwt
 
 import (
 	"encoding/base64"
@@ -22,14 +22,14 @@ func TestLag(t *testing.T) {
 		`{"iat": "soon"}`:            0,
 		`{}`:                         0,
 	} {
-		if got := Lag(jwt(claims), response); got != want {
+		if got := ClockLag(jwt(claims), response); got != want {
 			t.Errorf("%s: got %v, want %v", claims, got, want)
 		}
 	}
-	if got := Lag("opaque", response); got != 0 {
+	if got := ClockLag("opaque", response); got != 0 {
 		t.Errorf("an opaque token: got %v", got)
 	}
-	if got := Lag(jwt(`{"nbf": 1025}`), http.Header{}); got != 0 {
+	if got := ClockLag(jwt(`{"nbf": 1025}`), http.Header{}); got != 0 {
 		t.Errorf("without a Date: got %v", got)
 	}
 }
