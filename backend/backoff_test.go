@@ -49,10 +49,10 @@ func longestBackoffAfterMerge(age time.Duration) (longest time.Duration) {
 	for range 50 {
 		s := NewStore(NewClock(nil))
 		for range 10 {
-			time.Sleep(s.recordRefusal(testKey, s.clock.Now(), &Refusal{Code: "NET-002", Reach: Unreachable}).RetryAfter)
+			time.Sleep(s.startBackoff(testKey, Want{}, s.clock.Now(), &Refusal{Code: "NET-002", Reach: Unreachable}).RetryAfter)
 		}
 		s.Merge(testKey, withAge(makeEntry(1, 1, time.Hour), age))
-		longest = max(longest, s.recordRefusal(testKey, s.clock.Now(), &Refusal{Code: "AUTH-003"}).RetryAfter)
+		longest = max(longest, s.startBackoff(testKey, Want{}, s.clock.Now(), &Refusal{Code: "AUTH-003"}).RetryAfter)
 	}
 	return longest
 }
@@ -120,7 +120,7 @@ func TestStore_NewerTokenEndsAProviderDownBackoff(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := NewStore(NewClock(nil))
-			s.recordRefusal(testKey, 0, &Refusal{Code: "AUTH-003", Reach: c.reach, RetryAfter: time.Minute})
+			s.startBackoff(testKey, Want{}, 0, &Refusal{Code: "AUTH-003", Reach: c.reach, RetryAfter: time.Minute})
 			time.Sleep(10 * time.Second)
 			s.Merge(testKey, withAge(makeEntry(1, 1, time.Hour), c.age))
 			if left := s.Backoff(testKey); (left == nil) != c.ends {

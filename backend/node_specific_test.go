@@ -50,7 +50,7 @@ func TestStore_FirstRefusalOfAValidClientStaysNodeSpecific(t *testing.T) {
 	clock := newManualClock()
 	s := NewStore(clock.Clock)
 	s.Merge(testKey, makeEntry(1, 1, time.Hour))
-	got := s.recordRefusal(testKey, clock.Now(), &Refusal{Code: "AUTH-001", Client: true, NodeSpecific: true, RetryAfter: 30 * time.Second})
+	got := s.startBackoff(testKey, Want{}, clock.Now(), &Refusal{Code: "AUTH-001", Client: true, NodeSpecific: true, RetryAfter: 30 * time.Second})
 	if got.Reach != Unanswered || !got.NodeSpecific {
 		t.Errorf("got %#v", got)
 	}

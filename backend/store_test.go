@@ -1,6 +1,7 @@
 package backend
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -256,7 +257,7 @@ func TestStore_UnprovenGenerationIsCredibleOnlyWithinALimit(t *testing.T) {
 func TestWatch_ReportsRefusalsOfOtherNodes(t *testing.T) {
 	s := NewStore(NewClock(nil))
 	h := s.recordChanges()
-	s.recordRefusal(testKey, s.clock.Now(), &Refusal{Code: "AUTH-003"}) // this node's own refusal: its caller already knows
+	s.startBackoff(testKey, Want{}, s.clock.Now(), &Refusal{Code: "AUTH-003"}) // this node's own refusal: its caller already knows
 	if changes := h.takeChanges(); len(changes) != 0 {
 		t.Errorf("reported %+v", changes)
 	}
@@ -370,4 +371,12 @@ func (s *Store) Paced(key string, want Want) *CooldownError {
 	_, err := s.Decide(key, want)
 	p, _ := errors.AsType[*CooldownError](err)
 	return p
+}
+
+// ask runs fill. If a backoff is running, it returns that backoff's refusal instead.
+func (s *Store) ask(ctx context.Context, key string, fill FillFunc) (Acquisition, error) {
+	if r := s.Backoff(key); r != nil {
+		return Acquisition{}, r
+	}
+	return s.AskFor(ctx, key, Want{}, fill)
 }

@@ -150,3 +150,7 @@ func postAndCheck(ctx context.Context, from, to *Cluster, body string) error {
 	}
 	return errors.Join(err)
 }
+
+// isProven reports whether the member has proven that it has the credential of a key. It is always
+// false for a key that this node is not configured for.
+func (m Member) isProven(key string) bool { return m.proven[key] }

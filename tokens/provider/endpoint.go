@@ -21,8 +21,7 @@ type EndpointConfig struct {
 	// because other machines have their own service.
 	Machine bool
 
-	AssumedLifetime time.Duration     // used if a response states no lifetime; DefaultAssumedLifetime if 0
-	Transport       http.RoundTripper // as in Config
+	Transport http.RoundTripper // as in Config
 }
 
 // Endpoint sends token requests other than those of [ClientCredentials], with the same limits and
@@ -43,7 +42,7 @@ func NewEndpoint(cfg EndpointConfig) (*Endpoint, error) {
 	if err != nil {
 		return nil, err
 	}
-	e := newEndpoint(parsed, cfg.Transport, cfg.AssumedLifetime)
+	e := newEndpoint(parsed, cfg.Transport, DefaultAssumedLifetime)
 	if e.machine = cfg.Machine; e.machine && e.connector.transport != nil {
 		e.connector.transport.Proxy = nil
 	}

@@ -15,6 +15,7 @@ import (
 	"orthanc-oauth/backend"
 	"orthanc-oauth/backend/redis"
 	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/testkit/doctest"
 	"orthanc-oauth/internal/testkit/redistest"
 )
 
@@ -261,7 +262,8 @@ func TestDoctor_NamesTheCauseOfARedisFailureInWords(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = b.Close(context.Background()) })
-	for _, reason := range redis.Reasons() {
+	reasons := doctest.ReadSection(t, "../../../docs/reference/messages.md", "redis") // A test of package redis keeps it complete.
+	for reason := range strings.SplitSeq(strings.Trim(reasons, "`\n"), "`, `") {
 		isPlainWord := reason == "unreachable" || reason == "timeout"
 		if f := unusableRedisFinding(reason, b); strings.HasSuffix(f.Observed, ": "+reason) != isPlainWord || f.Fix == "" {
 			t.Errorf("%s: %+v", reason, f)

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/backend/redis"
 	"orthanc-oauth/internal/testkit/doctest"
 )
 
@@ -141,9 +140,4 @@ func isStringLiteral(e ast.Expr) bool {
 	}
 	literal, isLiteral := e.(*ast.BasicLit)
 	return isLiteral && literal.Kind == token.STRING
-}
-
-func TestDocs_RedisReasonsMatchTheCode(t *testing.T) {
-	names := "`" + strings.Join(redis.Reasons(), "`, `") + "`\n"
-	doctest.CheckSection(t, messagesPage, "redis", names)
 }

@@ -34,9 +34,6 @@ func (s *Source) Probe(ctx context.Context) error {
 	return s.probe(ctx)
 }
 
-// Kind describes where the sessions come from, for status output.
-func (s *Source) Kind() string { return s.kind }
-
 // Principal returns the access key or the role that the sessions belong to, which is the same on
 // every machine. It is empty if the principal depends on the machine. Such sessions must not be
 // shared, because two machines with the same configuration may have different principals.

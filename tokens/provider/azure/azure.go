@@ -100,9 +100,6 @@ func New(cfg Config) (*ManagedIdentity, error) {
 	}, nil
 }
 
-// Service returns the name of the service that issues the tokens, for display.
-func (m *ManagedIdentity) Service() string { return m.service.kind }
-
 // Probe checks that the machine's identity service is reachable, without requesting a token.
 func (m *ManagedIdentity) Probe(ctx context.Context) error { return m.addHint(m.endpoint.Probe(ctx)) }
 

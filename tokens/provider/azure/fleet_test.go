@@ -60,7 +60,7 @@ func newMachine(t *testing.T) (get func(host string) int, cloud *cloudtest.Cloud
 		}
 		s, err := manager.Set(tokens.SourceConfig{
 			Name: host, URL: "https://" + host, Provider: resilient,
-			Credential: tokens.Credential{TokenEndpoint: m.Service(), Scope: scope, Grant: "managed_identity", Root: root},
+			Credential: tokens.Credential{TokenEndpoint: "managed identity", Scope: scope, Grant: "managed_identity", Root: root},
 		})
 		if err != nil {
 			t.Fatal(err)
