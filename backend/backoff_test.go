@@ -38,7 +38,7 @@ func TestBackoff_AppliesToRejectionsAndEndsWithAnyGrant(t *testing.T) {
 	if r, ok := errors.AsType[*Refusal](err); !ok || r.Code != "AUTH-003" {
 		t.Errorf("got %v", err)
 	}
-	if _, err := s.admit(testKey, rejectedBy(e.Stamp, 'x'), a); !errors.As(err, new(*CooldownError)) || s.Backoff(testKey) != nil {
+	if _, err := s.AdmitAs(testKey, rejectedBy(e.Stamp, 'x'), a, 0); !errors.As(err, new(*CooldownError)) || s.Backoff(testKey) != nil {
 		t.Errorf("%v and the backoff %v after a grant", err, s.Backoff(testKey))
 	}
 }

@@ -80,7 +80,7 @@ func TestAdmit_AssignsAGenerationAboveAllKnownOnes(t *testing.T) {
 			t.Fatal(err)
 		}
 		meanwhile(s)
-		e, err := s.admit(testKey, Want{Stale: Stamp{Gen: 40, ID: ID{200}}}, a)
+		e, err := s.AdmitAs(testKey, Want{Stale: Stamp{Gen: 40, ID: ID{200}}}, a, 0)
 		if held, ok := s.Get(testKey); err != nil || e.Gen != 41 || !ok || held.Stamp != e.Stamp || e.From != FromIdP {
 			t.Errorf("%s: %v and %v, holds %v", name, e.Stamp, err, held.Stamp)
 		}

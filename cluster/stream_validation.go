@@ -13,9 +13,9 @@ import (
 const (
 	maxStreamBytes       = 1 << 20
 	maxNodes             = 4096
-	maxUserState         = maxStateBytes + 1 // the delegate's state and our version byte
-	maxSmallStreamBytes  = 4 << 10           // pings, acks and errors
-	maxStreamHeaderBytes = 128               // a header has at most three short fields
+	maxUserState         = maxState + 1 // the delegate's state and our version byte
+	maxSmallStreamBytes  = 4 << 10      // pings, acks and errors
+	maxStreamHeaderBytes = 128          // a header has at most three short fields
 )
 
 // errStream is the reason for refusing a stream before memberlist has read it.

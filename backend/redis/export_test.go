@@ -66,7 +66,11 @@ func (o Options) WithoutResync() Options {
 // Prepare does in the background the work that the first request for a configured key would
 // otherwise wait for: it subscribes, connects to the servers that hold the keys, and loads the
 // script. It returns at once. If Redis is down, these steps are repeated when they are needed.
-func (r *Redis) Prepare() { r.prefetchKeys(slices.Collect(maps.Keys(*r.configuredKeys.Load()))) }
+func (r *Redis) Prepare() {
+	if r.ensureRunning(r.tasks.Context()) == nil {
+		r.queueReads(slices.Collect(maps.Keys(*r.configuredKeys.Load()))...)
+	}
+}
 
 // SetKeys changes the configured keys without connecting.
 func (r *Redis) SetKeys(keys []string) { r.setKeys(keys) }

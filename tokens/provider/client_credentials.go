@@ -86,7 +86,7 @@ type ClientCredentials struct {
 	cfg      *Config
 	form     *url.Values
 	endpoint *Endpoint
-	// workingStyle is the style that last obtained a token. It is used only with AuthAuto.
+	// workingStyle is the style that last obtained a token. It matters only with AuthAuto.
 	workingStyle atomic.Pointer[AuthStyle]
 	// fallbackWorked is set if the last token was granted for Config.FallbackAssertion.
 	fallbackWorked atomic.Bool
@@ -147,7 +147,8 @@ func (c *ClientCredentials) Fetch(ctx context.Context) (Response, error) {
 		r, refused := c.requestToken(ctx, style, c.cfg.Assertion)
 		if refused == nil {
 			r.Requests = n + 1
-			return c.rememberWorkingStyle(style, r), nil
+			c.workingStyle.Store(&style)
+			return r, nil
 		}
 		best = moreInformative(best, refused)
 		best.Requests = n + 1
@@ -175,13 +176,6 @@ func (c *ClientCredentials) Probe(ctx context.Context) error {
 func hasTimeForRequest(ctx context.Context) bool {
 	end, ok := ctx.Deadline()
 	return !ok || time.Until(end) >= minRequestTime
-}
-
-func (c *ClientCredentials) rememberWorkingStyle(style AuthStyle, r Response) Response {
-	if c.cfg.AuthStyle == AuthAuto {
-		c.workingStyle.Store(&style)
-	}
-	return r
 }
 
 // requestToken sends one token request in the given style and parses its response.

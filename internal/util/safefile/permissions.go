@@ -51,7 +51,7 @@ type Exposure struct {
 // reported when the files are read. So is a path of the wrong type, which it skips, because a fix
 // for a path such as /tmp or /dev/null would damage the machine.
 func FindExposures(files []File) []Exposure {
-	return runWithStatTimeout(func() []Exposure {
+	return runWithTimeout(statTimeout, func() []Exposure {
 		return findExposures(slices.DeleteFunc(slices.Clone(files), File.hasWrongType))
 	})
 }
@@ -78,7 +78,7 @@ func statError(path string) error {
 	if running && time.Since(startedAt.(time.Time)) >= statTimeout {
 		return nil
 	}
-	return runWithStatTimeout(func() error {
+	return runWithTimeout(statTimeout, func() error {
 		if !running {
 			defer runningStats.Delete(path)
 		}
@@ -91,10 +91,7 @@ func isNotExist(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }
 
-// runWithStatTimeout returns the result of inspect, or the zero value if inspect takes longer than
-// statTimeout.
-func runWithStatTimeout[T any](inspect func() T) T { return runWithTimeout(statTimeout, inspect) }
-
+// runWithTimeout returns the result of inspect, or the zero value if inspect takes too long.
 func runWithTimeout[T any](timeout time.Duration, inspect func() T) (result T) {
 	done := make(chan T, 1)
 	taskgroup.New(nil).Go("survey files", func(context.Context) { done <- inspect() }) // The group is not closed, because the task may hang forever.

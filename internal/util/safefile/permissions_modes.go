@@ -15,18 +15,6 @@ import (
 // findExposures implements FindExposures with the modes of the files.
 func findExposures(files []File) []Exposure {
 	s := permissionScan{visited: make(map[string]bool)}
-	s.checkFiles(files)
-	return s.found
-}
-
-// permissionScan collects exposures, checking each path once.
-type permissionScan struct {
-	visited  map[string]bool
-	accounts *accountDB // read on first use
-	found    []Exposure
-}
-
-func (s *permissionScan) checkFiles(files []File) {
 	for _, f := range files {
 		s.checkPath(f.Path, f.Secret, false)
 	}
@@ -35,6 +23,14 @@ func (s *permissionScan) checkFiles(files []File) {
 			s.checkPath(folder, false, true)
 		}
 	}
+	return s.found
+}
+
+// permissionScan collects exposures, checking each path once.
+type permissionScan struct {
+	visited  map[string]bool
+	accounts *accountDB // read on first use
+	found    []Exposure
 }
 
 // These are the mode bits for other users. The group's bits are three positions further left.

@@ -27,6 +27,7 @@ import (
 	"crypto/rand"
 	"crypto/sha1" //nolint:gosec // see thumbprintHeader
 	"crypto/sha256"
+	"crypto/x509"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -76,8 +77,8 @@ type Config struct {
 type Signer struct {
 	clientID, audience string
 	signer             jose.Signer
-	public             *jose.JSONWebKey // invalid if the client signs with a secret
-	certificate        *certificate     // nil if the header names no certificate
+	public             *jose.JSONWebKey  // invalid if the client signs with a secret
+	certificate        *x509.Certificate // nil if the header names no certificate
 }
 
 // New parses the key and returns a Signer. Its errors name the setting that is wrong and contain no
@@ -121,7 +122,7 @@ func New(cfg Config) (*Signer, error) {
 
 // thumbprintHeader returns the JWT header field that identifies a certificate. It uses SHA-256,
 // except for AD FS, which supports only SHA-1 (MSAL for Go, accesstokens.Credential.JWT).
-func thumbprintHeader(c *certificate, adfs bool) (name jose.HeaderKey, value string) {
+func thumbprintHeader(c *x509.Certificate, adfs bool) (name jose.HeaderKey, value string) {
 	if adfs {
 		digest := sha1.Sum(c.Raw) //nolint:gosec // only an identifier, and covered by the signature
 		return "x5t", base64.RawURLEncoding.EncodeToString(digest[:])

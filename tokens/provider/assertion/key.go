@@ -22,15 +22,13 @@ import (
 	"orthanc-oauth/internal/util/textfile"
 )
 
-type certificate = x509.Certificate
-
 // signingKey is a private key or client secret, with the metadata from its file.
 type signingKey struct {
 	private      any // *rsa.PrivateKey, *ecdsa.PrivateKey, or []byte of a secret
 	id           string
 	algorithm    string
-	certificates []*certificate // unsorted
-	certificate  *certificate   // the certificate that matches the key
+	certificates []*x509.Certificate // unsorted
+	certificate  *x509.Certificate   // the certificate that matches the key
 }
 
 // Minimum key sizes.
@@ -177,7 +175,7 @@ func pemBlocks(text []byte) func(yield func(*pem.Block) bool) {
 	}
 }
 
-func parseCertificates(text []byte) (all []*certificate) {
+func parseCertificates(text []byte) (all []*x509.Certificate) {
 	for block := range pemBlocks(text) {
 		if c, err := x509.ParseCertificate(block.Bytes); err == nil && block.Type == "CERTIFICATE" {
 			all = append(all, c)
