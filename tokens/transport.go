@@ -1,6 +1,7 @@
 package tokens
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"sync/atomic"
@@ -26,10 +27,7 @@ func (m *Manager) Client(server string) *http.Client {
 // net/http may report a failed write instead of the 401. "Expect: 100-continue" helps if the
 // server's response has "Connection: close".
 func (s *Source) Transport(base http.RoundTripper) http.RoundTripper {
-	if base == nil {
-		base = http.DefaultTransport
-	}
-	return &bearerTransport{manager: s.manager, name: s.name, base: base}
+	return &bearerTransport{manager: s.manager, name: s.name, base: cmp.Or(base, http.DefaultTransport)}
 }
 
 type bearerTransport struct {

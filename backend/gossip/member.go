@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,9 +24,7 @@ var _ backend.Backend = (*Member)(nil)
 // NewMember creates a member and binds its port. Other nodes do not see it until Serve is called.
 // NewMember overwrites the fields MAC, Handler and Delegate of cfg.
 func NewMember(cfg cluster.Config) (*Member, error) {
-	if cfg.Log == nil {
-		cfg.Log = slog.New(slog.DiscardHandler)
-	}
+	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	g, err := New(Config{Clock: backend.NewClock(cfg.Wall), Log: cfg.Log, Registerer: cfg.Registerer})
 	if err != nil {
 		return nil, err

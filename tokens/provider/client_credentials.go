@@ -101,9 +101,7 @@ func NewClientCredentials(cfg Config) (*ClientCredentials, error) {
 	if cfg.ClientID == "" {
 		return nil, errors.New("client id is empty; set ClientId")
 	}
-	if cfg.AuthStyle == "" {
-		cfg.AuthStyle = AuthAuto
-	}
+	cfg.AuthStyle = cmp.Or(cfg.AuthStyle, AuthAuto)
 	if err := checkStyle(cfg); err != nil {
 		return nil, err
 	}

@@ -71,9 +71,7 @@ type endpointConnector struct {
 
 // newEndpointConnector returns a connector with the TLS and proxy settings of rt.
 func newEndpointConnector(endpoint *url.URL, rt http.RoundTripper) *endpointConnector {
-	if rt == nil {
-		rt = http.DefaultTransport
-	}
+	rt = cmp.Or(rt, http.DefaultTransport)
 	t, ok := rt.(*http.Transport)
 	if !ok {
 		return &endpointConnector{endpoint: endpoint, custom: rt}

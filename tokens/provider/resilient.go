@@ -105,9 +105,7 @@ func NewResilient(next Fetcher, cfg ResilienceConfig) (*Resilient, error) {
 	default:
 		return nil, fmt.Errorf("unknown retry strategy %q; use fixed, linear or exponential", cfg.RetryStrategy)
 	}
-	if cfg.Log == nil {
-		cfg.Log = slog.New(slog.DiscardHandler)
-	}
+	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	r := &Resilient{next: next, cfg: cfg, budget: newRateLimiter()}
 	r.exportBreakerState(gobreaker.StateClosed)
 	if cfg.BreakerEnabled {
@@ -117,10 +115,7 @@ func NewResilient(next Fetcher, cfg ResilienceConfig) (*Resilient, error) {
 }
 
 func (r *Resilient) breakerSettings() gobreaker.Settings {
-	threshold := r.cfg.BreakerThreshold
-	if threshold <= 0 {
-		threshold = defaultBreakerThreshold
-	}
+	threshold := cmp.Or(max(0, r.cfg.BreakerThreshold), defaultBreakerThreshold)
 	r.cfg.BreakerTimeout = cmp.Or(max(0, r.cfg.BreakerTimeout), defaultBreakerTimeout)
 	return gobreaker.Settings{
 		Name:        r.cfg.Server,
@@ -293,10 +288,7 @@ func (r *Resilient) retryDelay(n int) time.Duration {
 	d := max(r.cfg.RetryInitialDelay, minRetryDelay)
 	switch r.cfg.RetryStrategy {
 	case RetryLinear:
-		step := r.cfg.RetryIncrement
-		if step <= 0 {
-			step = d
-		}
+		step := cmp.Or(max(0, r.cfg.RetryIncrement), d)
 		d += time.Duration(n-1) * step
 	case RetryExponential:
 		factor := r.cfg.RetryMultiplier

@@ -1,6 +1,7 @@
 package tcpwatch
 
 import (
+	"cmp"
 	"net"
 	"time"
 
@@ -27,10 +28,7 @@ func ackStatus(conn *net.TCPConn) (since time.Duration, unacknowledged bool, err
 	err = raw.Control(func(fd uintptr) {
 		info, failed = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
 	})
-	if err == nil {
-		err = failed
-	}
-	if err != nil {
+	if err = cmp.Or(err, failed); err != nil {
 		return 0, false, err
 	}
 	repeated := info.Unacked > 0 && info.Retransmits >= 2

@@ -35,9 +35,7 @@ type Group struct {
 
 // New returns an open group. Panics of its tasks are written to log, or discarded if log is nil.
 func New(log *slog.Logger) *Group {
-	if log == nil {
-		log = slog.New(slog.DiscardHandler)
-	}
+	log = cmp.Or(log, slog.New(slog.DiscardHandler))
 	g := &Group{log: log, running: make(map[string]int), idle: make(chan struct{})}
 	g.ctx, g.cancel = context.WithCancel(context.Background())
 	return g

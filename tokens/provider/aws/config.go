@@ -59,9 +59,7 @@ func NewSource(cfg Config) (*Source, error) {
 	if cfg.Getenv == nil {
 		cfg.Getenv = os.Getenv
 	}
-	if cfg.Log == nil {
-		cfg.Log = slog.New(slog.DiscardHandler)
-	}
+	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	if cfg.ReadFile == nil {
 		cfg.ReadFile = readFile
 	}

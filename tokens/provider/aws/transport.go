@@ -57,12 +57,8 @@ func NewTransport(cfg TransportConfig) (*Transport, error) {
 	if cfg.Region == "" {
 		return nil, errors.New("cannot sign requests without an AWS region; set Region")
 	}
-	if cfg.Base == nil {
-		cfg.Base = http.DefaultTransport
-	}
-	if cfg.Log == nil {
-		cfg.Log = slog.New(slog.DiscardHandler)
-	}
+	cfg.Base = cmp.Or(cfg.Base, http.DefaultTransport)
+	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	cfg.SpoolBytes = cmp.Or(max(0, cfg.SpoolBytes), defaultSpoolBytes)
 	return &Transport{cfg: cfg, spool: uploadSpool{dir: cfg.SpoolDir, maxBytes: cfg.SpoolBytes}}, nil
 }

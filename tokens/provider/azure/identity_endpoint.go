@@ -1,6 +1,7 @@
 package azure
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -48,9 +49,7 @@ func detectService(getenv func(string) string) (identityService, error) {
 	case endpoint == "" && getenv("MSI_ENDPOINT") != "":
 		return identityService{}, errors.New("managed identity: MSI_ENDPOINT without IDENTITY_ENDPOINT means Azure ML or Cloud Shell, which are not supported; use a client secret or a certificate instead of ManagedIdentity")
 	case endpoint != "" && getenv("IMDS_ENDPOINT") != "", isArcInstalled(getenv):
-		if endpoint == "" {
-			endpoint = "http://127.0.0.1:40342/metadata/identity/oauth2/token"
-		}
+		endpoint = cmp.Or(endpoint, "http://127.0.0.1:40342/metadata/identity/oauth2/token")
 		return identityService{
 			kind: arc, address: endpoint, version: "2020-06-01", resourceIDParam: "msi_res_id", keyDir: arcKeyDir(getenv),
 			unreachableHint: hint.New("the Azure Arc agent does not respond", "run azcmagent show to check it. A container must use the host's network"),
