@@ -52,7 +52,7 @@ func (p *publisher) enqueue(message string) {
 	if p.idle == nil {
 		p.idle = make(chan struct{})
 	}
-	notifyNonBlocking(p.signal)
+	taskgroup.Notify(p.signal)
 }
 
 // flush waits until the queue is empty, for at most limit.

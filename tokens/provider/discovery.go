@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/util/hint"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 const (
@@ -205,12 +206,7 @@ func (d *Discovery) toDiscoveryError(e *Error) *Error {
 }
 
 // triggerPoll makes Run poll at once. It does not wait for the result.
-func (d *Discovery) triggerPoll() {
-	select {
-	case d.pollNow <- struct{}{}:
-	default:
-	}
-}
+func (d *Discovery) triggerPoll() { taskgroup.Notify(d.pollNow) }
 
 // pollAgainIfDown triggers a poll and waits for it, if no endpoint is known because the provider was
 // down. Without it, callers would fail for up to discoveryMaxBackoff after the outage. The backoff

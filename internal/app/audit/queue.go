@@ -104,10 +104,7 @@ func (q *Queue) Write(line []byte) (int, error) {
 	if full {
 		q.recordFailure(errQueueFull)
 	}
-	select {
-	case q.wake <- struct{}{}:
-	default:
-	}
+	taskgroup.Notify(q.wake)
 	return len(line), nil
 }
 

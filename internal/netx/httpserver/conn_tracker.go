@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"sync"
 	"time"
+
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // connState is the state of a connection in a connTracker.
@@ -118,7 +120,7 @@ func (t *connTracker) markIdle(c *trackedConn) {
 		t.busy--
 		c.since, c.state = time.Now(), stateIdle
 		c.listElement = t.idle.PushBack(c)
-		t.signalSlotFreed()
+		taskgroup.Notify(t.slotFreed)
 		t.scheduleSweep()
 	}
 }
@@ -188,14 +190,7 @@ func (t *connTracker) removeLocked(c *trackedConn) {
 		return
 	}
 	c.state = stateUntracked
-	t.signalSlotFreed()
-}
-
-func (t *connTracker) signalSlotFreed() {
-	select {
-	case t.slotFreed <- struct{}{}:
-	default: // a signal is already pending
-	}
+	taskgroup.Notify(t.slotFreed)
 }
 
 // elapsedNanos returns the tracker's age in nanoseconds. It is never 0, so that 0 can mean "unset".

@@ -163,6 +163,15 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
+// Notify wakes the task that receives from signal, unless a signal is already pending. It never blocks.
+// The channel must have a buffer of one, or a task that is busy would miss the signal.
+func Notify(signal chan<- struct{}) {
+	select {
+	case signal <- struct{}{}:
+	default:
+	}
+}
+
 // Recover stops a panic and must be called with defer. It logs the stack and the result of
 // DescribePanic. Neither can contain a secret, because a stack trace shows no string contents. If
 // log is nil, the panic is discarded.
