@@ -66,15 +66,13 @@ func (c *activeCredential) preferConnected() *activeCredential {
 // follows reports the failure.
 func (c *activeCredential) preconnect(ctx context.Context) error {
 	attempt := c.joinOrStartConnect()
-	timer := time.NewTimer(slowConnectThreshold)
-	defer timer.Stop()
 	select {
 	case <-attempt.done:
 		c.connecting.CompareAndSwap(attempt, nil) // the token request consumes the connection
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-timer.C:
+	case <-time.After(slowConnectThreshold):
 		return attempt.waitingErrorAfter(slowConnectThreshold).toRefusal(backend.Refusal{Reach: backend.Unreachable, Probe: c.awaitSlowConnection, Opening: true})
 	}
 }

@@ -40,9 +40,8 @@ func reportsInvalidToken(resp *http.Response, tasks *taskgroup.Group) bool {
 	// replay closes the connection.
 	body := &peekedBody{ReadCloser: resp.Body, tasks: tasks, limit: maxErrorJSON}
 	resp.Body = body
-	timeout := time.NewTimer(peekTimeout)
-	defer timeout.Stop()
-	for body.peekMore(timeout.C) && (isInChallenge || mayBeJSONObject(body.buffered)) {
+	timeout := time.After(peekTimeout)
+	for body.peekMore(timeout) && (isInChallenge || mayBeJSONObject(body.buffered)) {
 	}
 	return isInChallenge || jsonHasInvalidToken(body.buffered)
 }

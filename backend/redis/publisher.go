@@ -63,10 +63,9 @@ func (p *publisher) flush(ctx context.Context, limit time.Duration) {
 	if idle == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
 	select {
 	case <-idle:
+	case <-time.After(limit):
 	case <-ctx.Done():
 	}
 }

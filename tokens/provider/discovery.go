@@ -88,13 +88,10 @@ func (d *Discovery) Run(ctx context.Context) {
 		} else {
 			wait, pause = pause, min(2*pause, discoveryMaxBackoff)
 		}
-		timer := time.NewTimer(wait)
 		select {
-		case <-timer.C:
+		case <-time.After(wait):
 		case <-d.pollNow:
-			timer.Stop()
 		case <-ctx.Done():
-			timer.Stop()
 			return
 		}
 	}
@@ -222,10 +219,9 @@ func (d *Discovery) pollAgainIfDown(ctx context.Context) {
 	if !due {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
-	defer cancel()
 	select {
 	case <-done:
+	case <-time.After(connectTimeout):
 	case <-ctx.Done():
 	}
 }

@@ -16,6 +16,7 @@ import (
 
 	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/noretry"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // Fetcher obtains tokens from a provider. Fetch requests a token, and Probe checks that the
@@ -272,14 +273,7 @@ func (r *Resilient) waitBeforeRetry(ctx context.Context, n int) bool {
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < d+minRequestTime {
 		return false
 	}
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-t.C:
-		return true
-	}
+	return taskgroup.Sleep(ctx, d)
 }
 
 // retryDelay returns the delay before retry n. It adds up to 20% of jitter to spread the retries of

@@ -38,11 +38,9 @@ func (l *limitListener) Accept() (net.Conn, error) {
 // waitForSlot waits until a slot may be free, for at most wait. It returns false if the listener is
 // closed.
 func (l *limitListener) waitForSlot(wait time.Duration) bool {
-	t := time.NewTimer(wait)
-	defer t.Stop()
 	select {
 	case <-l.tracker.slotFreed:
-	case <-t.C:
+	case <-time.After(wait):
 	case <-l.done:
 		return false
 	}

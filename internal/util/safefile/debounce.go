@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 // DebouncedReader reads files that other programs may rewrite while this process runs. Writers do
@@ -123,10 +125,7 @@ func (r *DebouncedReader) WaitUntilStable(ctx context.Context) {
 		if !r.Poll(ctx) {
 			return
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(debounceInterval):
-		}
+		taskgroup.Sleep(ctx, debounceInterval)
 	}
 	r.Poll(ctx)
 }

@@ -70,12 +70,10 @@ func (r *Reader) readWithTimeout(timeout time.Duration, path string, limit int64
 		}()
 		got.content, got.err = readRegularFile(path, limit)
 	})
-	timer := time.NewTimer(timeout)
-	defer timer.Stop()
 	select {
 	case got := <-read:
 		return got.content, got.err
-	case <-timer.C:
+	case <-time.After(timeout):
 		r.addHungReads(folder, 1)
 		close(abandoned)
 		return nil, fmt.Errorf("file %q %w", path, ErrTimeout)
