@@ -124,8 +124,8 @@ func (g *Gossip) schedulePull(from string, pull pendingPull) {
 func (g *Gossip) awaitMember(ctx context.Context, id string) (cluster.Member, bool) {
 	ctx, cancel := context.WithTimeout(ctx, memberWaitTimeout)
 	defer cancel()
-	for p := g.peers.Load(); p != nil; {
-		changed := (*p).Changed()
+	for g.isStarted() {
+		changed := g.fleet().Changed()
 		if m, ok := g.peerByID(id); ok {
 			return m, true
 		}

@@ -17,8 +17,7 @@ const meetInterval = time.Minute
 // The wait takes at most half of the caller's time, so that the operation itself still succeeds on
 // a node whose peers are down.
 func (g *Gossip) awaitFleet(ctx context.Context, keys ...string) {
-	p := g.peers.Load()
-	if p == nil || g.requesterFlights.Usable(ctx) != nil {
+	if g.requesterFlights.Usable(ctx) != nil {
 		return
 	}
 	if deadline, ok := ctx.Deadline(); ok {
@@ -26,9 +25,10 @@ func (g *Gossip) awaitFleet(ctx context.Context, keys ...string) {
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
 		defer cancel()
 	}
-	g.awaitFirstJoin(ctx, *p)
-	if len((*p).Members()) > 1 {
-		g.findPeersWithKeys(ctx, *p, keys)
+	p := g.fleet()
+	g.awaitFirstJoin(ctx, p)
+	if len(p.Members()) > 1 {
+		g.findPeersWithKeys(ctx, p, keys)
 	}
 }
 

@@ -46,7 +46,7 @@ func (m *Member) Serve(keys []string, credentials backend.Credentials) error {
 		return err
 	}
 	m.Cluster.SetKeys(keys)
-	if m.peers.Load() != nil {
+	if m.isStarted() {
 		return nil
 	}
 	m.Start(m.Cluster)

@@ -25,22 +25,33 @@ type Peers interface {
 	HasPeers() bool
 }
 
-// selfID returns this node's member ID, or "" before Start.
-func (g *Gossip) selfID() string {
+// fleet returns the cluster that was passed to Start, or noPeers before that.
+func (g *Gossip) fleet() Peers {
 	if p := g.peers.Load(); p != nil {
-		return (*p).Self().ID
+		return *p
 	}
-	return ""
+	return noPeers{}
 }
 
+func (g *Gossip) isStarted() bool { return g.peers.Load() != nil }
+
+// noPeers implements Peers for a node that has not been started. That node leads every key itself.
+type noPeers struct{}
+
+func (noPeers) Self() cluster.Member                                     { return cluster.Member{} }
+func (noPeers) Order(string) []cluster.Member                            { return []cluster.Member{{Self: true}} }
+func (noPeers) Members() []cluster.Member                                { return nil }
+func (noPeers) Do(*http.Request, cluster.Member) (*http.Response, error) { return nil, errNextNode }
+func (noPeers) RTT(string) time.Duration                                 { return 0 }
+func (noPeers) Broadcast(string, []byte)                                 {}
+func (noPeers) Joined() <-chan struct{}                                  { return nil }
+func (noPeers) JoinNow()                                                 {}
+func (noPeers) Meet(context.Context, string)                             {}
+func (noPeers) Changed() <-chan struct{}                                 { return nil }
+func (noPeers) HasPeers() bool                                           { return false }
+
 // leaderOrder returns the key's order: the members in the sequence in which they are asked to lead.
-// Before Start, it contains only this node.
-func (g *Gossip) leaderOrder(key string) []cluster.Member {
-	if p := g.peers.Load(); p != nil {
-		return (*p).Order(key)
-	}
-	return []cluster.Member{{Self: true}}
-}
+func (g *Gossip) leaderOrder(key string) []cluster.Member { return g.fleet().Order(key) }
 
 // eligiblePeers returns the key's order without this node and without suspects.
 //
@@ -64,14 +75,6 @@ func (g *Gossip) isInOrder(key, id string) bool {
 	return slices.ContainsFunc(g.leaderOrder(key), func(m cluster.Member) bool { return m.ID == id })
 }
 
-// members returns all members, including this node, or nil before Start.
-func (g *Gossip) members() []cluster.Member {
-	if p := g.peers.Load(); p != nil {
-		return (*p).Members()
-	}
-	return nil
-}
-
 // hasPeerWithKey reports whether the key's order contains another member, responsive or not.
 func (g *Gossip) hasPeerWithKey(key string) bool {
 	return slices.ContainsFunc(g.leaderOrder(key), func(m cluster.Member) bool { return !m.Self })
@@ -80,32 +83,24 @@ func (g *Gossip) hasPeerWithKey(key string) bool {
 // isCutOff reports whether this node sees no other member, although it has peers configured or has
 // been part of a fleet.
 func (g *Gossip) isCutOff() bool {
-	p := g.peers.Load()
-	if p == nil || len((*p).Members()) > 1 {
+	p := g.fleet()
+	if len(p.Members()) > 1 {
 		return false
 	}
 	select {
-	case <-(*p).Joined():
+	case <-p.Joined():
 		return true
 	default:
-		return (*p).HasPeers()
+		return p.HasPeers()
 	}
 }
 
 // peerByID returns the member with the given ID, unless that is this node.
 func (g *Gossip) peerByID(id string) (cluster.Member, bool) {
-	for _, m := range g.members() {
+	for _, m := range g.fleet().Members() {
 		if m.ID == id && !m.Self {
 			return m, true
 		}
 	}
 	return cluster.Member{}, false
-}
-
-// peerRTT returns the measured round-trip time to a member, or 0 if it is unknown.
-func (g *Gossip) peerRTT(id string) time.Duration {
-	if p := g.peers.Load(); p != nil {
-		return (*p).RTT(id)
-	}
-	return 0
 }
