@@ -1,8 +1,10 @@
 package cluster
 
 import (
+	"maps"
 	"math/rand/v2"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 )
@@ -37,12 +39,9 @@ func (d *departedMembers) add(m Member) {
 	}
 	d.lastSeen[m.Addr] = departure{m.Name, m.Meta.Note, time.Now()}
 	for len(d.lastSeen) > maxDeparted {
-		var oldest netip.AddrPort
-		for addr, last := range d.lastSeen {
-			if !oldest.IsValid() || last.at.Before(d.lastSeen[oldest].at) {
-				oldest = addr
-			}
-		}
+		oldest := slices.MinFunc(slices.Collect(maps.Keys(d.lastSeen)), func(a, b netip.AddrPort) int {
+			return d.lastSeen[a].at.Compare(d.lastSeen[b].at)
+		})
 		delete(d.lastSeen, oldest)
 	}
 }

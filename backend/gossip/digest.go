@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"fmt"
+	"strings"
 	"time"
 
 	"orthanc-oauth/backend"
@@ -141,17 +142,10 @@ func parseRecord(b []byte) (r digestRecord, rest []byte, err error) {
 	}
 	r.remaining = min(time.Duration(binary.BigEndian.Uint32(f))*time.Millisecond, backend.MaxTTL)
 	if r.kind == recBackoff {
-		r.code = trimZeroPadding(f[4:])
+		r.code = strings.TrimRight(string(f[4:]), "\x00")
 		if !wireformat.IsCode(r.code) {
 			return digestRecord{}, nil, fmt.Errorf("%w: invalid error code", errMalformed)
 		}
 	}
 	return r, b[n:], nil
-}
-
-func trimZeroPadding(b []byte) string {
-	for len(b) > 0 && b[len(b)-1] == 0 {
-		b = b[:len(b)-1]
-	}
-	return string(b)
 }

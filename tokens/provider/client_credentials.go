@@ -106,8 +106,7 @@ func NewClientCredentials(cfg Config) (*ClientCredentials, error) {
 		return nil, err
 	}
 	cfg.Timeout = cmp.Or(max(0, cfg.Timeout), DefaultTimeout)
-	f := baseForm(cfg)
-	return &ClientCredentials{cfg: &cfg, form: &f, endpoint: newEndpoint(endpoint, cfg.Transport, cfg.AssumedLifetime)}, nil
+	return &ClientCredentials{cfg: &cfg, form: new(baseForm(cfg)), endpoint: newEndpoint(endpoint, cfg.Transport, cfg.AssumedLifetime)}, nil
 }
 
 func baseForm(cfg Config) url.Values {

@@ -240,8 +240,7 @@ func (d *Discovery) Metadata(ctx context.Context) (*Metadata, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.metadata == nil {
-		lastErr := *d.lastErr
-		return nil, &lastErr
+		return nil, new(*d.lastErr)
 	}
 	return d.metadata, nil
 }

@@ -219,9 +219,7 @@ func hasTextContentType(h http.Header) bool {
 
 // bodyUnlessItHasTokens returns the body as text to be scrubbed, or "" if it may contain a token.
 func bodyUnlessItHasTokens(body []byte) string {
-	if !utf8.Valid(body) {
-		body = bytes.ToValidUTF8(body, []byte("?"))
-	}
+	body = bytes.ToValidUTF8(body, []byte("?"))
 	body = body[:min(len(body), scrubWindow+1)]
 	for _, field := range []string{"access_token", "accessToken", "id_token", "refresh_token"} {
 		if bytes.Contains(body, []byte(field)) {

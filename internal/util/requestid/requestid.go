@@ -101,8 +101,7 @@ func Ensure(ctx context.Context) context.Context {
 	if _, ok := ctx.Value(contextKey{}).(*ID); ok {
 		return ctx
 	}
-	id := ParseOrNew("")
-	return NewContext(ctx, &id)
+	return NewContext(ctx, new(ParseOrNew("")))
 }
 
 // Logger returns a logger that adds the id in ctx to each line. If there is no id, it returns log.

@@ -4,6 +4,7 @@ package safefile
 
 import (
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -61,13 +62,8 @@ func (a *accountDB) isPrivateGroup(owner fileOwner) bool {
 		return known && owner.trustsUser(user.user)
 	}
 	g, known := a.groups[owner.group]
-	if !known || !isTrusted(g.name) {
+	if !known || !isTrusted(g.name) || slices.ContainsFunc(g.members, func(name string) bool { return !isTrusted(name) }) {
 		return false
-	}
-	for _, name := range g.members {
-		if !isTrusted(name) {
-			return false
-		}
 	}
 	for name, user := range a.users {
 		if user.group == owner.group && !isTrusted(name) {

@@ -97,10 +97,8 @@ func New(cfg Config) (*Signer, error) {
 	}
 	s := &Signer{
 		clientID: cfg.ClientID, audience: cmp.Or(cfg.Issuer, cfg.Audience),
-		certificate: key.certificate,
+		public: new(key.publicJWK(algorithm)), certificate: key.certificate,
 	}
-	public := key.publicJWK(algorithm)
-	s.public = &public
 	opts := new(jose.SignerOptions).WithType("JWT")
 	if cfg.Issuer != "" {
 		opts.WithType("client-authentication+jwt")

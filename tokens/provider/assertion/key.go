@@ -12,6 +12,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 
@@ -164,7 +165,7 @@ func parsePEM(text []byte, password string) (*signingKey, error) {
 }
 
 // pemBlocks iterates over the blocks of a PEM text.
-func pemBlocks(text []byte) func(yield func(*pem.Block) bool) {
+func pemBlocks(text []byte) iter.Seq[*pem.Block] {
 	return func(yield func(*pem.Block) bool) {
 		for {
 			var block *pem.Block
