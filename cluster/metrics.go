@@ -2,6 +2,8 @@ package cluster
 
 import (
 	"github.com/prometheus/client_golang/prometheus"
+
+	"orthanc-oauth/internal/cachemetrics"
 )
 
 // These label values give our side of a refused connection, and the reason.
@@ -36,6 +38,7 @@ type clusterMetrics struct {
 	joins          *prometheus.CounterVec
 	rotations      prometheus.Counter
 	totals         *eventCounts
+	unregister     func() // set by register
 }
 
 func newMetrics(members, unreachable func() float64) *clusterMetrics {
@@ -61,33 +64,10 @@ func newMetrics(members, unreachable func() float64) *clusterMetrics {
 	}
 }
 
-func (m *clusterMetrics) collectors() []prometheus.Collector {
-	return []prometheus.Collector{m.members, m.unreachable, m.refusedConns, m.refusedMembers, m.dropped, m.joins, m.rotations}
-}
-
-// register registers all collectors with r. If one fails, it unregisters the others again.
-func (m *clusterMetrics) register(r prometheus.Registerer) error {
-	if r == nil {
-		return nil
-	}
-	for i, c := range m.collectors() {
-		if err := r.Register(c); err != nil {
-			for _, done := range m.collectors()[:i] {
-				r.Unregister(done)
-			}
-			return err
-		}
-	}
-	return nil
-}
-
-func (m *clusterMetrics) unregister(r prometheus.Registerer) {
-	if r == nil {
-		return
-	}
-	for _, c := range m.collectors() {
-		r.Unregister(c)
-	}
+// register registers either all collectors with r or none of them.
+func (m *clusterMetrics) register(r prometheus.Registerer) (err error) {
+	m.unregister, err = cachemetrics.Register(r, m.members, m.unreachable, m.refusedConns, m.refusedMembers, m.dropped, m.joins, m.rotations)
+	return err
 }
 
 func (m *clusterMetrics) countRefusedConn(side, reason string) {
