@@ -1,9 +1,11 @@
 package cluster
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 )
 
@@ -115,7 +117,7 @@ func validateFields(b []byte, bounds map[string]uint64) (ok bool, err error) {
 	}
 	for range count {
 		name, value := r.readString(), r.readNumber()
-		if r.needMore || r.err != nil {
+		if r.err != nil {
 			break
 		}
 		bound, known := bounds[name]
@@ -124,20 +126,25 @@ func validateFields(b []byte, bounds map[string]uint64) (ok bool, err error) {
 		}
 		delete(bounds, name) // This refuses a duplicate field, whose last value the decoder would use.
 	}
-	return r.err == nil && !r.needMore, r.err
+	if errors.Is(r.err, io.ErrUnexpectedEOF) {
+		return false, nil // More data may follow.
+	}
+	return r.err == nil, r.err
 }
 
-// msgpackReader reads the subset of msgpack that stream headers use.
+// msgpackReader reads the subset of msgpack that stream headers use. It keeps its first error, and
+// reads only zeros from then on.
 type msgpackReader struct {
-	b        []byte
-	needMore bool // b has ended, but more data may follow
-	err      error
+	b   []byte
+	err error // io.ErrUnexpectedEOF if b has ended
 }
 
 func (r *msgpackReader) next(n int) []byte {
-	if r.err != nil || r.needMore || n > len(r.b) {
-		r.needMore = r.needMore || r.err == nil
-		return nil
+	if n > len(r.b) {
+		r.err = cmp.Or(r.err, io.ErrUnexpectedEOF)
+	}
+	if r.err != nil {
+		return make([]byte, n)
 	}
 	head := r.b[:n]
 	r.b = r.b[n:]
@@ -145,28 +152,20 @@ func (r *msgpackReader) next(n int) []byte {
 }
 
 func (r *msgpackReader) failUnexpectedTag(expected string, tag byte) {
-	r.err = fmt.Errorf("%w: %s expected, found %#x", errStream, expected, tag)
-}
-
-func (r *msgpackReader) readTag() (byte, bool) {
-	b := r.next(1)
-	if b == nil {
-		return 0, false
-	}
-	return b[0], true
+	r.err = cmp.Or(r.err, fmt.Errorf("%w: %s expected, found %#x", errStream, expected, tag))
 }
 
 func (r *msgpackReader) readMapLen() int {
-	tag, ok := r.readTag()
-	if ok && tag&0xf0 != 0x80 {
+	tag := r.next(1)[0]
+	if tag&0xf0 != 0x80 {
 		r.failUnexpectedTag("a map", tag)
 	}
 	return int(tag & 0x0f)
 }
 
 func (r *msgpackReader) readString() string {
-	tag, ok := r.readTag()
-	if ok && tag&0xe0 != 0xa0 {
+	tag := r.next(1)[0]
+	if tag&0xe0 != 0xa0 {
 		r.failUnexpectedTag("a short name", tag)
 	}
 	return string(r.next(int(tag & 0x1f)))
@@ -174,29 +173,18 @@ func (r *msgpackReader) readString() string {
 
 // readNumber reads an unsigned integer, or a boolean as 0 or 1.
 func (r *msgpackReader) readNumber() uint64 {
-	tag, ok := r.readTag()
-	if !ok {
-		return 0
-	}
-	switch {
+	switch tag := r.next(1)[0]; {
 	case tag < 0x80:
 		return uint64(tag)
 	case tag == 0xc2, tag == 0xc3:
 		return uint64(tag - 0xc2)
 	case tag >= 0xcc && tag <= 0xcf, tag >= 0xd0 && tag <= 0xd3:
-		return r.readUint(1 << ((tag - 0xcc) & 3)) // A negative number reads as a huge one.
+		size := 1 << ((tag - 0xcc) & 3)
+		var wide [8]byte
+		copy(wide[8-size:], r.next(size))
+		return binary.BigEndian.Uint64(wide[:]) // A negative number reads as a huge one.
 	default:
 		r.failUnexpectedTag("a number", tag)
 		return 0
 	}
-}
-
-func (r *msgpackReader) readUint(size int) uint64 {
-	b := r.next(size)
-	if b == nil {
-		return 0
-	}
-	var wide [8]byte
-	copy(wide[8-size:], b)
-	return binary.BigEndian.Uint64(wide[:])
 }
