@@ -131,7 +131,7 @@ func (c *unauthenticatedConns) remove(conn *trackedConn) {
 // address, because a peer with the gossip secret can create a certificate for any instance id.
 type peerConns struct {
 	mu     sync.Mutex
-	byPeer map[peerConnKey]map[*trackedConn]struct{}
+	byPeer map[peerConnKey][]*trackedConn
 	total  int
 }
 
@@ -147,22 +147,18 @@ func (c *peerConns) admit(conn *trackedConn, id string) (evict *trackedConn, ok 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.byPeer == nil {
-		c.byPeer = make(map[peerConnKey]map[*trackedConn]struct{})
+		c.byPeer = make(map[peerConnKey][]*trackedConn)
 	}
 	conn.peerID = id
-	set := c.byPeer[peerConnKey{id, conn.from}]
-	if len(set) >= maxInboundPerPeer {
+	key := peerConnKey{id, conn.from}
+	if len(c.byPeer[key]) >= maxInboundPerPeer {
 		return nil, false
 	}
 	if c.total >= maxInboundTotal {
 		evict = c.connFromBusiestAddr()
 		c.remove(evict)
 	}
-	if set = c.byPeer[peerConnKey{id, conn.from}]; set == nil {
-		set = make(map[*trackedConn]struct{})
-		c.byPeer[peerConnKey{id, conn.from}] = set
-	}
-	set[conn] = struct{}{}
+	c.byPeer[key] = append(c.byPeer[key], conn)
 	c.total++
 	return evict, true
 }
@@ -170,12 +166,10 @@ func (c *peerConns) admit(conn *trackedConn, id string) (evict *trackedConn, ok 
 // connFromBusiestAddr returns a connection from the address that has the most.
 func (c *peerConns) connFromBusiestAddr() (conn *trackedConn) {
 	count, maxCount := make(map[netip.Addr]int), 0
-	for key, set := range c.byPeer {
-		if count[key.from] += len(set); count[key.from] > maxCount {
+	for key, conns := range c.byPeer {
+		if count[key.from] += len(conns); count[key.from] > maxCount {
 			maxCount = count[key.from]
-			for conn = range set { // any will do
-				break
-			}
+			conn = conns[0]
 		}
 	}
 	return conn
@@ -189,13 +183,13 @@ func (c *peerConns) release(conn *trackedConn) {
 
 func (c *peerConns) remove(conn *trackedConn) {
 	key := peerConnKey{conn.peerID, conn.from}
-	set := c.byPeer[key]
-	if _, ok := set[conn]; !ok {
+	i := slices.Index(c.byPeer[key], conn)
+	if i < 0 {
 		return
 	}
-	delete(set, conn)
+	c.byPeer[key] = slices.Delete(c.byPeer[key], i, i+1)
 	c.total--
-	if len(set) == 0 {
+	if len(c.byPeer[key]) == 0 {
 		delete(c.byPeer, key)
 	}
 }
@@ -205,8 +199,8 @@ func (c *peerConns) olderThan(epoch uint64) []*trackedConn {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var old []*trackedConn
-	for _, set := range c.byPeer {
-		for conn := range set {
+	for _, conns := range c.byPeer {
+		for _, conn := range conns {
 			if conn.epoch < epoch {
 				old = append(old, conn)
 			}
