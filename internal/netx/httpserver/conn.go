@@ -164,7 +164,7 @@ func connOf(ctx context.Context) *trackedConn {
 // counts as unauthenticated. It does nothing for a request that did not arrive through a Server.
 func Trust(r *http.Request) {
 	if c := connOf(r.Context()); c != nil {
-		c.tracker.markAuthenticated(c)
+		c.tracker.markBusy(c, stateUnauthenticated)
 	}
 }
 

@@ -101,17 +101,6 @@ func (t *connTracker) makeRoom() (victim *trackedConn, reason string, wait time.
 	return victim, reason, 0
 }
 
-// markAuthenticated records that a request on the connection has carried valid credentials.
-func (t *connTracker) markAuthenticated(c *trackedConn) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if c.state == stateUnauthenticated {
-		t.removeLocked(c)
-		c.state = stateBusy
-		t.busy++
-	}
-}
-
 // markIdle records that a request has ended and its connection is kept alive.
 func (t *connTracker) markIdle(c *trackedConn) {
 	t.mu.Lock()
@@ -125,11 +114,12 @@ func (t *connTracker) markIdle(c *trackedConn) {
 	}
 }
 
-// markBusy records that another request has arrived on an idle connection.
-func (t *connTracker) markBusy(c *trackedConn) {
+// markBusy records that an authenticated request is in progress on the connection, if that is in the
+// state from.
+func (t *connTracker) markBusy(c *trackedConn, from connState) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if c.state == stateIdle {
+	if c.state == from {
 		t.removeLocked(c)
 		c.state = stateBusy
 		t.busy++

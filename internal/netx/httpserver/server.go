@@ -107,7 +107,7 @@ func (s *Server) onConnState(nc net.Conn, state http.ConnState) {
 	case state == http.StateActive:
 		c.readingHeader.Store(false)
 		c.evictableSince.Store(s.tracker.elapsedNanos()) // ServeHTTP resets this; it stays set if net/http itself refuses the request
-		s.tracker.markBusy(c)
+		s.tracker.markBusy(c, stateIdle)
 	case state == http.StateIdle && c.isAbortScheduled():
 		c.abort()
 	case state == http.StateIdle:
