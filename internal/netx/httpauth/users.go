@@ -7,12 +7,13 @@ import (
 	"crypto/subtle"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"net/netip"
 	"strings"
 	"sync"
 	"sync/atomic"
+
+	"orthanc-oauth/internal/netx/netutil"
 )
 
 // The errors with which a request is denied.
@@ -157,7 +158,7 @@ func (u *Users) Authorize(r *http.Request) error {
 	if t.isVerified(name, sum) {
 		return nil
 	}
-	ok, err := u.joinOrRunCheck(r.Context(), rateLimitAddr(r), checkKey{t, sum}, name, password)
+	ok, err := u.joinOrRunCheck(r.Context(), netutil.RateLimitAddr(r.RemoteAddr), checkKey{t, sum}, name, password)
 	if err == nil && !ok {
 		return ErrCredentials
 	}
@@ -232,24 +233,4 @@ func (u *Users) checkPassword(key checkKey, name, password string) bool {
 	defer t.mu.Unlock()
 	t.verified[name] = key.sum
 	return true
-}
-
-// rateLimitAddr returns the address by which a request's checks are counted. For IPv6 that is the
-// /64 network, because a client can use any number of addresses in it.
-func rateLimitAddr(r *http.Request) netip.Addr {
-	host, _, err := net.SplitHostPort(r.RemoteAddr)
-	if err != nil {
-		return netip.Addr{}
-	}
-	addr, err := netip.ParseAddr(host)
-	if err != nil {
-		return netip.Addr{}
-	}
-	addr = addr.Unmap().WithZone("")
-	if addr.Is6() && !addr.IsLoopback() {
-		if network, err := addr.Prefix(64); err == nil {
-			return network.Addr()
-		}
-	}
-	return addr
 }

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"orthanc-oauth/internal/netx/netutil"
 	"orthanc-oauth/internal/testkit/waitfor"
 )
 
@@ -171,7 +172,7 @@ func TestUsers_ADelayedRequestUsesTheCheckThatHasJustEnded(t *testing.T) {
 	must(t, users.Authorize(request))
 	for password, want := range map[string]bool{"right": true, "wrong": false} {
 		key := checkKey{users.table.Load(), users.digester.digest("ann", password)}
-		if ok, err := users.joinOrRunCheck(t.Context(), rateLimitAddr(request), key, "ann", password); ok != want || err != nil {
+		if ok, err := users.joinOrRunCheck(t.Context(), netutil.RateLimitAddr(request.RemoteAddr), key, "ann", password); ok != want || err != nil {
 			t.Errorf("the %s password: %v, %v", password, ok, err)
 		}
 	}

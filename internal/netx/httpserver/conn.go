@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -13,6 +14,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"orthanc-oauth/internal/netx/netutil"
 )
 
 // trackedConn is a connection, including its TLS layer, that a connTracker tracks until it is
@@ -41,7 +44,7 @@ type trackedConn struct {
 }
 
 func newConn(raw net.Conn, tlsConfig *tls.Config, tracker *connTracker) *trackedConn {
-	c := &trackedConn{Conn: raw, raw: raw, tracker: tracker, remoteAddr: rateLimitAddr(raw), state: stateUntracked}
+	c := &trackedConn{Conn: raw, raw: raw, tracker: tracker, remoteAddr: netutil.RateLimitAddr(fmt.Sprint(raw.RemoteAddr())), state: stateUntracked}
 	if tlsConfig != nil {
 		c.Conn = tls.Server(raw, tlsConfig) // the handshake happens on the first read
 	}
@@ -166,20 +169,4 @@ func Trust(r *http.Request) {
 	if c := connOf(r.Context()); c != nil {
 		c.tracker.markBusy(c, stateUnauthenticated)
 	}
-}
-
-// rateLimitAddr returns the address by which unauthenticated connections are counted. For IPv6 that
-// is the /64 network, because a client can use any number of addresses in it.
-func rateLimitAddr(c interface{ RemoteAddr() net.Addr }) netip.Addr {
-	tcp, ok := c.RemoteAddr().(*net.TCPAddr)
-	if !ok {
-		return netip.Addr{}
-	}
-	addr := tcp.AddrPort().Addr().Unmap().WithZone("")
-	if addr.Is6() {
-		if network, err := addr.Prefix(64); err == nil {
-			return network.Addr()
-		}
-	}
-	return addr
 }

@@ -450,25 +450,6 @@ func TestLimits_LeaveRoomWhereFewDescriptorsAreAllowed(t *testing.T) {
 	}
 }
 
-func TestRateLimitAddr_GroupsIPv6ByNetwork(t *testing.T) {
-	for _, c := range [][2]string{
-		{"[2001:db8::1]:1", "2001:db8::"},
-		{"[2001:db8::ffff:1]:2", "2001:db8::"},
-		{"[::ffff:192.0.2.1]:1", "192.0.2.1"},
-		{"192.0.2.1:1", "192.0.2.1"},
-		{"[fe80::1%lo]:1", "fe80::"},
-	} {
-		got := rateLimitAddr(fakeRemoteConn{netip.MustParseAddrPort(c[0])})
-		if got.String() != c[1] {
-			t.Errorf("%s: got %s, want %s", c[0], got, c[1])
-		}
-	}
-}
-
-type fakeRemoteConn struct{ addr netip.AddrPort }
-
-func (r fakeRemoteConn) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(r.addr) }
-
 func TestServer_RefusesAHeaderWithTooManyLines(t *testing.T) {
 	withTestServer(t, Config{}, func(t *testing.T, w *testServer) {
 		c := w.dial(hostA, "POST / HTTP/1.1\r\nHost: a\r\n"+strings.Repeat("A:\r\n", maxHeaderLines))

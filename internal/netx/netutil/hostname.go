@@ -103,3 +103,15 @@ func IsSRVName(name string) bool {
 	proto, host, _ := strings.Cut(rest, ".")
 	return len(service) > 1 && service[0] == '_' && len(proto) > 1 && proto[0] == '_' && host != ""
 }
+
+// RateLimitAddr returns the address by which a client at the given IP address and port is counted, or
+// the zero Addr for another text. For IPv6 that is the /64 network, because a client can use any
+// number of addresses in it.
+func RateLimitAddr(remoteAddr string) netip.Addr {
+	remote, _ := netip.ParseAddrPort(remoteAddr)
+	addr := remote.Addr().Unmap().WithZone("")
+	if addr.Is6() && !addr.IsLoopback() {
+		return netip.PrefixFrom(addr, 64).Masked().Addr()
+	}
+	return addr
+}

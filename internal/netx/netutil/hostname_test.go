@@ -97,3 +97,20 @@ func TestIsSRVName(t *testing.T) {
 		}
 	}
 }
+
+func TestRateLimitAddr_GroupsIPv6ByNetwork(t *testing.T) {
+	for _, c := range [][2]string{
+		{"[2001:db8::1]:1", "2001:db8::"},
+		{"[2001:db8::ffff:1]:2", "2001:db8::"},
+		{"[::ffff:192.0.2.1]:1", "192.0.2.1"},
+		{"192.0.2.1:1", "192.0.2.1"},
+		{"[fe80::1%lo]:1", "fe80::"},
+		{"[::1]:1", "::1"},
+		{"@", "invalid IP"},
+	} {
+		got := netutil.RateLimitAddr(c[0])
+		if got.String() != c[1] {
+			t.Errorf("%s: got %s, want %s", c[0], got, c[1])
+		}
+	}
+}
