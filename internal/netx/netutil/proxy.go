@@ -113,7 +113,7 @@ func ParseProxy(text string) (*url.URL, error) {
 	u := &url.URL{Scheme: scheme}
 	if at := strings.LastIndexByte(rest, '@'); at >= 0 {
 		user, password, _ := strings.Cut(rest[:at], ":")
-		u.User = url.UserPassword(decodePercent(user), decodePercent(password))
+		u.User = url.UserPassword(DecodePercent(user), DecodePercent(password))
 		rest = rest[at+1:]
 	}
 	if end := strings.IndexAny(rest, "/?#"); end >= 0 {
@@ -132,7 +132,8 @@ func ParseProxy(text string) (*url.URL, error) {
 	return u, nil
 }
 
-func decodePercent(s string) string {
+// DecodePercent undoes one level of percent-encoding. It leaves a stray percent sign unchanged.
+func DecodePercent(s string) string {
 	var b strings.Builder
 	for i := 0; i < len(s); i++ {
 		if s[i] == '%' && i+2 < len(s) {

@@ -9,10 +9,11 @@ import (
 	"net/http"
 	"net/url"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
+
+	"orthanc-oauth/internal/netx/netutil"
 )
 
 const (
@@ -89,18 +90,18 @@ func signedHeaders(req *http.Request) (names, lines string) {
 func canonicalizeURL(u *url.URL) {
 	segments := strings.Split(u.EscapedPath(), "/")
 	for i, s := range segments {
-		segments[i] = percentEncode(percentDecode(s), "")
+		segments[i] = percentEncode(netutil.DecodePercent(s), "")
 	}
 	clean := path.Clean("/" + strings.Join(segments, "/"))
 	if clean != "/" && segments[len(segments)-1] == "" {
 		clean += "/"
 	}
-	u.Path, u.RawPath = percentDecode(clean), clean
+	u.Path, u.RawPath = netutil.DecodePercent(clean), clean
 	var pairs []string // Name and value are joined by a zero byte for now, so that the pairs sort by name first.
 	for pair := range strings.SplitSeq(u.RawQuery, "&") {
 		if pair != "" {
 			name, value, _ := strings.Cut(strings.ReplaceAll(pair, "+", " "), "=")
-			pairs = append(pairs, percentEncode(percentDecode(name), "")+"\x00"+percentEncode(percentDecode(value), ""))
+			pairs = append(pairs, percentEncode(netutil.DecodePercent(name), "")+"\x00"+percentEncode(netutil.DecodePercent(value), ""))
 		}
 	}
 	slices.Sort(pairs)
@@ -112,14 +113,4 @@ func canonicalizeURL(u *url.URL) {
 func percentEncode(s, keep string) string {
 	s = strings.ReplaceAll(url.QueryEscape(s), "+", "%20")
 	return strings.ReplaceAll(s, url.QueryEscape(keep), keep)
-}
-
-var percentEscapePattern = regexp.MustCompile("%[0-9A-Fa-f]{2}")
-
-// percentDecode undoes one level of percent-encoding. It leaves a stray percent sign unchanged.
-func percentDecode(s string) string {
-	return percentEscapePattern.ReplaceAllStringFunc(s, func(code string) string {
-		c, _ := url.PathUnescape(code) // cannot fail, because the pattern matches only valid escapes
-		return c
-	})
 }
