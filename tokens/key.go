@@ -2,7 +2,6 @@ package tokens
 
 import (
 	"crypto/hkdf"
-	"crypto/hmac"
 	"crypto/pbkdf2"
 	"crypto/sha256"
 	"encoding/binary"
@@ -87,9 +86,7 @@ func (c Credential) cacheKey() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	mac := hmac.New(sha256.New, k)
-	mac.Write(c.encodeIdentity())
-	return hex.EncodeToString(mac.Sum(nil)), nil
+	return hex.EncodeToString(hmacSHA256(k, c.encodeIdentity())), nil
 }
 
 // deriveSubkey derives the key for one use of the credential: "key" for the cache key, "seal" for

@@ -1,9 +1,7 @@
 package tokens
 
 import (
-	"crypto/hmac"
 	"crypto/rand"
-	"crypto/sha256"
 	"sync"
 
 	"orthanc-oauth/backend"
@@ -47,9 +45,7 @@ func (r *rootKeys) rootOf(s Server) []byte {
 	if secret.IsZero() && len(s.EncryptionKey) == 0 {
 		return r.unshared
 	}
-	mac := hmac.New(sha256.New, processLocalRoot())
-	mac.Write(encodeFields(secret.Reveal(), endpoint, clientID))
-	localRoot := mac.Sum(nil)
+	localRoot := hmacSHA256(processLocalRoot(), encodeFields(secret.Reveal(), endpoint, clientID))
 	if r.isLocal {
 		return localRoot // It depends on a random key, so a slow derivation would add no protection.
 	}

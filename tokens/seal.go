@@ -10,7 +10,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"time"
 
 	"orthanc-oauth/backend"
@@ -93,26 +92,24 @@ func newSealer(c Credential) (s tokenSealer, err error) {
 // tokenID returns the ID of a token, which is the same on every node and at any time. A caching
 // provider gives the same token to several nodes, even after it was rejected, and those nodes may
 // never have seen it before. Without the credential, the ID reveals nothing about the token.
-func (s tokenSealer) tokenID(token string) (id backend.ID) {
-	mac := hmac.New(sha256.New, s.tokenIDKey)
-	io.WriteString(mac, token) //nolint:errcheck // a hash never fails
-	copy(id[:], mac.Sum(nil))
-	return id
+func (s tokenSealer) tokenID(token string) backend.ID {
+	return backend.ID(hmacSHA256(s.tokenIDKey, []byte(token)))
 }
 
 // serverIDOf returns the ID of a server's origin. Nodes with the same credential compute the same
 // ID, and it reveals nothing about the origin to others.
-func (s tokenSealer) serverIDOf(origin string) (out backend.Server) {
-	mac := hmac.New(sha256.New, s.serverIDKey)
-	io.WriteString(mac, origin) //nolint:errcheck // a hash never fails
-	copy(out[:], mac.Sum(nil))
-	return out
+func (s tokenSealer) serverIDOf(origin string) backend.Server {
+	return backend.Server(hmacSHA256(s.serverIDKey, []byte(origin)))
 }
 
 // computeMAC authenticates fields to other nodes that have the same credential.
 func (s tokenSealer) computeMAC(fields ...string) []byte {
-	mac := hmac.New(sha256.New, s.macKey)
-	mac.Write(encodeFields(fields...))
+	return hmacSHA256(s.macKey, encodeFields(fields...))
+}
+
+func hmacSHA256(key, message []byte) []byte {
+	mac := hmac.New(sha256.New, key)
+	mac.Write(message)
 	return mac.Sum(nil)
 }
 
