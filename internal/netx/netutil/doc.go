@@ -11,5 +11,5 @@
 //     ambiguous proxy variable in warnings and errors (proxy_ambiguity.go, proxy_attempt.go).
 //   - The User-Agent of outgoing requests (user_agent.go).
 //
-// It imports only the standard library, golang.org/x/sys and package oscmd, so that every package may use it.
+// It imports only the standard library, golang.org/x and internal/util, so that every package may use it.
 package netutil

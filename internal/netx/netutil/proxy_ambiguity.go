@@ -4,9 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"net"
-	"net/netip"
 	"net/url"
 	"strings"
+
+	"golang.org/x/net/http/httpproxy"
 )
 
 // ProxyAmbiguity describes a host for which the proxy environment variables can be read in two
@@ -91,9 +92,8 @@ func (r proxyRoute) firstHop(target *url.URL) string {
 // goProxyPorts are the default ports of proxies in net/http.
 var goProxyPorts = map[string]string{"http": "80", "https": "443", "socks5": "1080", "socks5h": "1080"}
 
-// goRoute applies the rules of golang.org/x/net/http/httpproxy, which this package may not
-// import. If a Go program could not connect with these variables, the route has an
-// error.
+// goRoute applies the rules of net/http. If a Go program could not connect with these variables, the
+// route has an error.
 func goRoute(target *url.URL, getenv func(string) string) proxyRoute {
 	variable, text := firstSetVariable(getenv, target.Scheme+"_proxy", strings.ToUpper(target.Scheme)+"_PROXY")
 	if text == "" {
@@ -124,30 +124,7 @@ func goRoute(target *url.URL, getenv func(string) string) proxyRoute {
 // noProxyExempts, only commas separate entries, and ".example.com" does not match example.com
 // itself.
 func goNoProxyExempts(list string, target *url.URL) bool {
-	host := strings.ToLower(target.Hostname())
-	addr, notIP := netip.ParseAddr(host)
-	addr = addr.Unmap().WithZone("")
-	for entry := range strings.SplitSeq(strings.ToLower(list), ",") {
-		entry = strings.TrimSpace(entry)
-		if network, err := netip.ParsePrefix(entry); entry == "*" || err == nil && network.Contains(addr) {
-			return true
-		}
-		if name, at, err := net.SplitHostPort(entry); err == nil && (at == "" || at == portOrDefault(target)) {
-			entry = name
-		}
-		listed, err := netip.ParseAddr(entry)
-		switch {
-		case notIP == nil:
-			if err == nil && listed.Unmap() == addr {
-				return true
-			}
-		case strings.HasPrefix(entry, "*."), strings.HasPrefix(entry, "."):
-			if strings.HasSuffix(host, strings.TrimPrefix(entry, "*")) {
-				return true
-			}
-		case entry != "" && strings.HasSuffix("."+host, "."+entry):
-			return true
-		}
-	}
-	return false
+	rules := httpproxy.Config{HTTPProxy: "any", HTTPSProxy: "any", NoProxy: list}
+	proxy, _ := rules.ProxyFunc()(target) // It fails only under CGI.
+	return proxy == nil
 }
