@@ -1,12 +1,14 @@
-//go:build !windows
+//go:build unix
 
 package safefile
 
 import (
+	"io/fs"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 )
 
 // accountDB holds the local users and groups. It is read directly from /etc, because the system's
@@ -46,6 +48,25 @@ func forEachAccountLine(file string, f func(name string, id int, rest []string))
 			f(parts[0], id, parts[3:])
 		}
 	}
+}
+
+// fileOwner is the user and the group that own a file.
+type fileOwner struct{ user, group int }
+
+// ownerOf returns the owner of a file. It returns false if info has no Unix owner.
+func ownerOf(info fs.FileInfo) (owner fileOwner, known bool) {
+	stat, known := info.Sys().(*syscall.Stat_t)
+	if !known {
+		return owner, false
+	}
+	return fileOwner{int(stat.Uid), int(stat.Gid)}, true
+}
+
+// includesThisProcess reports whether this process is the file's owner or a member of its group, so
+// that it does not depend on the permissions for other users.
+func (o fileOwner) includesThisProcess() bool {
+	groups, _ := os.Getgroups()
+	return o.user == os.Geteuid() || o.group == os.Getegid() || slices.Contains(groups, o.group)
 }
 
 // trustsUser reports whether a user may change the file anyway: its owner, root, or the user of
