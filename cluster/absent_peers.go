@@ -25,21 +25,16 @@ func (c *Cluster) AbsentPeers(ctx context.Context) []string {
 	ctx, cancel := c.stalls.WithTimeout(ctx, identifyTimeout)
 	defer cancel()
 	own := c.ownAddrs()
-	indexes := make([]int, len(c.peers.all))
-	for i := range indexes {
-		indexes[i] = i
-	}
-	absent := make([][]string, len(indexes))
-	taskgroup.ForEach(c.log, "identify peer", maxJoinTargets, indexes, func(i int) {
-		entry := resolvedPeer{peer: c.peers.all[i]}
-		entry.addrs, entry.err = entry.peer.resolveWith(ctx, c.peers.names.Resolve)
-		looks := entry.looks(c.cfg.Peers[i], own)
+	absent := taskgroup.Map(c.log, "identify peer", maxJoinTargets, c.peers.all, func(p peerEntry) []string {
+		entry := resolvedPeer{peer: p}
+		entry.addrs, entry.err = p.resolveWith(ctx, c.peers.names.Resolve)
+		looks := entry.looks(own)
 		taskgroup.ForEach(c.log, "identify address", 0, looks, func(l *Look) {
 			if l.Err == nil && !l.Self && !c.leadsToMember(ctx, l.Addr) {
 				l.Err = errNoMember
 			}
 		})
-		absent[i] = nameFailures(looks)
+		return nameFailures(looks)
 	})
 	return slices.Concat(absent...)
 }

@@ -17,12 +17,12 @@ const missingPeerDelay = 20 * time.Second
 // joinResults remembers what the join rounds have found out about the entries of the peer list.
 type joinResults struct {
 	mu       sync.Mutex
-	entries  map[peerEntry]resolvedPeer
+	entries  []resolvedPeer           // empty before the first round
 	failures map[netip.AddrPort]error // by the addresses of the entries; nil unless the last join has failed
 }
 
 // recordLookups stores the addresses of all entries, and forgets the addresses that no entry has any more.
-func (r *joinResults) recordLookups(entries map[peerEntry]resolvedPeer) {
+func (r *joinResults) recordLookups(entries []resolvedPeer) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	failures := map[netip.AddrPort]error{}
@@ -44,7 +44,7 @@ func (r *joinResults) recordJoin(addr netip.AddrPort, err error) {
 	}
 }
 
-func (r *joinResults) snapshot() (map[peerEntry]resolvedPeer, map[netip.AddrPort]error) {
+func (r *joinResults) snapshot() ([]resolvedPeer, map[netip.AddrPort]error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.entries, maps.Clone(r.failures)
@@ -79,12 +79,8 @@ func (c *Cluster) lastLooks() (looks []*Look) {
 	for _, m := range c.Members() {
 		isMember[m.Addr] = true
 	}
-	for i, p := range c.peers.all {
-		entry, isResolved := entries[p]
-		if !isResolved {
-			continue
-		}
-		for _, l := range entry.looks(c.cfg.Peers[i], own) {
+	for _, entry := range entries {
+		for _, l := range entry.looks(own) {
 			if l.Addr.IsValid() && !l.Self && !isMember[l.Addr] {
 				l.Err = failures[l.Addr]
 			}
@@ -97,15 +93,15 @@ func (c *Cluster) lastLooks() (looks []*Look) {
 // debianHostAddr is the address that Debian's /etc/hosts gives a machine's own name.
 var debianHostAddr = netip.AddrFrom4([4]byte{127, 0, 1, 1})
 
-// looks returns a Look for each address of an entry, or a failed one if it has none. Text is the entry as
-// it was configured, and own holds the addresses of this node.
-func (r resolvedPeer) looks(text string, own map[netip.AddrPort]bool) (looks []*Look) {
+// looks returns a Look for each address of an entry, or a failed one if it has none. Own holds the
+// addresses of this node.
+func (r resolvedPeer) looks(own map[netip.AddrPort]bool) (looks []*Look) {
 	if len(r.addrs) == 0 {
-		return []*Look{{Peer: text, Err: cmp.Or(r.err, errNoAddress)}}
+		return []*Look{{Peer: r.peer.text, Err: cmp.Or(r.err, errNoAddress)}}
 	}
 	for _, addr := range r.addrs[:min(len(r.addrs), maxJoinTargets)] {
 		isOwnName := addr.Addr() == debianHostAddr && r.peer.host != debianHostAddr.String() && hasPort(own, addr.Port())
-		looks = append(looks, &Look{Peer: text, Addr: addr, Self: own[addr] || isOwnName})
+		looks = append(looks, &Look{Peer: r.peer.text, Addr: addr, Self: own[addr] || isOwnName})
 	}
 	return looks
 }

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 
 	"orthanc-oauth/internal/netx/dnscache"
@@ -19,6 +18,7 @@ import (
 
 // peerEntry is one entry of Config.Peers.
 type peerEntry struct {
+	text string // as it was configured; empty for the target of an SRV record
 	host string
 	port uint16
 }
@@ -53,7 +53,7 @@ func parsePeer(s string, defaultPort uint16) (peerEntry, error) {
 	case strings.Count(host, ":") == 1:
 		host, port, hasPort = strings.Cut(host, ":")
 	}
-	p := peerEntry{host: host, port: defaultPort}
+	p := peerEntry{text: s, host: host, port: defaultPort}
 	if hasPort && netutil.IsSRVName(host) {
 		return peerEntry{}, fmt.Errorf("peer %q: an SRV record provides the port; remove :%s", s, port)
 	}
@@ -111,35 +111,31 @@ func parsePeers(list []string, defaultPort uint16) ([]peerEntry, error) {
 // resolvePeers resolves the peer list again, because the addresses behind a name may change. A slow
 // lookup delays the others only briefly, and is then reported as an error.
 func (c *Cluster) resolvePeers() ([]netip.AddrPort, error) {
-	var mu sync.Mutex
-	entries := map[peerEntry]resolvedPeer{}
-	found, err := c.lookupAll(c.peers.all, func(p peerEntry) ([]netip.AddrPort, error) {
-		addrs, err := p.resolveWith(c.tasks.Context(), c.peers.names.Resolve)
-		mu.Lock()
-		defer mu.Unlock()
-		entries[p] = resolvedPeer{p, addrs, err}
-		return addrs, err
-	})
+	entries := c.resolveAll(c.tasks.Context(), c.peers.all, c.peers.names.Resolve)
 	c.peers.results.recordLookups(entries)
+	found, err := mergeResolved(entries)
 	if len(found) > 0 {
 		c.peers.resolved.Store(&found)
 	}
 	return found, err
 }
 
-// lookupAll resolves peers in parallel. It returns the addresses that were found, along with any
-// errors.
-func (c *Cluster) lookupAll(peers []peerEntry, lookup func(peerEntry) ([]netip.AddrPort, error)) (found []netip.AddrPort, err error) {
-	var mu sync.Mutex
-	var errs []error
-	taskgroup.ForEach(c.log, "resolve", maxParallel, peers, func(p peerEntry) {
-		addrs, err := lookup(p)
-		mu.Lock()
-		defer mu.Unlock()
-		found, errs = append(found, addrs...), append(errs, err)
+// resolveAll resolves peers in parallel, and returns the results in the same order.
+func (c *Cluster) resolveAll(ctx context.Context, peers []peerEntry, lookup func(context.Context, string) ([]netip.AddrPort, error)) []resolvedPeer {
+	return taskgroup.Map(c.log, "resolve", maxParallel, peers, func(p peerEntry) resolvedPeer {
+		addrs, err := p.resolveWith(ctx, lookup)
+		return resolvedPeer{p, addrs, err}
 	})
+}
+
+// mergeResolved returns the sorted addresses of all entries, along with any errors.
+func mergeResolved(entries []resolvedPeer) (found []netip.AddrPort, err error) {
+	for _, entry := range entries {
+		found = append(found, entry.addrs...)
+		err = errors.Join(err, entry.err)
+	}
 	slices.SortFunc(found, netip.AddrPort.Compare)
-	return found, errors.Join(errs...)
+	return found, err
 }
 
 // lookupName resolves a host name or an SRV name and waits for the result.
@@ -161,10 +157,10 @@ func (c *Cluster) lookupService(ctx context.Context, service string) ([]netip.Ad
 	var hosts []peerEntry
 	for _, r := range records[:min(len(records), maxJoinTargets)] {
 		if r.Port != 0 && r.Target != "." { // The target "." means that the service is not offered.
-			hosts = append(hosts, peerEntry{r.Target, r.Port})
+			hosts = append(hosts, peerEntry{host: r.Target, port: r.Port})
 		}
 	}
-	found, err := c.lookupAll(hosts, func(p peerEntry) ([]netip.AddrPort, error) { return p.resolveWith(ctx, c.lookupHost) })
+	found, err := mergeResolved(c.resolveAll(ctx, hosts, c.lookupHost))
 	return slices.Compact(found), err // Several records may point to the same instance.
 }
 

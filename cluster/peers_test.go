@@ -8,17 +8,17 @@ func TestParsePeer(t *testing.T) {
 		want peerEntry
 		ok   bool
 	}{
-		{"10.0.0.1", peerEntry{"10.0.0.1", 7946}, true},
-		{"10.0.0.1:8000", peerEntry{"10.0.0.1", 8000}, true},
-		{" pacs.example.org ", peerEntry{"pacs.example.org", 7946}, true},
-		{"pacs:9", peerEntry{"pacs", 9}, true},
-		{"orthanc_1:9", peerEntry{"orthanc_1", 9}, true},
-		{"_gossip._tcp.pacs.example", peerEntry{"_gossip._tcp.pacs.example", 7946}, true},
+		{"10.0.0.1", peerEntry{host: "10.0.0.1", port: 7946}, true},
+		{"10.0.0.1:8000", peerEntry{host: "10.0.0.1", port: 8000}, true},
+		{" pacs.example.org ", peerEntry{host: "pacs.example.org", port: 7946}, true},
+		{"pacs:9", peerEntry{host: "pacs", port: 9}, true},
+		{"orthanc_1:9", peerEntry{host: "orthanc_1", port: 9}, true},
+		{"_gossip._tcp.pacs.example", peerEntry{host: "_gossip._tcp.pacs.example", port: 7946}, true},
 		{"_gossip._tcp.pacs.example:7946", peerEntry{}, false},
-		{"::1", peerEntry{"::1", 7946}, true},
-		{"[::1]", peerEntry{"::1", 7946}, true},
-		{"[2001:db8::1]:8000", peerEntry{"2001:db8::1", 8000}, true},
-		{"2001:db8::1", peerEntry{"2001:db8::1", 7946}, true},
+		{"::1", peerEntry{host: "::1", port: 7946}, true},
+		{"[::1]", peerEntry{host: "::1", port: 7946}, true},
+		{"[2001:db8::1]:8000", peerEntry{host: "2001:db8::1", port: 8000}, true},
+		{"2001:db8::1", peerEntry{host: "2001:db8::1", port: 7946}, true},
 		{"", peerEntry{}, false},
 		{":7946", peerEntry{}, false},
 		{"pacs:", peerEntry{}, false},
@@ -37,6 +37,7 @@ func TestParsePeer(t *testing.T) {
 	}
 	for _, tt := range tests {
 		got, err := parsePeer(tt.in, 7946)
+		tt.want.text = tt.in
 		if (err == nil) != tt.ok || tt.ok && got != tt.want {
 			t.Errorf("%q: %+v, %v", tt.in, got, err)
 		}

@@ -151,6 +151,18 @@ func ForEach[T any](log *slog.Logger, name string, limit int, items []T, task fu
 	all.Wait()
 }
 
+// Map is like ForEach, and returns the results in the order of items. A call that panics leaves the
+// zero value.
+func Map[T, R any](log *slog.Logger, name string, limit int, items []T, task func(T) R) []R {
+	results := make([]R, len(items))
+	indexes := make([]int, len(items))
+	for i := range indexes {
+		indexes[i] = i
+	}
+	ForEach(log, name, limit, indexes, func(i int) { results[i] = task(items[i]) })
+	return results
+}
+
 // Sleep waits for d. It returns false if ctx is done first.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)

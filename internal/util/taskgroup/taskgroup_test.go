@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -193,5 +194,17 @@ func TestForEach_APanicEndsOnlyOneTask(t *testing.T) {
 	})
 	if ran.Load() != 2 || strings.Count(log.String(), "task=divide") != 2 {
 		t.Errorf("%d ran on, log: %s", ran.Load(), log.String())
+	}
+}
+
+func TestMap_KeepsTheOrderOfItemsDespiteAPanic(t *testing.T) {
+	got := taskgroup.Map(nil, "double", 2, []int{3, 0, 1, 2}, func(n int) int {
+		if n == 0 {
+			panic("planned")
+		}
+		return 2 * n
+	})
+	if want := []int{6, 0, 2, 4}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }
