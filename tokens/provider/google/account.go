@@ -133,17 +133,15 @@ func newAuthorizedUserProvider(cfg Config, f credentialFile) (*Provider, error) 
 	if err != nil {
 		return nil, fmt.Errorf("google credentials: token_uri: %w; correct this field, or create the file again", err)
 	}
-	newRequest := func() provider.Request {
-		return provider.Request{
-			Form: url.Values{
-				"grant_type": {"refresh_token"}, "refresh_token": {f.RefreshToken},
-				"client_id": {f.ClientID}, "client_secret": {f.ClientSecret},
-			},
-			Secrets: []string{f.RefreshToken, f.ClientSecret},
-		}
+	request := provider.Request{
+		Form: url.Values{
+			"grant_type": {"refresh_token"}, "refresh_token": {f.RefreshToken},
+			"client_id": {f.ClientID}, "client_secret": {f.ClientSecret},
+		},
+		Secrets: []string{f.RefreshToken, f.ClientSecret},
 	}
 	return &Provider{
-		fetch:     func(ctx context.Context) (provider.Response, error) { return e.Fetch(ctx, newRequest()) },
+		fetch:     func(ctx context.Context) (provider.Response, error) { return e.Fetch(ctx, request) },
 		probe:     e.Probe,
 		principal: qualifiedPrincipal(f.ClientID, f.RefreshToken), // all gcloud users share one client ID
 		hints: hintTable{
