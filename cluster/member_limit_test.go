@@ -9,6 +9,7 @@ import (
 	"io"
 	"log/slog"
 	"math"
+	"net/netip"
 	"runtime"
 	"testing"
 	"testing/synctest"
@@ -230,9 +231,8 @@ func TestSnapshot_BatchesAFloodOfChanges(t *testing.T) {
 		const floodDuration = time.Second
 		go func() {
 			for n := range int(floodDuration / time.Millisecond) {
-				c.table.storeGossip(&memberlist.Node{
-					Name: newID(), Addr: []byte{10, 9, byte(n >> 8), byte(n)}, Port: 7946, Meta: c.Self().Meta.encode(),
-				})
+				addr := netip.AddrFrom4([4]byte{10, 9, byte(n >> 8), byte(n)})
+				c.table.storeGossip(Member{ID: newID(), Addr: netip.AddrPortFrom(addr, 7946), Meta: c.Self().Meta})
 				time.Sleep(time.Millisecond)
 			}
 		}()

@@ -127,15 +127,14 @@ func (events *eventDelegate) NotifyJoin(node *memberlist.Node) { events.NotifyUp
 
 // NotifyUpdate implements memberlist.EventDelegate.
 func (events *eventDelegate) NotifyUpdate(node *memberlist.Node) {
-	if events.stopped.Load() {
+	m, err := memberFromNode(node)
+	if events.stopped.Load() || err != nil { // validateMember has already refused an invalid node.
 		return
 	}
 	events.table.reconciling.Lock()
 	defer events.table.reconciling.Unlock()
-	if m, err := memberFromNode(node); err == nil {
-		events.verifyIfContradicted(m.ID, m.sameAddrAndMeta)
-	}
-	events.table.storeGossip(node)
+	events.verifyIfContradicted(m.ID, m.sameAddrAndMeta)
+	events.table.storeGossip(m)
 }
 
 // NotifyLeave implements memberlist.EventDelegate.
