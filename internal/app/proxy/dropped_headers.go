@@ -2,11 +2,13 @@ package proxy
 
 import (
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
 
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/util/seqs"
 )
 
 // The caller chooses the names of its headers, so a failure shows only a few, and shortens them.
@@ -58,12 +60,7 @@ func (u *upstream) droppedHeaders(r *http.Request) []string {
 
 // setsHeader reports whether the server's HttpHeaders set a header.
 func (u *upstream) setsHeader(header string) bool {
-	for name := range u.Headers {
-		if strings.EqualFold(name, header) {
-			return true
-		}
-	}
-	return false
+	return seqs.Any(maps.Keys(u.Headers), func(name string) bool { return strings.EqualFold(name, header) })
 }
 
 // ownsAllCookies reports whether the archive itself has set all cookies of a request. Those

@@ -1,10 +1,12 @@
 package resend
 
 import (
+	"maps"
 	"time"
 
 	"orthanc-oauth/internal/app/resend/archives"
 	"orthanc-oauth/internal/app/resend/progress"
+	"orthanc-oauth/internal/util/seqs"
 )
 
 // A former queue holds the images that were queued when a destination lost its Forward. Package forward orders
@@ -92,12 +94,7 @@ func (s *sender) awaitFormerQueuesLocked(request openRequest, selected *Selected
 
 // isReadingFormerQueue reports whether a former queue may still add to the requested images.
 func (r *requestState) isReadingFormerQueue() bool {
-	for _, queue := range r.formerQueues {
-		if queue.isUnread {
-			return true
-		}
-	}
-	return false
+	return seqs.Any(maps.Values(r.formerQueues), func(queue *awaitedQueue) bool { return queue.isUnread })
 }
 
 // endsFormerQueueLocked reports whether a request stops treating a queue as a former one, or gives up on it.

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"orthanc-oauth/internal/app/resend/jobs"
+	"orthanc-oauth/internal/util/seqs"
 )
 
 // JobCounts counts the upload jobs of users and scripts that are queued, running or paused. Their studies are
@@ -18,7 +19,7 @@ type JobCounts struct {
 
 // countUnfinishedJobsLocked returns the counts by the name of the server. The name "" has the unidentified jobs.
 func (e *Engine) countUnfinishedJobsLocked() map[string]JobCounts {
-	unattached := slices.DeleteFunc(slices.Collect(e.sender.allSubmissionsLocked()), func(own *jobs.Submission) bool { return own.Job() != nil })
+	unattached := seqs.Select(e.sender.allSubmissionsLocked(), func(own *jobs.Submission) bool { return own.Job() == nil })
 	byServer := map[string]JobCounts{}
 	// A script can queue thousands of jobs for one server, so the map is used only when the server changes.
 	var server string

@@ -51,19 +51,10 @@ func (b *Backlog) asStudy(g *Group, startedAt time.Time) schedule.Study {
 }
 
 // IsAvailable reports whether the schedule could start a job for a waiting group now.
-func (b *Backlog) IsAvailable(g *Group) bool {
-	for _, it := range g.items {
-		if b.isIdle(it) {
-			return !b.mustWait(g)
-		}
-	}
-	return false
-}
+func (b *Backlog) IsAvailable(g *Group) bool { return g.hasItem(b.isIdle) && !b.mustWait(g) }
 
 // Open begins the batch of an available group that the schedule has chosen.
-func (b *Backlog) Open(g *Group) *Batch {
-	return b.openBatch(g, slices.DeleteFunc(g.itemsOfJob(""), func(it *item) bool { return !b.isIdle(it) }))
-}
+func (b *Backlog) Open(g *Group) *Batch { return b.openBatch(g, g.selectItems(b.isIdle)) }
 
 // OpenRequested begins a batch of requested instances, or returns nil if none can be sent now. Limit bounds the open
 // batches, but a study that an operator has named may exceed it. HasRoom says whether the schedule of a

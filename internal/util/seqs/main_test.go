@@ -1,0 +1,12 @@
+package seqs
+
+import (
+	"testing"
+
+	"orthanc-oauth/internal/testkit/testenv"
+)
+
+func TestMain(m *testing.M) {
+	testenv.ClearEnvironment()
+	m.Run()
+}
