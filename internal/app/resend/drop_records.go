@@ -60,8 +60,7 @@ func (d *dropRecorder) countLocked() int { return len(d.pending) }
 
 // writeRecords is a step of the worker. A study that fails stays queued, and does not hold up the others.
 func (d *dropRecorder) writeRecords(ctx context.Context) (lastErr error) {
-	var pending map[studyKey]*pendingDrop
-	d.rt.WithLock(func() { pending = maps.Clone(d.pending) })
+	pending := d.rt.WithLockValue(func() map[studyKey]*pendingDrop { return maps.Clone(d.pending) })
 	for key, drop := range pending {
 		if ctx.Err() != nil {
 			break

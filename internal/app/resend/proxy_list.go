@@ -33,8 +33,7 @@ func (e *Engine) RecordDrop(to archives.Destination, study string, images []stri
 // AwaitDropRecords gives the queued records a moment to be written, and counts those that are left.
 func (e *Engine) AwaitDropRecords(ctx context.Context) (left int) {
 	e.worker.AwaitRounds(ctx, actionTimeout, func() bool { return e.drops.countLocked() == 0 })
-	e.rt.WithLock(func() { left = e.drops.countLocked() })
-	return left
+	return e.rt.WithLockValue(e.drops.countLocked)
 }
 
 // IsWaiting reports whether the backlog has waiting images of a study.

@@ -55,11 +55,7 @@ func NewRuntime(api orthanc.API, log *slog.Logger, host string) *Runtime {
 }
 
 // Capabilities returns what works with this Orthanc. Automatic is not set, because it depends on the servers.
-func (r *Runtime) Capabilities() orthanc.Capabilities {
-	r.Lock()
-	defer r.Unlock()
-	return r.caps
-}
+func (r *Runtime) Capabilities() orthanc.Capabilities { return r.WithLockValue(r.CapabilitiesLocked) }
 
 // CapabilitiesLocked is the same for a caller that holds the mutex.
 func (r *Runtime) CapabilitiesLocked() orthanc.Capabilities { return r.caps }
@@ -100,6 +96,13 @@ func (r *Runtime) WithLock(f func()) {
 	r.Lock()
 	defer r.Unlock()
 	f()
+}
+
+// WithLockValue is like WithLock, and returns the function's result.
+func (r *Runtime) WithLockValue[T any](f func() T) T {
+	r.Lock()
+	defer r.Unlock()
+	return f()
 }
 
 var errPanicked = errors.New("internal error while processing unsent studies; please report this bug")
