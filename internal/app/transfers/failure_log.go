@@ -116,20 +116,20 @@ func (f *failureLog) countStoredUpload() {
 	f.uploads.advanceTo(time.Now()).Sent[23]++
 }
 
-// setJob sets the job and study of the failed requests that are still in the log and have none yet.
-func (f *failureLog) setJob(requests []string, job, study string) {
+// SetJob sets the job and study of the failed requests that are still in the log and have none yet.
+func (f *failureLog) SetJob(requests []string, job, study string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for i := range f.failedUploads.entries {
 		if failure := &f.failedUploads.entries[i]; failure.Job == "" && slices.Contains(requests, failure.RequestID) {
-			failure.Job = job
+			failure.Job = truncateText(job)
 			failure.Study = cmp.Or(study, failure.Study) // An old DICOMweb plugin does not say what a job sends.
 		}
 	}
 }
 
-// setListing links a failed request that is still in the log to the proxy's list.
-func (f *failureLog) setListing(request string, listing upload.Listing) {
+// SetListing links a failed request that is still in the log to the proxy's list.
+func (f *failureLog) SetListing(request string, listing upload.Listing) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for i := range f.failedUploads.entries {
@@ -140,9 +140,9 @@ func (f *failureLog) setListing(request string, listing upload.Listing) {
 	}
 }
 
-// list returns a copy of the stored failures, in no particular order, and the number of all
+// Failures returns a copy of the stored failures, in no particular order, and the number of all
 // failures.
-func (f *failureLog) list() ([]Failure, int64) {
+func (f *failureLog) Failures() (recent []Failure, total int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.Concat(f.failedUploads.entries, f.otherFailures.entries), f.failedUploads.total + f.otherFailures.total

@@ -34,7 +34,7 @@ func TestFailures_UseBoundedMemory(t *testing.T) {
 	if each := (after.TotalAlloc - before.TotalAlloc) / many; each > 2<<10 {
 		t.Errorf("%d bytes for each", each)
 	}
-	if last, total := tracker.Failures(); len(last) != MaxFailures || cap(tracker.failures.failedUploads.entries) > 2*MaxFailures || total != many+1 {
+	if last, total := tracker.Failures(); len(last) != MaxFailures || cap(tracker.failureLog.failedUploads.entries) > 2*MaxFailures || total != many+1 {
 		t.Errorf("%d kept of %d", len(last), total)
 	}
 }

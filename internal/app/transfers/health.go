@@ -106,8 +106,9 @@ func (s *failureStreak) affectsUploads() bool {
 	return s.hasUpload || !mayBeAboutQueries
 }
 
-// recordResponse records a response that is neither a rejection of the token nor a server error.
-func (h *archiveHealth) recordResponse() {
+// RecordResponse records that the archive has responded with neither a rejection of the token nor
+// a server error. It is called before the transfer's success or failure is recorded.
+func (h *archiveHealth) RecordResponse() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.hasForgivenUpload = h.hasForgivenUpload || h.requestStreak.hasUpload
@@ -195,8 +196,8 @@ func IsOutage(p *problem.Problem) bool {
 	return p.Code == problem.CodeConnection || p.Code == problem.CodeTimeout || slices.Contains(statuses, p.RemoteStatus)
 }
 
-// endOutage forgets the failed uploads if the archive was unavailable.
-func (h *archiveHealth) endOutage() {
+// EndOutage makes the archive count as working if its uploads have failed only because it was unavailable.
+func (h *archiveHealth) EndOutage() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.endOutageLocked()
@@ -209,8 +210,8 @@ func (h *archiveHealth) endOutageLocked() {
 	}
 }
 
-// hasStored reports whether the archive has stored at least one upload.
-func (h *archiveHealth) hasStored() bool {
+// HasStored reports whether the archive has stored at least one upload at this URL.
+func (h *archiveHealth) HasStored() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return !h.lastUploadAt.IsZero()

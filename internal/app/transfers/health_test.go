@@ -16,7 +16,7 @@ func TestHealth_ReportsTheCauseThatStillApplies(t *testing.T) {
 	hangs, bad := fails(problem.Problem{Code: problem.CodeTimeout, Cause: "hangs"}, true), fails(problem.Problem{StudySpecific: true, Cause: "bad"}, true)
 	slow := fails(problem.Problem{Code: problem.CodeTimeout, Cause: "slow"}, false)
 	late := fails(problem.Problem{Code: problem.CodeCredentials, RemoteStatus: 401, Transient: true, Cause: "late"}, true)
-	query, stored := (*archiveHealth).recordResponse, func(h *archiveHealth) { h.recordResponse(); h.recordSuccess(true) }
+	query, stored := (*archiveHealth).RecordResponse, func(h *archiveHealth) { h.RecordResponse(); h.recordSuccess(true) }
 	type sequence = []func(*archiveHealth)
 	for name, c := range map[string]struct {
 		sequence sequence

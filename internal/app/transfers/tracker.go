@@ -5,13 +5,12 @@ import (
 
 	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
-	"orthanc-oauth/internal/app/resend/upload"
 )
 
 // Tracker records the outcomes of the transfers to one server. It is safe for concurrent use.
 type Tracker struct {
-	health   *archiveHealth
-	failures *failureLog
+	*archiveHealth
+	*failureLog
 
 	urlChangedAt time.Time // Earlier failures say nothing about the present URL.
 }
@@ -30,24 +29,20 @@ type Record struct {
 
 // NewTracker returns a Tracker without any history.
 func NewTracker() *Tracker {
-	return &Tracker{health: new(archiveHealth), failures: new(failureLog)}
+	return &Tracker{archiveHealth: new(archiveHealth), failureLog: new(failureLog)}
 }
 
 // ForNewURL returns the Tracker for the same server at another URL. It shares the failures and
 // the statistics with t, but not the health, which describes the old address.
 func (t *Tracker) ForNewURL() *Tracker {
-	return &Tracker{health: new(archiveHealth), failures: t.failures, urlChangedAt: time.Now()}
+	return &Tracker{archiveHealth: new(archiveHealth), failureLog: t.failureLog, urlChangedAt: time.Now()}
 }
-
-// RecordResponse records that the archive has responded with neither a rejection of the token nor
-// a server error. It is called before the transfer's success or failure is recorded.
-func (t *Tracker) RecordResponse() { t.health.recordResponse() }
 
 // RecordSuccess records a successful transfer. Upload says whether it stored instances.
 func (t *Tracker) RecordSuccess(upload bool) {
-	t.health.recordSuccess(upload)
+	t.recordSuccess(upload)
 	if upload {
-		t.failures.countStoredUpload()
+		t.countStoredUpload()
 	}
 }
 
@@ -56,8 +51,8 @@ func (t *Tracker) RecordSuccess(upload bool) {
 func (t *Tracker) RecordFailure(failure Failure, p *problem.Problem) Failure {
 	// An error that the archive returns for a query says nothing about uploads. Neither does a
 	// missing permission for a query, if the client has been able to store.
-	if upload := failure.Operation == dicomweb.OpStore; upload || p.Code != "" && (p.Code != problem.CodeScope || !t.health.hasStored()) {
-		t.health.recordFailure(p, upload)
+	if upload := failure.Operation == dicomweb.OpStore; upload || p.Code != "" && (p.Code != problem.CodeScope || !t.HasStored()) {
+		t.recordFailure(p, upload)
 	}
 	return t.addFailure(failure, p)
 }
@@ -65,8 +60,8 @@ func (t *Tracker) RecordFailure(failure Failure, p *problem.Problem) Failure {
 // RecordRefusal is RecordFailure for an upload whose images the archive has refused for a reason about
 // the images. Study is any value that is the same when the study is sent again. It is never shown.
 func (t *Tracker) RecordRefusal(failure Failure, p *problem.Problem, study string) Failure {
-	if !t.health.excuseRefusal(study) {
-		t.health.recordFailure(p, true)
+	if !t.excuseRefusal(study) {
+		t.recordFailure(p, true)
 	}
 	return t.addFailure(failure, p)
 }
@@ -80,38 +75,19 @@ func (t *Tracker) addFailure(failure Failure, p *problem.Problem) Failure {
 	failure.isStudySpecific = p.StudySpecific
 	failure.ErrorCode, failure.Side = p.Code, p.Side
 	failure.Detail = truncateText(p.Detail())
-	t.failures.add(failure)
+	t.add(failure)
 	return failure
 }
 
 // RecordProbeFailure records a failed probe. It affects the health, but is not a failed transfer.
-func (t *Tracker) RecordProbeFailure(p *problem.Problem) { t.health.recordFailure(p, false) }
-
-// EndOutage makes the archive count as working if its uploads have failed only because it was unavailable.
-func (t *Tracker) EndOutage() { t.health.endOutage() }
-
-// SetJob sets the Orthanc job and the study of the failed uploads with these request IDs.
-func (t *Tracker) SetJob(requests []string, job, study string) {
-	t.failures.setJob(requests, truncateText(job), study)
-}
-
-// SetListing links the failed upload with this request ID to the proxy's list.
-func (t *Tracker) SetListing(request string, listing upload.Listing) {
-	t.failures.setListing(request, listing)
-}
+func (t *Tracker) RecordProbeFailure(p *problem.Problem) { t.recordFailure(p, false) }
 
 // RecordJobFailure records a job that Orthanc has failed although none of its uploads did. It
 // affects neither the health nor the statistics of the uploads.
 func (t *Tracker) RecordJobFailure(failure Failure) {
 	failure.Time, failure.Operation, failure.Side = time.Now().UTC(), dicomweb.OpStore, problem.SideCaller
-	t.failures.add(failure)
+	t.add(failure)
 }
-
-// HasStored reports whether the archive has stored at least one upload at its current URL.
-func (t *Tracker) HasStored() bool { return t.health.hasStored() }
-
-// Failures returns the stored failures, in no particular order, and the number of all failures.
-func (t *Tracker) Failures() (recent []Failure, total int64) { return t.failures.list() }
 
 // IsLastFailedUploadStudySpecific reports whether the last failed upload had a cause that the next study may not have.
 func (t *Tracker) IsLastFailedUploadStudySpecific() bool {
@@ -121,7 +97,7 @@ func (t *Tracker) IsLastFailedUploadStudySpecific() bool {
 
 // Record returns a snapshot of the server's history.
 func (t *Tracker) Record() Record {
-	h, f := t.health, t.failures
+	h, f := t.archiveHealth, t.failureLog
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	f.mu.Lock()
