@@ -17,7 +17,7 @@ type Counts struct {
 // use. The zero value and nil have no rules.
 type Registry struct {
 	mu      sync.Mutex
-	servers map[string]*serverRules // by name
+	servers map[string]serverRules // by name
 }
 
 type serverRules struct {
@@ -33,25 +33,15 @@ func (r *Registry) Put(name string, set Set) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.servers == nil {
-		r.servers = map[string]*serverRules{}
+		r.servers = map[string]serverRules{}
 	}
-	if server := r.servers[name]; server == nil || server.set.Digest() != set.Digest() {
-		r.servers[name] = &serverRules{set: set, counts: Counts{LeftOut: r.countsLocked(name).LeftOut}, counted: map[string]bool{}}
+	if old, exists := r.servers[name]; !exists || old.set.Digest() != set.Digest() {
+		r.servers[name] = serverRules{set: set, counts: Counts{LeftOut: old.counts.LeftOut}, counted: map[string]bool{}}
 	}
 }
 
 // Of returns the rules of a server.
-func (r *Registry) Of(name string) Set {
-	if r == nil {
-		return Set{}
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if server := r.servers[name]; server != nil {
-		return server.set
-	}
-	return Set{}
-}
+func (r *Registry) Of(name string) Set { return r.lookUp(name).set }
 
 // Record counts the verdict on new images of a study.
 func (r *Registry) Record(name, study string, verdict Verdict) {
@@ -60,7 +50,8 @@ func (r *Registry) Record(name, study string, verdict Verdict) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	switch server := r.servers[name]; {
+	server := r.servers[name]
+	switch {
 	case !verdict.IsLeftOut():
 		server.hasPassed = true
 		server.counts.Unmatched = 0
@@ -74,21 +65,18 @@ func (r *Registry) Record(name, study string, verdict Verdict) {
 			server.counts.Unmatched++
 		}
 	}
+	r.servers[name] = server
 }
 
 // Counts returns what Record has counted for a server.
-func (r *Registry) Counts(name string) Counts {
+func (r *Registry) Counts(name string) Counts { return r.lookUp(name).counts }
+
+// lookUp returns the zero value for an unknown server.
+func (r *Registry) lookUp(name string) serverRules {
 	if r == nil {
-		return Counts{}
+		return serverRules{}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.countsLocked(name)
-}
-
-func (r *Registry) countsLocked(name string) Counts {
-	if server := r.servers[name]; server != nil {
-		return server.counts
-	}
-	return Counts{}
+	return r.servers[name]
 }
