@@ -18,7 +18,8 @@ const reorderTime = 10 * time.Second
 // Study names one study on its way to one destination.
 type Study struct{ Destination, ID string }
 
-// Counts counts images. Requested is always the sum of the others.
+// Counts counts images. Requested is always the sum of the others. AlreadyPresent counts those whose UIDs the archive
+// had from another source.
 type Counts struct{ Requested, Remaining, Confirmed, AlreadyPresent, Failed int }
 
 // Place says where an awaited image is.
