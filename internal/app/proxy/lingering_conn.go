@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/netx/tcpwatch"
+	"orthanc-oauth/internal/util/taskgroup"
 )
 
 const (
@@ -50,12 +51,7 @@ func (l *lingeringConn) waitForClose() {
 	if l.isUpload.Load() {
 		limit = uploadLingerTimeout
 	}
-	t := time.NewTimer(limit)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-l.closed.Done():
-	}
+	taskgroup.Sleep(l.closed, limit)
 }
 
 // SetWriteDeadline implements net.Conn, and ends the lingering. Only TLS calls it, before it sends
