@@ -29,7 +29,7 @@ var (
 // tokenProblem converts an error of package tokens into a problem. A cancellation of ctx takes
 // precedence.
 func tokenProblem(ctx context.Context, server string, err error) *problem.Problem {
-	if f := cancellationProblem(ctx); f != nil {
+	if f := problemForCancelCause(context.Cause(ctx)); f != nil {
 		return f
 	}
 	return problem.FromTokenError(server, err)
@@ -38,7 +38,7 @@ func tokenProblem(ctx context.Context, server string, err error) *problem.Proble
 // sendProblem converts an error from sending a request into a problem. A cancellation of ctx takes
 // precedence. A time limit can end a connection attempt, so its problem names an ambiguous proxy variable too.
 func sendProblem(ctx context.Context, err error) *problem.Problem {
-	f := cancellationProblem(ctx)
+	f := problemForCancelCause(context.Cause(ctx))
 	if f == nil {
 		f = networkProblem(err)
 	} else if f.Side != problem.SideArchive {
@@ -160,9 +160,9 @@ func redactTransportError(err error) error {
 	return err
 }
 
-// cancellationProblem explains why ctx was cancelled. It returns nil if ctx is still active.
-func cancellationProblem(ctx context.Context) *problem.Problem {
-	cause := context.Cause(ctx)
+// problemForCancelCause explains the cause of a cancelled context. It returns nil for nil, which is the
+// cause of a context that is still active.
+func problemForCancelCause(cause error) *problem.Problem {
 	if cause == nil {
 		return nil
 	}
@@ -196,10 +196,4 @@ func invalidRequestProblem(status int, message, advice string) *problem.Problem 
 	f := problem.CallerError(status, problem.CodeRequest, message, advice)
 	f.Result = problem.ResultRejected
 	return f
-}
-
-func problemForCancelCause(cause error) *problem.Problem {
-	ctx, cancel := context.WithCancelCause(context.Background())
-	cancel(cause)
-	return cancellationProblem(ctx)
 }

@@ -151,7 +151,7 @@ func TestLogsAndResponses_ContainNoSecret(t *testing.T) {
 }
 
 func TestCancellationProblem_MapsTheCauseToAStatus(t *testing.T) {
-	if f := cancellationProblem(t.Context()); f != nil {
+	if f := problemForCancelCause(context.Cause(t.Context())); f != nil {
 		t.Errorf("a live context: %v", f)
 	}
 	for cause, status := range map[error]int{errClosing: 503, errCallerStalled: 504, context.Canceled: 499} {
