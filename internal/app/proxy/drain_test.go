@@ -38,7 +38,7 @@ func (w flushHook) Flush()                        { w.onFlush() }
 
 func TestDrainUpload_WaitsForTheReadOfAnAbandonedAttempt(t *testing.T) {
 	body := &slowBody{isReading: make(chan struct{}), mayReturn: make(chan struct{})}
-	buffer := &replayBuffer{source: body, account: &replayAccount{budget: newReplayBudget(1 << 20)}, onRead: func(int) {}}
+	buffer := &replayBuffer{source: body, account: &replayAccount{budget: newReplayBudget(1 << 20)}}
 	attempt, _ := buffer.rewind()
 	var transport sync.WaitGroup
 	transport.Go(func() { _, _ = attempt.Read(make([]byte, 1)) })

@@ -71,7 +71,7 @@ func TestReadAhead_UploadArrivesUnchanged(t *testing.T) {
 	const limit = 3*replayBlockSize + 100
 	for _, length := range []int64{0, 1, replayBlockSize, limit - 1, limit + 1, 10 * replayBlockSize} {
 		source := newPatternReader(length)
-		body := &replayBuffer{source: source, limit: limit, account: &replayAccount{budget: newReplayBudget(1 << 20)}, onRead: func(int) {}}
+		body := &replayBuffer{source: source, limit: limit, account: &replayAccount{budget: newReplayBudget(1 << 20)}}
 		wantEqual(t, fmt.Sprint("end of ", length, " bytes was reached"), body.readAhead(), length < limit)
 		attempt, _ := body.rewind()
 		received := newChecksum()

@@ -28,7 +28,6 @@ type replayBuffer struct {
 	source  io.Reader
 	limit   int64 // the maximum number of buffered bytes
 	account *replayAccount
-	onRead  func(n int) // called after each read from source
 
 	readMu sync.Mutex // held while reading from source; locked before mu
 
@@ -174,7 +173,6 @@ func (b *replayBuffer) readAhead() (ended bool) {
 			return ended
 		}
 		n, err := b.source.Read(space)
-		b.onRead(n)
 		b.mu.Lock()
 		b.buffered, b.sourceErr = b.buffered+int64(n), err
 		b.mu.Unlock()
@@ -229,7 +227,6 @@ func (b *replayBuffer) readSource(attempt int, p []byte) (n int, err error) {
 		}
 	}()
 	n, err = b.source.Read(p)
-	b.onRead(n)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if err != nil {
