@@ -2,6 +2,8 @@ package problem
 
 import (
 	"errors"
+	"maps"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -22,7 +24,7 @@ func TestDetail_LeavesOutTheTimeUntilTheNextAttempt(t *testing.T) {
 }
 
 func TestRemedy_MentionsTheDoctorWhereTheAdviceOfACodeNamesIt(t *testing.T) {
-	for code := range codeInfos {
+	for _, code := range append(slices.Collect(maps.Keys(codeInfos)), "") {
 		p := &Problem{Code: code}
 		p.AddHint("try again")
 		r := p.Remedy()
