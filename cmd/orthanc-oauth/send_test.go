@@ -186,7 +186,7 @@ func TestSend_SendsExactlyWhatIsSelectedAndMissing(t *testing.T) {
 	l.expectSend("--all --yes --exclude PatientID=canary", exitInconclusive, 0, "almost matches 6 studies")
 	l.expectSend("--all --yes --exclude PatientID=Canary‑2*", exitInconclusive, 0, "almost matches 1 study")
 	const selection = "--all --match StudyDate=2026* --exclude patientid=canary2 --exclude ModalitiesInStudy=us"
-	l.expect("archive "+selection, exitFailed, "2 missing, 1 incomplete", "send archive --all --exclude patientid=canary2 --exclude ModalitiesInStudy=us --match 'StudyDate=2026*' --password-file")
+	l.expect("archive "+selection, exitFailed, "2 missing, 1 incomplete", "send archive --all --exclude patientid=canary2 --exclude ModalitiesInStudy=us --match 'StudyDate=2026*' --user")
 	l.expectSend(selection+" --yes", exitOK, 7, "1 study with PatientID=canary2", "none of the selection has ModalitiesInStudy=us", "3 arrived, 0 failed, 0 left")
 	l.expectSend(selection+" --yes --exclude PatientID=TEST*", exitOK, 0, "To send: nothing")
 	l.expectSend("--all --yes --exclude ModalitiesInStudy=ot", exitOK, 1)

@@ -38,7 +38,7 @@ var (
 	wordPattern = regexp.MustCompile(`\S*orthanc-oauth(?: unsent (?:resend|drop|acknowledge)| service [a-z]+| [a-z-]+)\b` +
 		`(?:(?: ` + value + `)?(?: --[a-z-]+(?:[= ]` + value + `)?| ['"]?https?://[^\s,;)]+)+| ` + quoted + `)?\S*` +
 		`|(?:chmod|chown|getent|dig) \S+ \S+|(?:openssl|systemctl|timedatectl|icacls|certutil|w32tm|curl\.exe|(?:ss|netstat) -\w+)\b[^;,"]*[^;," ]\S*|\S+`)
-	// prosePattern matches what never occurs in a command, an ID or a URL. An archive's error can be
+	// prosePattern matches what never occurs in an ID or a URL. An archive's error can be
 	// JSON, HTML or in a script without spaces.
 	prosePattern = regexp.MustCompile(`[{}<>\p{Han}\p{Hiragana}\p{Katakana}\p{Thai}]|":`)
 )
@@ -47,7 +47,8 @@ var (
 // may be a command, an ID or a URL.
 func splitWords(text string, limit int) (words []string) {
 	for _, word := range wordPattern.FindAllString(text, -1) {
-		if textWidth(word) <= limit || !prosePattern.MatchString(word) {
+		isCommand := strings.Contains(word, " ")
+		if textWidth(word) <= limit || isCommand || !prosePattern.MatchString(word) {
 			words = append(words, word)
 			continue
 		}
