@@ -140,7 +140,7 @@ func (e *Endpoint) Ask(ctx context.Context, r Request) (a Answer, err error) {
 	ctx, cancel := withTimeoutAndReserve(ctx, DefaultTimeout)
 	defer cancel()
 	sent, refused := e.sendRequest(ctx, r, func(resp *http.Response, body []byte) *Error {
-		a.Body, a.At = body, responseTime(resp.Header)
+		a.Body, a.At = body, netutil.ResponseTime(resp.Header)
 		return nil
 	})
 	a.Sent = sent

@@ -16,6 +16,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"orthanc-oauth/internal/netx/netutil"
 )
 
 func unsignedJWT(claims string) string {
@@ -214,7 +216,7 @@ func TestRetryAfter(t *testing.T) {
 		{"", date, 0},
 	} {
 		h := http.Header{"Retry-After": {c.value}, "Date": {c.date}}
-		if got := parseRetryAfter(h); got != c.want {
+		if got := min(netutil.RetryAfter(h), maxRetryAfter); got != c.want {
 			t.Errorf("%q with date %q: %v, want %v", c.value, c.date, got, c.want)
 		}
 	}

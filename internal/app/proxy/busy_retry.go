@@ -3,10 +3,10 @@ package proxy
 import (
 	"context"
 	"net/http"
-	"strconv"
 	"time"
 
 	"orthanc-oauth/internal/app/dicomweb"
+	"orthanc-oauth/internal/netx/netutil"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
@@ -76,7 +76,7 @@ func (u *upstreamRequest) retryIfBusy(ctx context.Context, resp *http.Response) 
 		u.up.proxy.cfg.Log.Warn("archive is busy; transfers to it are retried automatically for up to a minute", "server", u.up.Name, "status", resp.StatusCode,
 			"hint", "no action is needed unless this repeats; then lower ConcurrentJobs in Orthanc, or raise the archive's rate limit")
 	}
-	deadline, requested := u.waitDeadline(outageAt), retryAfter(resp, time.Now())
+	deadline, requested := u.waitDeadline(outageAt), netutil.RetryAfter(resp.Header)
 	if requested > 0 {
 		u.up.quirks.retryAt.Store(time.Now().Add(requested).UnixMilli())
 	}
@@ -200,20 +200,4 @@ func (u *upstreamRequest) endRetries(accepted bool) {
 		result = "accepted"
 	}
 	u.transfer.metrics.delayed.WithLabelValues(u.up.Name, result).Inc()
-}
-
-// retryAfter returns the pause that a response requests (RFC 9110, 10.2.3), or 0.
-func retryAfter(resp *http.Response, now time.Time) time.Duration {
-	value := resp.Header.Get("Retry-After")
-	if n, err := strconv.ParseUint(value, 10, 31); err == nil {
-		return time.Duration(n) * time.Second
-	}
-	at, err := http.ParseTime(value)
-	if err != nil {
-		return 0
-	}
-	if date, err := http.ParseTime(resp.Header.Get("Date")); err == nil {
-		now = date // The archive's clock may differ from ours.
-	}
-	return max(at.Sub(now), 0)
 }
