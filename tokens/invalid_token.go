@@ -29,7 +29,7 @@ func reportsInvalidToken(resp *http.Response, tasks *taskgroup.Group) bool {
 	if resp.StatusCode != http.StatusBadRequest && resp.StatusCode != http.StatusInternalServerError {
 		return false
 	}
-	isInChallenge := slices.ContainsFunc(resp.Header.Values("WWW-Authenticate"), challengeHasInvalidToken)
+	isInChallenge := slices.Contains(challengeErrors(resp.Header), "invalid_token")
 	if resp.Body == nil || resp.Body == http.NoBody {
 		return isInChallenge
 	}
@@ -46,10 +46,16 @@ func reportsInvalidToken(resp *http.Response, tasks *taskgroup.Group) bool {
 	return isInChallenge || jsonHasInvalidToken(body.buffered)
 }
 
-func challengeHasInvalidToken(challenge string) bool {
-	return slices.ContainsFunc(challengeParam.FindAllStringSubmatch(challenge, -1), func(param []string) bool {
-		return strings.EqualFold(param[1], "error") && param[2]+param[3] == "invalid_token"
-	})
+// challengeErrors returns the error codes in the challenges of a response.
+func challengeErrors(h http.Header) (codes []string) {
+	for _, challenge := range h.Values("WWW-Authenticate") {
+		for _, param := range challengeParam.FindAllStringSubmatch(challenge, -1) {
+			if strings.EqualFold(param[1], "error") {
+				codes = append(codes, param[2]+param[3])
+			}
+		}
+	}
+	return codes
 }
 
 // mayBeJSONObject reports whether the start of a body can be that of a JSON object, possibly

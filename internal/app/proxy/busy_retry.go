@@ -71,15 +71,13 @@ func (u *upstreamRequest) retryIfBusy(ctx context.Context, resp *http.Response) 
 		return false
 	}
 	bodyUnread := u.respondedEarly.Load()
-	outageAt, shouldLog := r.state.recordRefusal(busyRefusal{firstAttempt: r.refusals == 1, bodyUnread: bodyUnread})
+	requested := netutil.RetryAfter(resp.Header)
+	outageAt, shouldLog := r.state.recordRefusal(busyRefusal{firstAttempt: r.refusals == 1, bodyUnread: bodyUnread, retryAfter: requested})
 	if shouldLog {
 		u.up.proxy.cfg.Log.Warn("archive is busy; transfers to it are retried automatically for up to a minute", "server", u.up.Name, "status", resp.StatusCode,
 			"hint", "no action is needed unless this repeats; then lower ConcurrentJobs in Orthanc, or raise the archive's rate limit")
 	}
-	deadline, requested := u.waitDeadline(outageAt), netutil.RetryAfter(resp.Header)
-	if requested > 0 {
-		u.up.quirks.retryAt.Store(time.Now().Add(requested).UnixMilli())
-	}
+	deadline := u.waitDeadline(outageAt)
 	// A failed Rewind would cut the upload off, and with it the response that the caller needs.
 	if time.Until(deadline) <= requested || u.body != nil && !u.body.canRewind() || !u.acquireWaitSlot(ctx) {
 		return false

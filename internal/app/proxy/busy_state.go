@@ -58,6 +58,8 @@ type busyState struct {
 	refusesUnread bool // the last refusal came before any of the request body was sent
 	retrying      int  // transfers that have been refused and will be sent again
 
+	pausedAt, pausedUntil time.Time // the period of the last Retry-After
+
 	queue      []*queuedTransfer
 	probeTimer *time.Timer // nil while the queue is empty
 	probeAt    time.Time
@@ -75,6 +77,7 @@ type queuedTransfer struct {
 type busyRefusal struct {
 	firstAttempt bool
 	bodyUnread   bool
+	retryAfter   time.Duration
 }
 
 // recordRefusal notes a refusal. It returns the time at which the archive will be in an outage
@@ -93,7 +96,28 @@ func (s *busyState) recordRefusal(r busyRefusal) (outageAt time.Time, shouldLog 
 	s.lastRefusal, s.probes = now, 0
 	s.refusesNew = s.refusesNew || r.firstAttempt
 	s.refusesUnread = r.bodyUnread
+	if r.retryAfter > 0 {
+		s.pausedAt = now
+		s.pausedUntil = now.Add(r.retryAfter)
+	}
 	return s.firstRefusal.Add(maxBusyWait), shouldLog
+}
+
+// pauseLeft returns what is left of the last Retry-After.
+func (s *busyState) pauseLeft() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return max(0, time.Until(s.pausedUntil))
+}
+
+// endPause takes the time at which a request with a 2xx response began. One that was already running at the
+// refusal proves nothing, because the archive had admitted it before.
+func (s *busyState) endPause(beganAt time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if beganAt.After(s.pausedAt) {
+		s.pausedUntil = time.Time{}
+	}
 }
 
 // continuesRefusalsLocked reports whether a refusal at this time belongs to the earlier ones.

@@ -23,7 +23,6 @@ const (
 type upstreamQuirks struct {
 	needsExpect     atomic.Bool  // the archive has refused an upload in a way that Expect would have made harmless
 	skipExpectUntil atomic.Int64 // Unix time in ns; see skipExpectPeriod
-	retryAt         atomic.Int64 // Unix time in ms at which the last Retry-After ends
 
 	uploads, queries busyState
 }

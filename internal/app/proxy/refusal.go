@@ -1,9 +1,9 @@
 package proxy
 
 import (
+	"cmp"
 	"math"
 	"net/http"
-	"time"
 
 	"orthanc-oauth/internal/app/reply"
 	"orthanc-oauth/internal/app/resend/upload"
@@ -14,7 +14,7 @@ func (p *Proxy) serveRefusal(w http.ResponseWriter, r *http.Request, t *transfer
 	if r.Method != http.MethodGet || r.Header.Get(upload.RefusalHeader) == "" {
 		return false
 	}
-	left := max(0, time.Until(time.UnixMilli(t.up.quirks.retryAt.Load())))
+	left := cmp.Or(t.up.busyStateFor(r.Header.Get(upload.RefusalHeader)), &t.up.quirks.uploads).pauseLeft()
 	refusal := upload.Refusal{RetryAfterSeconds: int(math.Ceil(left.Seconds())), IsAboutImages: t.up.tracker.IsLastFailedUploadStudySpecific()}
 	t.server = "" // This is no transfer, so it must not count as a sign that the archive works.
 	reply.JSON(w, p.cfg.Version, http.StatusOK, refusal)

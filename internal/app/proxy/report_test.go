@@ -47,7 +47,9 @@ func TestFailures_OldestAreDroppedButStillCounted(t *testing.T) {
 func TestFailures_NameTheLimitOfTheServer(t *testing.T) {
 	for answer, wants := range map[int]bool{404: true, 403: true, 413: true, 401: false, 503: false} {
 		r := newFixture(t, func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set("Retry-After", "3600") // too long to wait for
+			if answer == http.StatusServiceUnavailable {
+				w.Header().Set("Retry-After", "3600") // too long to wait for
+			}
 			w.WriteHeader(answer)
 		})
 		up := (*r.proxy.upstreams.Load())["pacs"].Upstream

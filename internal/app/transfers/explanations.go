@@ -84,7 +84,7 @@ var problemsByStatus = map[int]*problem.Problem{
 	)),
 	http.StatusTooManyRequests: archiveProblem(
 		"the archive's rate limit is exceeded",
-		"use fewer parallel transfers (ConcurrentJobs in Orthanc), or raise the archive's rate limit",
+		"use fewer parallel transfers (ConcurrentJobs in Orthanc), or raise the rate limit or quota of the archive or its gateway",
 	),
 	http.StatusBadGateway: archiveProblem(
 		"a gateway in front of the archive cannot reach it",

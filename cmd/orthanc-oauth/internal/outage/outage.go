@@ -66,18 +66,18 @@ func (b *Backoff) Reset() {
 	*b = Backoff{Notify: b.Notify}
 }
 
-// AskProxy returns what the plugin or the sidecar behind a server's route knows about its last failure. Without
-// either, the results are zero.
-func AskProxy(ctx context.Context, api orthancrest.API, serverRoute string) (retryAfter time.Duration, isAboutImages bool) {
+// AskProxy returns what the plugin or the sidecar behind a server's route knows about the last failure of an
+// operation. Without either, the results are zero.
+func AskProxy(ctx context.Context, api orthancrest.API, serverRoute, operation string) (retryAfter time.Duration, isAboutImages bool) {
 	var response struct{ Data upload.Refusal }
-	_ = QueryProxy(ctx, api, serverRoute, upload.RefusalHeader, &response)
+	_ = QueryProxy(ctx, api, serverRoute, upload.RefusalHeader, operation, &response)
 	return time.Duration(response.Data.RetryAfterSeconds) * time.Second, response.Data.IsAboutImages
 }
 
 // QueryProxy asks the question that a header stands for. Without a proxy, it reaches the archive as a query without a match.
-func QueryProxy(ctx context.Context, api orthancrest.API, serverRoute, header string, into any) error {
+func QueryProxy(ctx context.Context, api orthancrest.API, serverRoute, header, value string, into any) error {
 	return api.With(ctx).Call(http.MethodPost, serverRoute+"/get", map[string]any{
 		"Uri": "/studies", "Arguments": map[string]string{"StudyInstanceUID": "2.25.0"},
-		"HttpHeaders": map[string]string{"Accept": "application/dicom+json", header: "1"},
+		"HttpHeaders": map[string]string{"Accept": "application/dicom+json", header: value},
 	}, into)
 }

@@ -9,6 +9,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/outage"
 	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/resend"
 )
@@ -79,7 +80,7 @@ func (o Orthanc) AwaitOtherRuns(ctx context.Context) (hasWaited bool, err error)
 
 // LastRefusal is outage.AskProxy.
 func (o Orthanc) LastRefusal(ctx context.Context) (retryAfter time.Duration, isAboutImages bool) {
-	return outage.AskProxy(ctx, o.API, o.ServerRoute)
+	return outage.AskProxy(ctx, o.API, o.ServerRoute, dicomweb.OpStore)
 }
 
 // CountWorkers returns how many jobs Orthanc runs at a time, or 0 if neither Orthanc nor the plugin says so.

@@ -64,7 +64,7 @@ func (s *Sidecar) RunJob(ctx context.Context, imageIDs []string) (JobResult, err
 
 func (s *Sidecar) isSidecarUp(ctx context.Context) bool {
 	var response struct{ Data *upload.Refusal }
-	return outage.QueryProxy(ctx, s.API, s.ServerRoute, upload.RefusalHeader, &response) == nil && response.Data != nil
+	return outage.QueryProxy(ctx, s.API, s.ServerRoute, upload.RefusalHeader, "1", &response) == nil && response.Data != nil
 }
 
 // ask returns the zero value if no sidecar responds. The question then reaches the archive, once.
@@ -73,7 +73,7 @@ func (s *Sidecar) ask(ctx context.Context) (upload.Holds, error) {
 		return upload.Holds{}, nil
 	}
 	var response struct{ Data upload.Holds }
-	err := outage.QueryProxy(ctx, s.API, s.ServerRoute, upload.HoldsHeader, &response)
+	err := outage.QueryProxy(ctx, s.API, s.ServerRoute, upload.HoldsHeader, "1", &response)
 	isFromArchive := err == nil && response.Data.URL == "" || errors.Is(err, orthanc.ErrMalformed) ||
 		orthanc.IsNotFound(err) || errors.Is(err, orthancrest.StatusError(http.StatusBadRequest))
 	if isFromArchive && s.last.URL == "" {

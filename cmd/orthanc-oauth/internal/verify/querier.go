@@ -9,6 +9,7 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/outage"
+	"orthanc-oauth/internal/app/dicomweb"
 )
 
 var (
@@ -48,7 +49,7 @@ func (c *querier) waitForOutages(notify outage.Notify, serverRoute string) {
 	c.waitForRateLimits(notify)
 	c.retrier.onlyRateLimits = false
 	c.retrier.retryAfter = func(ctx context.Context) time.Duration {
-		retryAfter, _ := outage.AskProxy(ctx, c.rest, serverRoute)
+		retryAfter, _ := outage.AskProxy(ctx, c.rest, serverRoute, dicomweb.OpQuery)
 		return retryAfter
 	}
 }
