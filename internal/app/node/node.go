@@ -210,6 +210,7 @@ func (n *Node) Start() error {
 		return err
 	}
 	n.tasks.Go("secret files", n.watcher.run)
+	n.tasks.Go("retry after outages", n.retryAfterOutages)
 	n.tasks.Go("note", func(ctx context.Context) {
 		n.backend.publishSummary(ctx, func() memberSummary { return n.memberSummary(ctx) })
 	})

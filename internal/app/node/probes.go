@@ -12,7 +12,7 @@ import (
 	"orthanc-oauth/tokens"
 )
 
-// An idle instance makes no request that would show the end of an outage. A successful check therefore
+// An idle instance makes no upload that would show the end of an outage. A successful check therefore
 // ends the alarm, and the doctor, which may run on every instance during an outage, raises none.
 
 // probe tries a server's token on the archive, for an operator's test.

@@ -34,6 +34,8 @@ type serverState struct {
 
 	// doctorsFailure is the status of the source after a token request that only the doctor needed, or nil.
 	doctorsFailure atomic.Pointer[tokens.SourceStatus]
+	// probedFailureAt is the time of the last failure after which a probe has met anything but an outage.
+	probedFailureAt atomic.Value
 
 	mu        sync.Mutex
 	sharing   sharingPolicy     // replaced when the secret changes

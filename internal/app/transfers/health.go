@@ -126,6 +126,13 @@ func (h *archiveHealth) recordSuccess(upload bool) {
 	}
 }
 
+// RecordToken records that the server has a usable token again.
+func (h *archiveHealth) RecordToken() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.noToken = nil
+}
+
 // recordFailure records the failure of an upload, or of another request whose problem would also
 // affect an upload.
 func (h *archiveHealth) recordFailure(f *problem.Problem, upload bool) {
