@@ -19,7 +19,7 @@ func (f serverFacts) describeHeld() *Notice {
 	}
 	n := &Notice{
 		Kind: NoticeHeld, ListCommand: f.listCommand(f.unsent.Held),
-		Text:   fmt.Sprintf("%s for %s %s held, and will not be sent automatically.", held, f.name(), held.verb("is", "are")),
+		Text:   fmt.Sprintf("%s for %s %s held, and will not be sent automatically.", wording.Capitalize(held.String()), f.name(), held.verb("is", "are")),
 		Advice: "read the cause in the list of unsent studies, then resend or drop each study",
 	}
 	if cause := f.list.describeCause(f.unsent.HeldCause); cause != "" {

@@ -30,7 +30,9 @@ type amount struct {
 	isPartial       bool // There may be more.
 }
 
-func amountOf(c resend.Counts) amount { return amount{studies: c.Studies, images: c.Instances} }
+func amountOf(c resend.Counts) amount {
+	return amount{studies: c.Studies, images: c.Instances, isPartial: c.IsPartial}
+}
 
 // String formats an amount, as in "2 studies (6 images)".
 func (a amount) String() string {
@@ -94,7 +96,7 @@ func (f serverFacts) waiting() amount {
 	return amount{
 		studies:   f.unsent.Waiting.Studies + f.unsent.Unlisted.Studies,
 		images:    f.unsent.Waiting.Instances + f.unsent.Unlisted.Instances,
-		isPartial: f.unsent.HasFormerQueue || f.server.Forward != nil && f.server.Forward.More,
+		isPartial: f.unsent.Waiting.IsPartial || f.unsent.HasFormerQueue || f.server.Forward != nil && f.server.Forward.More,
 	}
 }
 
