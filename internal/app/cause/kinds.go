@@ -17,8 +17,8 @@ const (
 	WrongTLS                        // The archive expects https, or another client certificate.
 	InvalidProxy                    // The address of the HTTP proxy is not valid.
 	NoFullResponse                  // The connection was made, but brought no complete response.
-	PartlyRead                      // The proxy could not read a failed upload to its end.
-	BrokenOff                       // A stop has ended an upload.
+	PartlyRead                      // The proxy could not read a failed upload to its end, or that upload was broken off.
+	BrokenOff                       // A stop has ended an upload. Only the stored losses of 1.11.0 and older have it.
 	ListFull                        // The proxy's list had no room for a failure.
 	WrongLogin                      // The proxy has rejected the credentials of a job's upload.
 	ListDamaged                     // The proxy's stored list could not be read.

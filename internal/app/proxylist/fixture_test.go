@@ -94,6 +94,9 @@ func (s *site) upload(a attempt, images ...string) {
 	finish(result)
 }
 
+// addLoss gives "pacs" a lost entry.
+func (s *site) addLoss() { s.NoteOwnHeaders(s.servers[0].Name, s.servers[0].URL) }
+
 // want compares the list with entries such as "pacs a 2+ cancelled", where the plus marks an incomplete one.
 func (s *site) want(entries ...string) {
 	s.Helper()

@@ -47,10 +47,10 @@ func TestActions_TakeOnlyTheCountedEntries(t *testing.T) {
 			return resend.Selection{Counted: counted}
 		}
 		s.upload(attempt{isIncomplete: true}, "a.1")
-		s.upload(attempt{isBrokenOff: true})
+		s.addLoss()
 		before := count()
 		s.upload(attempt{isIncomplete: true}, "a.2", "b.1")
-		s.upload(attempt{isBrokenOff: true})
+		s.addLoss()
 		dropped, _ := s.Drop(s.Context(), before)
 		outdated, _ := s.Acknowledge(s.Context(), before)
 		current, _ := s.Acknowledge(s.Context(), count())

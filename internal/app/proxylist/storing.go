@@ -36,6 +36,9 @@ func (l *List) Close(ctx context.Context) error {
 			if !l.isEmpty() { // The outages may have changed since the last round. The next call meets any error again.
 				_ = l.keepOpen()
 			}
+			if uploadErr != nil { // The open journal tells the next process that results are missing, as after a crash.
+				return l.flush()
+			}
 			return l.journal.Close(caps.SharedDatabase)
 		}
 		return nil
@@ -230,7 +233,7 @@ func (l *List) readSlot(slot *journal.Slot) error {
 		if !r.isLoss() && r.FailedAt.After(storedUntil) {
 			storedUntil = r.FailedAt
 		}
-		if r.Study == "" { // This includes the record of a running upload.
+		if r.Study == "" {
 			l.addLocked(r, "")
 			continue
 		}

@@ -1,6 +1,7 @@
 package proxylist
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -121,16 +122,21 @@ func TestStoring_ReportsAnUnusableFolderAndCatchesUp(t *testing.T) {
 	})
 }
 
-func TestStoring_ReportsAKillDuringASlowUpload(t *testing.T) {
-	withSite(t, func(s *site) {
-		s.BeginUpload(upload.Request{Server: s.servers[0].Name, URL: s.servers[0].URL})
-		time.Sleep(2 * slowUpload)
-		s.want() // The upload may still succeed.
-		s.killAndCheck()
-		s.want("pacs unknown")
-		s.killAndCheck()
-		s.want("pacs unknown")
-	})
+func TestStoring_LeavesAnUncheckedEntryIfAnUploadOutlastsTheProcess(t *testing.T) {
+	for _, isKilled := range []bool{true, false} {
+		withSite(t, func(s *site) {
+			s.BeginUpload(upload.Request{Server: s.servers[0].Name, URL: s.servers[0].URL})
+			time.Sleep(2 * slowUpload)
+			s.want() // The upload may still succeed.
+			if !isKilled {
+				ctx, cancel := context.WithTimeout(s.Context(), time.Second)
+				defer cancel()
+				s.Close(ctx)
+			}
+			s.kill()
+			s.want("pacs unchecked", "other unchecked")
+		})
+	}
 }
 
 func TestStoring_ReportsNoKillAfterASlowUploadHasEnded(t *testing.T) {

@@ -17,8 +17,9 @@ import (
 
 // These are the causes of an unchecked entry.
 var (
-	causePartlyRead = cause.Cause{Kind: cause.PartlyRead, Text: "failed uploads were only partly read, so their jobs may have had further studies"}
-	causeNotClosed  = cause.Cause{Kind: cause.NotClosed, Text: "Orthanc or the sidecar has ended without closing the list of unsent studies, so that list may lack failed uploads"}
+	causePartlyRead  = cause.Cause{Kind: cause.PartlyRead, Text: "failed uploads were only partly read, so their jobs may have had further studies"}
+	causeInterrupted = cause.Cause{Kind: cause.PartlyRead, Text: "an upload was broken off, as by a stop of Orthanc or of the sidecar, so the studies of other jobs may be missing too"}
+	causeNotClosed   = cause.Cause{Kind: cause.NotClosed, Text: "Orthanc or the sidecar has ended without closing the list of unsent studies, so that list may lack failed uploads"}
 )
 
 // causeOfJob is the cause of a study that only its job has named.

@@ -10,6 +10,7 @@ import (
 
 	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/app/resend/archives"
 )
 
 // wantTraces checks how many uploads of the unchecked entry a job can explain, and whether it has any other.
@@ -25,8 +26,9 @@ func (s *site) wantTraces(count int, hasOthers bool) {
 func TestUncheckedEntry_IsKeptApartFromEveryLoss(t *testing.T) {
 	withSite(t, func(s *site) {
 		s.upload(attempt{isIncomplete: true}, "a.1")
-		s.NoteOwnHeaders(s.servers[0].Name, s.servers[0].URL)
-		s.upload(attempt{isBrokenOff: true})
+		s.addLoss()
+		// Version 1.11.0 has stored such a loss for an upload that was running when it was killed.
+		s.journal.Put("running/ID", map[string]any{"to": archives.NewDestination(s.servers[0].Name, s.servers[0].URL), "cause": "killed [broken_off]", "uploads": 1})
 		s.upload(attempt{isIncomplete: true}, "a.1")
 		s.restart()
 		s.upload(stored, "a.1", "a.2")

@@ -10,9 +10,9 @@ import (
 func TestList_NamesNoStudyForAnUnidentifiedImageAndClearsNothingWithIt(t *testing.T) {
 	withSite(t, func(s *site) {
 		s.upload(attempt{isBrokenOff: true}, ".1")
-		s.want("pacs unknown")
+		s.want("pacs unchecked")
 		s.upload(stored, ".1")
-		s.want("pacs unknown")
+		s.want("pacs unchecked")
 	})
 }
 

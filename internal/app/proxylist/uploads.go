@@ -14,11 +14,9 @@ import (
 
 // These are the causes of a lost entry.
 var (
-	causeInterrupted = cause.Cause{Kind: cause.BrokenOff, Text: "an upload was broken off, as by a stop of Orthanc or of the sidecar, so the studies of other jobs may be missing too"}
-	causeKilled      = cause.Cause{Kind: cause.BrokenOff, Text: "Orthanc or the sidecar crashed or was killed during an upload, so the studies of the running and queued jobs may be missing"}
-	causeRejected    = cause.Cause{Kind: cause.WrongLogin, Text: "uploads were rejected before they were read, because Orthanc's entry for the server has a wrong user or password, or its job had its own Authorization header"}
-	causeFull        = cause.Cause{Kind: cause.ListFull, Text: "the list of unsent studies was full, so it lacks some of the images that have failed"}
-	causeDamaged     = cause.Cause{Kind: cause.ListDamaged, Text: "the stored list of unsent studies was damaged, so earlier failures may be missing from it; give verify a --since that covers them"}
+	causeRejected = cause.Cause{Kind: cause.WrongLogin, Text: "uploads were rejected before they were read, because Orthanc's entry for the server has a wrong user or password, or its job had its own Authorization header"}
+	causeFull     = cause.Cause{Kind: cause.ListFull, Text: "the list of unsent studies was full, so it lacks some of the images that have failed"}
+	causeDamaged  = cause.Cause{Kind: cause.ListDamaged, Text: "the stored list of unsent studies was damaged, so earlier failures may be missing from it; give verify a --since that covers them"}
 )
 
 // These are added to the cause of a study that is held.
@@ -52,14 +50,11 @@ func (l *List) BeginUpload(request upload.Request) (policy upload.Policy, finish
 	done, isTracked := l.uploads.Track("upload")
 	key := studyKey{to.Hash, request.First.Study}
 	l.countRunning(key, 1)
-	forgetRunning := l.storeWhileRunning(to, beganAt)
 	return policy, func(result upload.Result) {
 		defer l.countRunning(key, -1)
 		if isTracked {
 			defer done()
 		}
-		// This runs before done, so that Close stores the removal.
-		defer forgetRunning()
 		if !l.Capabilities().TracksFailedJobs { // An upload can begin before Orthanc's version is known.
 			if s := l.record(request, result, beganAt); len(s.fates) > 0 && request.OnListed != nil {
 				request.OnListed(s)
@@ -114,7 +109,7 @@ func (l *List) record(request upload.Request, result upload.Result, beganAt time
 		failure.Hold = resend.HoldCancelled
 		addedCause = causeCancelled
 	}
-	if !result.IsComplete {
+	if !result.IsComplete || result.IsInterrupted {
 		failure.PartialUploads = untraceable()
 		if failure.Hold == "" && !result.IsInterrupted && request.First.UID != "" { // Nothing else may be resent from its job.
 			failure.PartialUploads = []PartialUpload{{FailedAt: failure.FailedAt, Image: HashOf(request.First.UID)}}
@@ -134,7 +129,7 @@ func (l *List) record(request upload.Request, result upload.Result, beganAt time
 	}
 	var unknown *entry
 	if result.IsInterrupted {
-		unknown = l.addLossLocked(failure, causeInterrupted)
+		unknown = l.addUncheckedLocked(failure, causeInterrupted, seen)
 	} else if !result.IsComplete {
 		unknown = l.addUncheckedLocked(failure, causePartlyRead, seen)
 	}

@@ -63,7 +63,7 @@ func TestUploads_AnIncompleteEntryLeavesOnlyWithOneUploadOfAllThatWasSeen(t *tes
 func TestConfirm_EndsOnlyWhatWasComparedAndNoLoss(t *testing.T) {
 	withSite(t, func(s *site) {
 		s.upload(attempt{isIncomplete: true}, "a.1", "b.1")
-		s.upload(attempt{isBrokenOff: true})
+		s.addLoss()
 		study, comparedStudy := s.recordOf("b")
 		uncheckedEntry, comparedUnchecked := s.recordOf("")
 		time.Sleep(time.Second)
@@ -81,11 +81,18 @@ func TestConfirm_EndsOnlyWhatWasComparedAndNoLoss(t *testing.T) {
 	})
 }
 
-func TestUploads_ThatAreBrokenOffMayHaveCompany(t *testing.T) {
-	withSite(t, func(s *site) {
-		s.upload(attempt{isBrokenOff: true}, "a.1")
-		s.want("pacs a 1", "pacs unknown")
-	})
+func TestUploads_ThatAreBrokenOffAreUncheckedAndNoJobExplainsThem(t *testing.T) {
+	for entry, isIncomplete := range map[string]bool{"pacs a 1": false, "pacs a 1+": true} {
+		withSite(t, func(s *site) {
+			s.upload(attempt{isBrokenOff: true, isIncomplete: isIncomplete}, "a.1")
+			s.wantTraces(0, true)
+			s.restart()
+			s.want(entry, "pacs unchecked")
+			id, record := s.recordOf("")
+			s.Confirm(id, record.FailedAt)
+			s.want(entry)
+		})
+	}
 }
 
 func TestUploads_AreHeldIfSendingThemMightBeWrong(t *testing.T) {
@@ -149,7 +156,8 @@ func TestUploads_BeyondTheLimitsAreReported(t *testing.T) {
 
 func TestActions_ApplyOnlyToTheirSelectionAndState(t *testing.T) {
 	withSite(t, func(s *site) {
-		s.upload(attempt{isBrokenOff: true}, "a.1", "b.1")
+		s.upload(attempt{}, "a.1", "b.1")
+		s.addLoss()
 		s.upload(attempt{server: "other"}, "a.1")
 		if _, err := s.Acknowledge(s.Context(), resend.Selection{Study: "a"}); !errors.Is(err, resend.ErrNoMatch) {
 			s.Errorf("acknowledging a waiting study: %v", err)
@@ -193,6 +201,16 @@ func TestDrop_SaysThatARunningUploadMayStillArrive(t *testing.T) {
 		defer finish(upload.Result{IsComplete: true})
 		if selected, err := s.Drop(s.Context(), resend.Selection{}); err != nil || selected.Studies != 2 || fmt.Sprint(selected.Uploading) != "[{pacs a}]" {
 			s.Errorf("the drop has returned %+v, %v", selected, err)
+		}
+	})
+}
+
+func TestSummary_IsPartialOnlyForTheStateOfAPartlyReadUpload(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.upload(attempt{}, "a.1")
+		s.upload(attempt{isIncomplete: true, headers: "north"}, "b.1")
+		if got := s.Summary().Servers["pacs"]; got.Waiting.IsPartial || !got.Held.IsPartial {
+			s.Errorf("%+v", got)
 		}
 	})
 }
