@@ -15,6 +15,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/testkit/idptest"
@@ -139,6 +140,9 @@ func TestResend_EndsAnOutageOfRealSizeAndSendsNothingThatNobodyChose(t *testing.
 	l.failPartly(resources(large, further[0].ID, further[1].ID))
 	l.run("unsent --state lost", exitOK, 0, "no unsent studies")
 	l.run("unsent --state unchecked", exitOK, 0, "only partly read")
+	if got := runCommand(t, "", "status", "--sidecar="+l.fleet.Dir()+"/sidecar.json"); !strings.Contains(unwrapped(got.out), "At least 1 study (") {
+		t.Errorf("status takes the images that were read for all:\n%s", got.out)
+	}
 	if l.jobsNameImages() {
 		l.run("resend", exitOK, 302, "2 studies have arrived", "no further study")
 		l.wantList()
@@ -146,7 +150,7 @@ func TestResend_EndsAnOutageOfRealSizeAndSendsNothingThatNobodyChose(t *testing.
 	}
 	l.run("resend", exitFailed, 0, "its job may have had only a part")
 	l.run("resend --yes", exitFailed, 300, "stays unchecked", further[0].ParentStudy, unchosen, "send cloud --from FILE --dry-run")
-	l.answer("n\n", exitFailed, 0, "none of them belongs in pacs")
+	l.answer("n\n", exitFailed, 0, "none of them belongs in pacs", "Yes sends NOTHING and ends the check; no keeps it open")
 	l.wantList("0")
 	l.answer("y\n", exitOK, 0)
 	l.wantList()
@@ -163,7 +167,27 @@ func TestResend_GivesNoAllClearWhileADeclinedStudyIsUnsent(t *testing.T) {
 	if strings.Contains(unwrapped(got.out), "no further study") {
 		t.Errorf("resend says that nothing is left to send:\n%s", got.out)
 	}
-	l.answer("n\n", exitFailed, 0, "1 study has not arrived (you have declined")
+	l.answer("n\n", exitFailed, 0, "1 study has not arrived (you have declined", "Yes sends these images; no leaves them in the list")
+}
+
+func TestResend_EndsTheEntryOfAKillDuringAnUploadByItsComparison(t *testing.T) {
+	t.Parallel()
+	l := startSidecarLab(t)
+	study := l.store(l.orthanc, proctest.SyntheticStudy(1, 3))
+	sidecar := l.sidecar
+	l.failWith(func(http.ResponseWriter, *http.Request) {
+		<-time.After(2 * time.Second) // An upload of this length may have been cancelled unseen.
+		sidecar.Kill()
+	})
+	if l.orthanc.Post(t.Context(), "/dicom-web/servers/cloud/stow", resources(study), nil) == nil {
+		t.Fatal("the job has succeeded")
+	}
+	l.failWith(nil)
+	l.startAgain()
+	l.run("unsent --state lost", exitOK, 0, "no unsent studies")
+	l.store(l.archive, proctest.SyntheticStudy(1, 3))
+	l.run("resend", exitOK, 0)
+	l.wantList()
 }
 
 // The job has 20 of the study's 22 images, and the archive has stored the first.
@@ -286,7 +310,7 @@ func TestResend_AsksBeforeItRepeatsImagesThatTheArchiveLists(t *testing.T) {
 	l.failJob(resources(study))
 	l.run("resend", exitFailed, 0, "ALREADY IN THE ARCHIVE MISSING", "2 images 1 image")
 	l.wantList(study + " 3")
-	l.answer("n\n", exitOK, 1)
+	l.answer("n\n", exitOK, 1, "Yes sends them again; no sends no second copy")
 	l.wantList()
 	l.failJob(resources(study))
 	l.answer("y\n", exitOK, 3)

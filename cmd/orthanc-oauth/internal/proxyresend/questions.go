@@ -153,7 +153,7 @@ func (r *Resend) askAboutImagesInArchive(d *delivery, studies []*study) []*study
 	table.AddNote("The uploads of these studies have failed, but the archive has images with the same UIDs. " +
 		"Those have probably arrived before the failure, or in another way. Send them again only if they were changed in Orthanc. " +
 		"The missing images can be sent without them, and the study then leaves the list.")
-	isYes, isAnswered := r.askToSend(table, fmt.Sprintf("Send a second copy of the images that are already in %s (%s)?", d.server, d.url))
+	isYes, isAnswered := r.askToSend(table, fmt.Sprintf("Send a second copy of the images that are already in %s (%s)?\nYes sends them again; no sends no second copy.", d.server, d.url))
 	if !isAnswered {
 		for _, s := range undecided {
 			r.countUnconfirmed(s, false)
@@ -206,7 +206,7 @@ func (r *Resend) askAboutUnwanted(d *delivery, studies []*study, reasons map[*st
 	if len(asked) == 0 {
 		return studies
 	}
-	isYes, isAnswered := r.askToSend(table, fmt.Sprintf("Send %s to %s (%s)?", wording.Studies(len(asked)), d.server, d.url))
+	isYes, isAnswered := r.askToSend(table, fmt.Sprintf("Send %s to %s (%s)?\nYes sends these images; no leaves them in the list of unsent studies.", wording.Studies(len(asked)), d.server, d.url))
 	for _, s := range asked {
 		if isYes {
 			s.whyHeld = ""

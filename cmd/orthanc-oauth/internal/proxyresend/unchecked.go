@@ -304,7 +304,9 @@ func (s *search) askWhetherNoneBelongs(missing []*verify.Finding) bool {
 	if table.Print() != nil {
 		return false
 	}
-	if isYes, _ := s.Ask(fmt.Sprintf("Send NOTHING more, because none of them belongs in %s (%s)?", s.delivery.server, s.delivery.url)); isYes {
+	question := fmt.Sprintf("Leave these studies out, because none of them belongs in %s (%s)?\n"+
+		"Yes sends NOTHING and ends the check; no keeps it open and shows how to send them.", s.delivery.server, s.delivery.url)
+	if isYes, _ := s.Ask(question); isYes {
 		return true
 	}
 	sendListed := hint.Command{"send", hint.ServerArgument(s.name), "--from", "FILE"}
