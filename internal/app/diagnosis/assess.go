@@ -205,7 +205,7 @@ func (f serverFacts) isListComplete() bool {
 	return isCurrent && !f.unsent.HasFormerQueue && f.unsent.UnfinishedJobs.Total == 0
 }
 
-// mayBeOver reports whether the server's problem is known only from a request that nothing will repeat.
+// mayBeOver reports whether the server's problem is known only from a request that no upload will repeat.
 // Refused credentials do not count, because they stay refused until somebody acts.
 func (f serverFacts) mayBeOver() bool {
 	s := f.server

@@ -16,7 +16,7 @@ type NoticeKind string
 // The values of NoticeKind. Each has a row in verdict.go.
 const (
 	NoticeCannotSend     NoticeKind = "cannot_send"
-	NoticeMayBeOver      NoticeKind = "may_be_over" // the last request failed, and nothing will repeat it
+	NoticeMayBeOver      NoticeKind = "may_be_over" // the last request failed, and no upload will repeat it
 	NoticeUnusable       NoticeKind = "unusable"    // a file that the server's requests need cannot be used
 	NoticeQueriesFail    NoticeKind = "queries_fail"
 	NoticeTokenAtRisk    NoticeKind = "token_at_risk"

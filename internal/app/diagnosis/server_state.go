@@ -15,7 +15,7 @@ type ServerState string
 // The values of ServerState. They are part of the API.
 const (
 	StateKeepsFailing ServerState = "keeps_failing" // some studies fail although others arrive
-	StateMayBeOver    ServerState = "may_be_over"   // the last request failed, and nothing will repeat it
+	StateMayBeOver    ServerState = "may_be_over"   // the last request failed, and no upload will repeat it
 	StateQueriesFail  ServerState = "queries_fail"
 	StateAtRisk       ServerState = "at_risk" // uploads work only until the token expires
 	StateStopped      ServerState = "no"
