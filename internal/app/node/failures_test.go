@@ -35,7 +35,9 @@ func respondWith(status int, text string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		w.Header().Set("Content-Type", "application/json")
-		w.Header().Set("Retry-After", "3600") // too long for the proxy to wait
+		if status != http.StatusForbidden { // That would be a used-up quota.
+			w.Header().Set("Retry-After", "3600") // too long for the proxy to wait
+		}
 		w.WriteHeader(status)
 		_, _ = io.WriteString(w, text)
 	})

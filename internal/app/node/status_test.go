@@ -55,7 +55,9 @@ func (s *transferScenario) setArchiveResponse(status int, contentType, body stri
 			return
 		}
 		w.Header().Set("Content-Type", contentType)
-		w.Header().Set("Retry-After", "3600") // too long for the proxy to wait
+		if status != http.StatusForbidden { // That would be a used-up quota.
+			w.Header().Set("Retry-After", "3600") // too long for the proxy to wait
+		}
 		w.WriteHeader(status)
 		fmt.Fprint(w, body)
 	})
