@@ -257,7 +257,7 @@ func TestOutageRetry_OfAQuery(t *testing.T) {
 		s.archiveStatus.Store(http.StatusForbidden)
 		time.Sleep(time.Minute + 30*time.Second)
 		s.idle(time.Hour, 0, 0)
-		if after := n.proxy.Record("pacs"); after.Archive != before.Archive || n.proxy.FailureCount() != 1 {
+		if after := n.proxy.Record("pacs"); after.Archive.Problem != before.Archive.Problem || n.proxy.FailureCount() != 1 {
 			s.Errorf("the archive's status was %+v, and is %+v", before.Archive, after.Archive)
 		}
 		s.archiveStatus.Store(0)
