@@ -88,7 +88,7 @@ func (r *Runtime) HasStopped(process string) bool { return r.endedProcesses[proc
 func (r *Runtime) MarkEnded(process string, hasStopped bool) { r.endedProcesses[process] = hasStopped }
 
 // WakeWorker has the worker begin its next round without a pause.
-func (r *Runtime) WakeWorker() { Notify(r.wakeWorker) }
+func (r *Runtime) WakeWorker() { taskgroup.Notify(r.wakeWorker) }
 
 // WithLock runs a function with the mutex held. The lock is released even if the function panics, because
 // the proxy and Orthanc's event thread also need it.
@@ -128,12 +128,4 @@ func (r *Runtime) RunFor(timeout time.Duration, name string, task func(context.C
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	r.RunUntil(ctx, name, task)
-}
-
-// Notify wakes the goroutine that waits on a channel with a buffer of one.
-func Notify(wake chan struct{}) {
-	select {
-	case wake <- struct{}{}:
-	default:
-	}
 }
