@@ -121,7 +121,7 @@ func RelevantLimitations(c resend.Capabilities, summary resend.Summary) []hint.W
 		c.ReadOnly = false
 		c.SharedDatabase = false
 	}
-	return c.Limitations()
+	return resend.LimitationsOf(c)
 }
 
 // DescribeJobsBeingRead says that failed jobs are not in the list yet.

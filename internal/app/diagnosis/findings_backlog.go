@@ -96,7 +96,7 @@ func capabilityFindings(c resend.Capabilities, forwards, hasFailed bool) (findin
 // limitationNotes returns a note for each limitation. An old DICOMweb plugin is the normal case on Debian, so its note
 // has a brief form. Both forms warn about restarts, because those lose queued jobs even if no upload ever fails.
 func limitationNotes(c resend.Capabilities, needsResending bool) (notes []doctor.Finding) {
-	for _, l := range c.Limitations() {
+	for _, l := range resend.LimitationsOf(c) {
 		notes = append(notes, doctor.Finding{Name: findingResend, State: doctor.StateNote, Observed: l.Text}.WithFix(l.Remedy))
 	}
 	if c.TracksQueuedJobs || c.IsSidecar {

@@ -9,7 +9,7 @@ import (
 func TestCapabilities_FollowTheVersionOfTheDICOMwebPlugin(t *testing.T) {
 	for version, limit := range map[string]string{"1.7": "only by the command", "1.18": "still queued", "1.23": "", "mainline": ""} {
 		withOrthanc(t, orthancOptions{dicomWeb: version}, func(m *member) {
-			limits := m.engine.Capabilities().Limitations()
+			limits := LimitationsOf(m.engine.Capabilities())
 			if limit == "" && len(limits) > 0 || limit != "" && (len(limits) != 1 || !strings.Contains(limits[0].Text, limit) || m.logged("1.23") != 1) {
 				m.Errorf("%s: %+v", version, limits)
 			}
