@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -108,6 +109,31 @@ func TestDebian12_AnUpgradeSendsNoImageFromBefore(t *testing.T) {
 	if stored := archive.CountStored(); stored != len(later) {
 		t.Errorf("the archive has %d images, want %d", stored, len(later))
 	}
+}
+
+func TestDebian12_ResendSendsBothLists(t *testing.T) {
+	s := newSite(t)
+	s.addOrthancArchive()
+	m := s.newMember("orthanc", nil)
+	m.Start()
+	images := studies(2, 3)
+	old := store(t, m, images[:3])[0].ParentStudy
+	time.Sleep(time.Second) // Orthanc's log has whole seconds.
+	m.Terminate()
+	s.Servers[server].Forward = true
+	s.gate.Down()
+	m.Start()
+	forwarded := store(t, m, images[3:])[0].ParentStudy
+	m.awaitListed(1)
+	_, err := m.Submit(t.Context(), server, old, forwarded)
+	must(t, err)
+	m.awaitListed(2)
+	must(t, s.gate.Up())
+	const want = "from other jobs, 1 study has arrived"
+	if code, output := m.resendAndWait(); code != 0 || !strings.Contains(output, want) || len(s.findMissing(testsite.UIDs(images))) > 0 {
+		t.Errorf("resend exits with %d, or images are missing:\n%s", code, output)
+	}
+	m.awaitListed(0)
 }
 
 // recordAPI implements orthanc.Transport for a record without a concurrent writer.

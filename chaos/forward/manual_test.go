@@ -128,11 +128,14 @@ func TestManual_SwitchFromTheScript(t *testing.T) {
 	r.Start()
 	// The script's sweep after a start would also send a study that is still arriving.
 	testsite.Await(t, time.Minute, func() error {
-		if !strings.Contains(r.Log(1<<20), "the sweep has finished") {
+		if !*debian12Flag && !strings.Contains(r.Log(1<<20), "the sweep has finished") {
 			return errors.New("the script's sweep has not finished")
 		}
 		return nil
 	})
+	if report, err := r.Do(t.Context(), "GET", "/dicomweb-oauth/doctor", "", nil); !strings.Contains(string(report), "switch to the setting Forward") {
+		t.Errorf("the doctor reports %s, %v", report, err)
+	}
 	r.startSenders(500 * time.Millisecond)
 
 	// This study keeps arriving from before the reload until the restart, so the script never sees it stable.

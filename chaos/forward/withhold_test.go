@@ -55,8 +55,12 @@ func TestLine_AWithheldStudyIsNotSent(t *testing.T) {
 	w := &withholding{site: newSite(t)}
 	w.archive = w.AddServer(server, true)
 	w.addLine(w.archive.URL, stow.Limits{})
-	w.StartDatabase()
-	for _, name := range []string{"orthanc-1", "orthanc-2"} {
+	names := []string{"orthanc-1"}
+	if !*debian12Flag {
+		w.StartDatabase()
+		names = append(names, "orthanc-2")
+	}
+	for _, name := range names {
 		m := w.newMember(name, map[string]any{"ConcurrentJobs": withholdWorkers, "JobsHistorySize": 100})
 		m.Start()
 		w.members = append(w.members, m)

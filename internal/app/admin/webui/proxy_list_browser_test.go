@@ -49,6 +49,25 @@ func TestUnsent_ShowsAnUncheckedEntryWithTheCommandThatEndsIt(t *testing.T) {
 	}
 }
 
+func TestUnsent_OffersResendOnlyForTheStudiesOfForward(t *testing.T) {
+	b, s := openTab(t), proxyListScene(false)
+	forwarded := s.backlog.entries[0]
+	forwarded.Study = strings.Repeat("0", 8) + waitingStudy[8:]
+	forwarded.IsQueued = true
+	forwarded.NextAttemptAt = time.Now().Add(time.Minute)
+	s.backlog.entries = append(s.backlog.entries, forwarded)
+	origin, at := serveScene(t, s)
+	b.loadPage(at, desktop)
+	b.awaitStudyRows(2)
+	if got := b.visible("#unsent [data-act=resend]"); strings.Count(got, "|") != 1 || !strings.Contains(got, "Try now") {
+		t.Errorf("want a button for the panel and for one study, but got %s", got)
+	}
+	if got := b.visible("#unsent code"); !strings.HasPrefix(got, "orthanc-oauth resend azure") {
+		t.Errorf("the panel has the commands %s", got)
+	}
+	b.wantNoErrors(origin)
+}
+
 func TestUnsent_DoesNotAdviseToResendADeletedStudy(t *testing.T) {
 	b, s := openTab(t), proxyListScene(false)
 	s.orthanc.statusOf = map[string]int{waitingStudy: http.StatusNotFound}

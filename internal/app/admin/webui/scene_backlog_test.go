@@ -44,7 +44,13 @@ func (b *sceneBacklog) AwaitLoaded(context.Context) {}
 func (b *sceneBacklog) List(context.Context) []resend.Entry {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return slices.Clone(b.entries)
+	entries := slices.Clone(b.entries)
+	for i, e := range entries {
+		if b.hasProxyList && e.State != resend.StateLost && !e.IsQueued { // Only the studies of Forward are the engine's.
+			entries[i].ID = e.Server + "/" + e.Study
+		}
+	}
+	return entries
 }
 
 func (b *sceneBacklog) Summary() (summary resend.Summary) {
