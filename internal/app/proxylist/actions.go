@@ -112,6 +112,9 @@ func (l *List) recordDrops(ctx context.Context, dropped []removal) int {
 func (l *Locator) LocateDrop(r Record, isGivenUp bool) (study string, images []string, err error) {
 	wasIncomplete := r.IsIncomplete
 	r.IsIncomplete = !isGivenUp
+	if isGivenUp {
+		r.Images = r.rejected()
+	}
 	found, err := l.Locate(r)
 	if len(found.Listed) == 0 && !wasIncomplete {
 		return found.Study, nil, err
@@ -220,12 +223,14 @@ func (l *List) remove(ctx context.Context, entries []*entry, fate upload.Fate) (
 		name := resend.StudyName{Server: e.To.Server, Study: e.shownStudy()}
 		isGivenUp := configured.describe(e).Hold.DropGivesUp()
 		removed = append(removed, removal{e.Record, isGivenUp})
-		selected.Instances += e.Images.Len()
+		images := e.Images
 		if isGivenUp {
+			images = e.rejected()
 			selected.GivenUp = append(selected.GivenUp, name)
 		}
-		if fate == upload.FateDropped && isGivenUp && e.IsIncomplete {
-			l.addLocked(e.withoutRejected(), "")
+		selected.Instances += images.Len()
+		if rest := e.withoutRejected(); fate == upload.FateDropped && isGivenUp && (rest.IsIncomplete || rest.Images.Len() > 0) {
+			l.addLocked(rest, "")
 		}
 		// The failed job of an incomplete entry may have further studies, and resend asks about them after any drop.
 		if fate == upload.FateDropped && (!isGivenUp || e.IsIncomplete) {
@@ -248,11 +253,11 @@ func (l *List) remove(ctx context.Context, entries []*entry, fate upload.Fate) (
 	return selected, removed
 }
 
-// withoutRejected returns what stays listed of an incomplete record whose rejected images are given up. The images that
-// the proxy has not seen are neither given up nor withheld, so they wait for a resend or a second drop.
+// withoutRejected returns what stays listed of a record whose rejected images are given up. Its other images, and those that
+// the proxy has not seen, are neither given up nor withheld, so they wait for a resend or a second drop.
 func (r *Record) withoutRejected() Record {
 	rest := *r
-	rest.Images = nil
+	rest.Images = r.Images.Without(r.rejected().keys())
 	rest.Hold = ""
 	rest.Cause = cause.Text("the rejected images were given up")
 	return rest

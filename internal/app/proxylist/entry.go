@@ -24,6 +24,8 @@ type Record struct {
 	Since time.Time   `json:"since"`
 
 	Images ImageSet `json:"series,omitempty"`
+	// NotRejected is the part of Images that has failed for another reason. It is set only with resend.HoldRefused.
+	NotRejected ImageSet `json:"not_rejected,omitempty"`
 	// IsIncomplete says that further images of the study may be unsent.
 	IsIncomplete bool `json:"incomplete,omitempty"`
 	// Confirmed has the images of an incomplete study that the archive has confirmed since.
@@ -76,6 +78,9 @@ func (r *Record) IsUnchecked() bool {
 
 func (r *Record) isLoss() bool { return r.Study == "" && !r.IsUnchecked() }
 
+// rejected returns the images that the drop of a record with resend.HoldRefused gives up.
+func (r *Record) rejected() ImageSet { return r.Images.Without(r.NotRejected.keys()) }
+
 // shownStudy returns the id under which operators know the study.
 func (r *Record) shownStudy() string { return cmp.Or(r.OrthancID, r.Study) }
 
@@ -108,6 +113,10 @@ func (e *entry) isFor(headers string) bool {
 // is replaced by the next result. A record without a study keeps all of its causes.
 func (r *Record) merge(later Record) {
 	failed := later.Images.keys()
+	if r.Hold != resend.HoldRefused {
+		r.NotRejected = r.Images
+	}
+	r.NotRejected = r.NotRejected.Without(failed).with(later.NotRejected.keys())
 	r.Images = r.Images.with(failed)
 	r.Confirmed = r.Confirmed.Without(failed).with(later.Confirmed.keys())
 	r.IsIncomplete = r.IsIncomplete || later.IsIncomplete

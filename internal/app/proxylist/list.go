@@ -142,6 +142,10 @@ func (l *List) updateLocked(e *entry, change func()) {
 		e.IsIncomplete = true
 		e.addPartialUploads(untraceable())
 	}
+	e.NotRejected = e.NotRejected.atMost(room)
+	if e.Hold != resend.HoldRefused {
+		e.NotRejected = nil
+	}
 	l.images += e.size() - before
 	l.journal.Put(e.id, e.Record)
 	if isFull {

@@ -54,3 +54,21 @@ func TestDrop_OfAPartlyReadRejectionKeepsTheRestOfTheStudyListed(t *testing.T) {
 		s.want()
 	})
 }
+
+func TestDrop_OfARejectionGivesUpOnlyTheRejectedImages(t *testing.T) {
+	withSite(t, func(s *site) {
+		rejected := attempt{outcome: upload.OutcomeRefused}
+		s.upload(attempt{}, "a.1", "a.2", "a.3", "b.1", "b.report")
+		s.upload(rejected, "a.report", "b.report")
+		s.upload(rejected, "a.3")
+		s.upload(stored, "a.2", "b.report")
+		s.restart()
+		s.want("pacs a 3 refused", "pacs b 1")
+		if selected, _ := s.Drop(s.Context(), resend.Selection{State: resend.StateHeld}); selected.Instances != 2 || len(selected.GivenUp) != 1 {
+			s.Errorf("the drop has selected %+v", selected)
+		}
+		s.want("pacs a 1", "pacs b 1")
+		s.upload(stored, "a.1", "b.1")
+		s.want()
+	})
+}

@@ -162,6 +162,7 @@ func (l *List) sortImagesLocked(result upload.Result, failure Record, doubtful m
 	failed = map[string]*Record{}
 	confirmed = map[string][]ImageKey{}
 	unsent := map[string][]ImageKey{}
+	rejected := map[string][]ImageKey{}
 	for image, outcome := range result.Images {
 		if image.Study == "" { // It would change the entry for unknown studies. Result.IsComplete covers its failure.
 			continue
@@ -187,10 +188,14 @@ func (l *List) sortImagesLocked(result upload.Result, failure Record, doubtful m
 		}
 		if outcome == upload.OutcomeRefused || doubtful[image] {
 			r.Hold = cmp.Or(failure.Hold, resend.HoldRefused)
+			rejected[image.Study] = append(rejected[image.Study], KeyOf(image.SeriesUID, image.UID))
 		}
 	}
 	for study, r := range failed {
 		r.Images = NewImageSet(unsent[study]...)
+		if r.Hold == resend.HoldRefused {
+			r.NotRejected = r.Images.Without(rejected[study])
+		}
 	}
 	return failed, confirmed
 }
@@ -224,7 +229,7 @@ func (l *List) confirmLocked(to archives.Destination, headers string, confirmed 
 			if e.IsIncomplete {
 				e.Confirmed = e.Confirmed.with(images)
 			}
-			if e.Hold == resend.HoldRefused && left.Len() == 0 {
+			if e.Hold == resend.HoldRefused && e.rejected().Len() == 0 {
 				e.Hold = ""
 			}
 		})
