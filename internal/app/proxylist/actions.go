@@ -69,7 +69,6 @@ func (l *List) drop(ctx context.Context, selection resend.Selection) (resend.Sel
 	}
 	own.LogDrop(l.cfg.Log)
 	selected = combine(selected, own)
-	l.withholdFromForward(ctx, dropped, &selected)
 	switch {
 	case l.Capabilities().ReadOnly:
 		selected.IsReadOnly = true
@@ -78,6 +77,7 @@ func (l *List) drop(ctx context.Context, selection resend.Selection) (resend.Sel
 	case l.cfg.Engine != nil: // For a sidecar, the command records the drop.
 		selected.Unrecorded = l.recordDrops(ctx, dropped)
 	}
+	l.withholdFromForward(ctx, dropped, &selected) // This is slow for many studies, so it must not delay the records.
 	return selected, nil
 }
 

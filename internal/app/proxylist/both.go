@@ -67,7 +67,11 @@ func (l *List) withholdFromForward(ctx context.Context, dropped []removal, selec
 			continue
 		}
 		if l.cfg.Engine.IsWaiting(r.To.Hash, study) || slices.Contains(l.ServersQueuing(study), server) {
-			forwarded, _ := l.cfg.Engine.Drop(ctx, resend.Selection{Server: server, Study: study}) // A study that is still arriving is no match.
+			// The drop of a held entry would leave the due images in the queue.
+			forwarded, err := l.cfg.Engine.Drop(ctx, resend.Selection{Server: server, Study: study, State: resend.StateWaiting})
+			if err != nil && !errors.Is(err, resend.ErrNoMatch) { // A study that is still arriving is no match.
+				continue
+			}
 			*selected = combine(*selected, forwarded)
 		}
 		selected.StillQueuedFor = slices.DeleteFunc(selected.StillQueuedFor, func(name string) bool { return name == server })
@@ -77,7 +81,11 @@ func (l *List) withholdFromForward(ctx context.Context, dropped []removal, selec
 // combine adds to the result of an action that of the other list. A study that was in both counts once.
 func combine(a, b resend.Selected) resend.Selected {
 	union := func(x, y []resend.StudyName) []resend.StudyName {
-		return slices.Concat(x, slices.DeleteFunc(slices.Clone(y), func(name resend.StudyName) bool { return slices.Contains(x, name) }))
+		isInX := map[resend.StudyName]bool{}
+		for _, name := range x {
+			isInX[name] = true
+		}
+		return slices.Concat(x, slices.DeleteFunc(slices.Clone(y), func(name resend.StudyName) bool { return isInX[name] }))
 	}
 	a.Names = union(a.Names, b.Names)
 	a.Uploading = union(a.Uploading, b.Uploading)
