@@ -58,4 +58,12 @@ func TestDrop_GivesUpARejectedImageAndWithholdsTheStudyOnlyTheSecondTime(t *test
 	l.uploadedImages.Store(0)
 	l.expectSend("--all --yes", exitOK, 3)
 	l.expect("archive --all --dropped", exitOK, givenUp+" dropped 0 of 4, and 1 dropped", "0 in the archive", "Images: 3 of 8", "3 dropped")
+
+	// Another image of the study does not revive the given-up one, but a corrected copy of it does.
+	for _, step := range []struct{ image, sent int64 }{{image: 1, sent: 0}, {image: 0, sent: 1}} {
+		_, err := l.orthanc.ImportInstances(t.Context(), proctest.SyntheticStudy(1, 4)[step.image:step.image+1])
+		l.must(err)
+		l.must(l.orthanc.AwaitStable(t.Context(), givenUp))
+		l.expectSend("--all --yes", exitOK, step.sent)
+	}
 }

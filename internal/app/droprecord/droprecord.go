@@ -29,7 +29,7 @@ const (
 	// up. No server's name has a slash. Version 1.11.0 keeps this list, and takes all dropped images for withheld.
 	givenUpSuffix = "/given_up"
 	// givenUpAtSuffix is the same for a third list. Each element has a given-up image, a space, and the study's LastUpdate
-	// at the drop. forward.lua takes an image that Orthanc has received after its latest time for a corrected copy.
+	// at the drop. An image that Orthanc has received after its latest time is a corrected copy.
 	givenUpAtSuffix = "/given_up_at"
 	// maxWrites bounds the attempts of one change. Each conflict means that another writer has succeeded.
 	maxWrites = 10
@@ -69,6 +69,16 @@ func (r Record) Has(server, imageID string) bool {
 
 // IsGivenUp reports whether an image was dropped for a server without withholding its study.
 func (r Record) IsGivenUp(server, imageID string) bool { return r.Has(server+givenUpSuffix, imageID) }
+
+// GivenUpAt returns the study's LastUpdate when an image was last given up, or "" if it has never been.
+func (r Record) GivenUpAt(server, imageID string) (at string) {
+	for _, element := range r.ids[server+givenUpAtSuffix] { // They are sorted.
+		if text, isOfImage := strings.CutPrefix(element, shorten(imageID)+" "); isOfImage {
+			at = text
+		}
+	}
+	return at
+}
 
 // ServersWithGivenUp returns the sorted names of the servers for which images were given up.
 func (r Record) ServersWithGivenUp() (servers []string) {

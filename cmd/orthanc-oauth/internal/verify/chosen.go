@@ -58,7 +58,7 @@ func (c *Comparison) checkChosenStudy(ctx context.Context, f *Finding, s *snapsh
 	f.images = s.images
 	f.Modalities = s.modalities
 	absent, anyway := f.choice.Select(f.images)
-	if dropped := c.readDrops(s.meta); f.hasFailedOnlyAfter(dropped) {
+	if dropped := c.readDrops(ctx, s); f.hasFailedOnlyAfter(dropped) {
 		absent = slices.DeleteFunc(absent, dropped.has)
 		anyway = slices.DeleteFunc(anyway, dropped.has)
 	}
@@ -72,7 +72,7 @@ func (c *Comparison) checkChosenStudy(ctx context.Context, f *Finding, s *snapsh
 		}
 	}
 	absent = slices.Concat(absent, anyway)
-	dropped := c.droppedIn(f, s.meta)
+	dropped := c.droppedIn(ctx, f, s)
 	if f.choice.OnCompared != nil {
 		f.choice.OnCompared(slices.DeleteFunc(slices.Clone(absent), func(i Image) bool { return f.isGivenUp(i, dropped) }))
 	}
@@ -82,7 +82,7 @@ func (c *Comparison) checkChosenStudy(ctx context.Context, f *Finding, s *snapsh
 
 // isGivenUp reports whether an image was given up, and has not failed again since, as a corrected copy can.
 func (f *Finding) isGivenUp(i Image, dropped drops) bool {
-	return dropped.IsGivenUp(dropped.server, i.ID) && (f.choice == nil || f.choice.HasFailed == nil || !f.choice.HasFailed(i))
+	return dropped.has(i) && dropped.IsGivenUp(dropped.server, i.ID) && (f.choice == nil || f.choice.HasFailed == nil || !f.choice.HasFailed(i))
 }
 
 // hasFailedOnlyAfter reports whether images of a chosen study have failed, but none that was dropped. The failure is then

@@ -166,10 +166,11 @@ func (c *Comparison) checkStudy(ctx context.Context, f *Finding, s *snapshot) er
 	if err != nil {
 		return err
 	}
-	if c.hasOnlyFormerPatient(f, s.meta, patients) {
+	dropped := c.droppedIn(ctx, f, s)
+	if c.hasOnlyFormerPatient(f, s.meta, dropped, patients) {
 		return errFormerPatient
 	}
-	f.setCompared(absent, c.droppedIn(f, s.meta))
+	f.setCompared(absent, dropped)
 	if f.State == Listed && len(f.givenUpImageIDs) > 0 && !c.isForSending { // An audit must not call the study complete.
 		f.State = Dropped
 	}
@@ -179,21 +180,34 @@ func (c *Comparison) checkStudy(ctx context.Context, f *Finding, s *snapshot) er
 // drops has the images of a study that were dropped for the archive. The zero value has none.
 type drops struct {
 	droprecord.Record
-	server string
+	server      string
+	isCorrected map[string]bool // These given-up images have been replaced since, so the drop does not excuse them.
 }
 
-func (d drops) has(i Image) bool { return d.Has(d.server, i.ID) }
+func (d drops) has(i Image) bool { return d.Has(d.server, i.ID) && !d.isCorrected[i.ID] }
 
-func (c *Comparison) readDrops(meta metadata) drops {
-	return drops{droprecord.Parse(meta[droprecord.Metadata]), c.server.name}
+// readDrops asks Orthanc only about a given-up image whose study has changed since the drop.
+func (c *Comparison) readDrops(ctx context.Context, s *snapshot) drops {
+	d := drops{droprecord.Parse(s.meta[droprecord.Metadata]), c.server.name, map[string]bool{}}
+	for _, i := range s.images {
+		if !d.IsGivenUp(d.server, i.ID) {
+			continue
+		}
+		if givenUpAt := d.GivenUpAt(d.server, i.ID); givenUpAt != "" && s.LastUpdate > givenUpAt {
+			var receivedAt []byte
+			err := c.orthanc.rest.With(ctx).Get(orthanc.InstanceURI(i.ID)+"/metadata/ReceptionDate", &receivedAt)
+			d.isCorrected[i.ID] = err != nil || string(receivedAt) > givenUpAt // An error must not hide an image.
+		}
+	}
+	return d
 }
 
 // droppedIn returns the drops that apply to a finding.
-func (c *Comparison) droppedIn(f *Finding, meta metadata) drops {
+func (c *Comparison) droppedIn(ctx context.Context, f *Finding, s *snapshot) drops {
 	if f.choice != nil && f.choice.IgnoresDrops {
 		return drops{}
 	}
-	return c.readDrops(meta)
+	return c.readDrops(ctx, s)
 }
 
 // explainReadError tells a study that was deleted meanwhile from a failure of Orthanc.

@@ -53,7 +53,7 @@ func (c *Comparison) linkVersions() {
 // hasOnlyFormerPatient reports whether the archive has a study only under the patient of a version that Orthanc
 // received earlier, or that its /modify has replaced. Any other patient ID raises no alarm, because an archive may
 // rewrite or merge them. An operator who has dropped the later of two versions has chosen the earlier one.
-func (c *Comparison) hasOnlyFormerPatient(f *Finding, meta metadata, patients []string) bool {
+func (c *Comparison) hasOnlyFormerPatient(f *Finding, meta metadata, dropped drops, patients []string) bool {
 	isListedAs := func(id string) bool {
 		return slices.ContainsFunc(patients, func(patient string) bool { return dicomweb.OrthancID(patient+"|"+f.uid) == id })
 	}
@@ -65,7 +65,7 @@ func (c *Comparison) hasOnlyFormerPatient(f *Finding, meta metadata, patients []
 		// Of two versions from the same second, either can be the correction.
 		isEarlier := other.lastUpdate <= f.lastUpdate || other.id == source
 		if isEarlier && isListedAs(other.id) {
-			return !c.droppedIn(f, meta).coverStudy(f.images)
+			return !dropped.coverStudy(f.images)
 		}
 	}
 	return isListedAs(source)

@@ -26,12 +26,12 @@ func (c *Comparison) RecheckDrops(ctx context.Context, findings []*Finding) erro
 	return c.updateEach(ctx, findings, c.readThen(false, c.recheckChosenDrops, c.applyChanges))
 }
 
-func (c *Comparison) recheckChosenDrops(_ context.Context, f *Finding, s *snapshot) error {
-	f.setAbsent(f.Missing, c.droppedIn(f, s.meta))
+func (c *Comparison) recheckChosenDrops(ctx context.Context, f *Finding, s *snapshot) error {
+	f.setAbsent(f.Missing, c.droppedIn(ctx, f, s))
 	return nil
 }
 
-func (c *Comparison) applyChanges(_ context.Context, f *Finding, s *snapshot) error {
+func (c *Comparison) applyChanges(ctx context.Context, f *Finding, s *snapshot) error {
 	exists := map[string]bool{}
 	for _, i := range s.images {
 		exists[i.ID] = true
@@ -43,7 +43,7 @@ func (c *Comparison) applyChanges(_ context.Context, f *Finding, s *snapshot) er
 	case !s.IsStable, len(s.images) > len(f.images):
 		f.State = Unstable
 	default:
-		f.setAbsent(f.Missing, c.droppedIn(f, s.meta))
+		f.setAbsent(f.Missing, c.droppedIn(ctx, f, s))
 	}
 	return nil
 }
