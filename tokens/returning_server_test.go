@@ -67,3 +67,17 @@ func TestReturningServer_IsSharedAtOnce(t *testing.T) {
 		})
 	}
 }
+
+func TestReturningSource_GivesNoTokenBeforeItsKeyIsServedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		managers, server := startSharingFleet(t, newFakeProvider(time.Hour))
+		sources := managers[0].Sources()
+		if err := errors.Join(managers[0].RemoveServer(server.Name), managers[1].Clear(t.Context())); err != nil {
+			t.Fatal(err)
+		}
+		managers[0].swapSources(sources) // This is the first half of Replace, and a caller can arrive before the second.
+		if token, err := sources[0].Token(t.Context()); token.Reveal() != "tok-2" {
+			t.Errorf("got %s, %v", token.Reveal(), err)
+		}
+	})
+}
