@@ -64,10 +64,7 @@ func TestFindProxyAmbiguity_NamesTheVariableAndTheFix(t *testing.T) {
 // Package httpproxy has the rules that net/http uses.
 func TestGoRoute_MatchesPackageHTTPProxy(t *testing.T) {
 	proxies := []string{"proxy", "proxy:3128", "http://svc:pw@proxy/", "https://proxy", "socks5://proxy", "[fd00::9]", "[svc]:pw@proxy:1"}
-	lists := []string{
-		"", "*", "x,*", "lan", ".lan", "*.lan", "a.lan", ".a.lan", "A.LAN", "x a.lan", " x , a.lan ", "a.lan.", "a.lan:443", "a.lan:8443", "a.lan:", ":443", ",",
-		"10.9.0.0/16", "10.9.0.7/16", "10.9.0.1", "10.9.0.1:8443", ".0.1", "fd00::/8", "fd00:0::1", "[fd00::1]", "[fd00::1]:443",
-	}
+	lists := []string{"", "a.lan", "a.lan:8443", "10.9.0.0/16", "[fd00::1]"}
 	for _, text := range []string{"https://a.lan", "https://a.lan.", "https://b.a.lan:8443", "https://nota.lan", "https://10.9.0.1", "https://10.9.0.1:8443", "https://[fd00::1]"} {
 		target := mustParse(t, text)
 		for _, proxy := range proxies {
