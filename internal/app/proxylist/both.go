@@ -20,10 +20,11 @@ func (l *List) forwards(hash string) bool {
 	return !l.Capabilities().RefusesForward() && slices.ContainsFunc(l.cfg.Servers(), func(s resend.Server) bool { return s.Forward && s.Hash() == hash })
 }
 
-// isBehindEngine reports whether the engine shows the study of a waiting entry too. The study then appears only once, as
-// the engine's. The engine's upload clears the entry, or leaves the images that only the other job had.
+// isBehindEngine reports whether the engine shows the study of a waiting entry too, with at least as many images. The
+// study then appears only once, as the engine's. The engine's upload clears the entry, or leaves the images that only
+// the other job had.
 func (l *List) isBehindEngine(e resend.Entry, configured destinations) bool {
-	return l.cfg.Engine != nil && e.State == resend.StateWaiting && l.cfg.Engine.IsWaiting(configured[e.Server], e.Study)
+	return l.cfg.Engine != nil && e.State == resend.StateWaiting && l.cfg.Engine.CountWaiting(configured[e.Server], e.Study) >= max(e.Unnamed, 1)
 }
 
 // confirmForwarded removes the images that an upload of the engine has delivered.
@@ -44,7 +45,7 @@ func (l *List) withoutForwarded(entries []*entry, selected *resend.Selected) []*
 		if r.Hold != "" || !l.forwards(r.To.Hash) {
 			return false
 		}
-		if l.cfg.Engine.IsWaiting(r.To.Hash, r.shownStudy()) { // The engine has counted it.
+		if l.cfg.Engine.CountWaiting(r.To.Hash, r.shownStudy()) > 0 { // The engine has counted it.
 			return true
 		}
 		isQueued := slices.Contains(l.ServersQueuing(r.shownStudy()), r.To.Server)
@@ -66,7 +67,7 @@ func (l *List) withholdFromForward(ctx context.Context, dropped []removal, selec
 		if _, err := droprecord.WithholdStudy(orthanc.NewClient(l.cfg.Orthanc), study, server); err != nil {
 			continue
 		}
-		if l.cfg.Engine.IsWaiting(r.To.Hash, study) || slices.Contains(l.ServersQueuing(study), server) {
+		if l.cfg.Engine.CountWaiting(r.To.Hash, study) > 0 || slices.Contains(l.ServersQueuing(study), server) {
 			// The drop of a held entry would leave the due images in the queue.
 			forwarded, err := l.cfg.Engine.Drop(ctx, resend.Selection{Server: server, Study: study, State: resend.StateWaiting})
 			if err != nil && !errors.Is(err, resend.ErrNoMatch) { // A study that is still arriving is no match.

@@ -52,3 +52,15 @@ func TestPlugin_ActionsCoverBothLists(t *testing.T) {
 		s.want("pacs b 1")
 	})
 }
+
+func TestPlugin_ShowsTheImagesThatForwardIsNotGoingToSend(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := (&database{properties: map[int]string{}, dicomWeb: "1.7"}).startPlugin(t, "north")
+		s.cfg.Engine.Deliver(resend.Order{To: s.servers[0], Study: "real-a", Images: []string{"a.1"}, ListOnly: true, Done: func() {}})
+		time.Sleep(time.Minute)
+		s.upload(attempt{}, "real-a.1", "real-a.2")
+		if byCommand := s.Summary().Servers["pacs"].ByCommand; byCommand != 1 {
+			t.Errorf("%d studies need the command, want 1", byCommand)
+		}
+	})
+}

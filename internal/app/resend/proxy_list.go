@@ -36,9 +36,9 @@ func (e *Engine) AwaitDropRecords(ctx context.Context) (left int) {
 	return e.rt.WithLockValue(e.drops.countLocked)
 }
 
-// IsWaiting reports whether the backlog has waiting images of a study.
-func (e *Engine) IsWaiting(hash, study string) bool {
+// CountWaiting returns the number of waiting images that the backlog has of a study.
+func (e *Engine) CountWaiting(hash, study string) int {
 	e.rt.Lock()
 	defer e.rt.Unlock()
-	return e.backlog.IsWaiting(studyKey{Destination: hash, ID: study})
+	return e.backlog.WaitingCountOfStudy(studyKey{Destination: hash, ID: study})
 }
