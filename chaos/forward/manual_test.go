@@ -136,6 +136,10 @@ func TestManual_SwitchFromTheScript(t *testing.T) {
 	if report, err := r.Do(t.Context(), "GET", "/dicomweb-oauth/doctor", "", nil); !strings.Contains(string(report), "switch to the setting Forward") {
 		t.Errorf("the doctor reports %s, %v", report, err)
 	}
+	r.site.gate.Down()
+	unsent := proctest.SyntheticStudy(ownStudyNumber+1, 3)
+	r.listUnsent(store(t, r, unsent)[0].ParentStudy)
+	must(t, r.site.gate.Up())
 	r.startSenders(500 * time.Millisecond)
 
 	// This study keeps arriving from before the reload until the restart, so the script never sees it stable.
@@ -160,6 +164,12 @@ func TestManual_SwitchFromTheScript(t *testing.T) {
 		"restart Orthanc": func() {
 			receiveImage()
 			r.restart()
+		},
+		"Resend or drop": func() {
+			r.run("orthanc-oauth resend --wait --yes")
+			if missing := r.site.findMissing(testsite.UIDs(unsent)); len(missing) > 0 {
+				t.Errorf("after resend, the archive lacks %d images of the script's failed job", len(missing))
+			}
 		},
 		"#send-missing-studies": r.sendMissingStudies,
 	})
