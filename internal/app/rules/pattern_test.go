@@ -106,3 +106,30 @@ func TestParse_RepeatsNoPatternInAnError(t *testing.T) {
 		}
 	}
 }
+
+func TestParseExclusion_RefusesAnAnchorAndAnInvalidFirstDate(t *testing.T) {
+	for _, text := range []string{"PatientID=TEST$", "StudyDate=20240230-20241231"} {
+		if _, err := ParseExclusion(text); err == nil {
+			t.Errorf("%s is accepted", text)
+		}
+	}
+}
+
+func TestPattern_KnowsItsKind(t *testing.T) {
+	for text, isIdentifier := range map[string]bool{"PatientID=17": true, "PatientID=17*": false} {
+		match, _ := ParseMatch(text)
+		exclusion, _ := ParseExclusion(text)
+		if match.IsIdentifier() != isIdentifier {
+			t.Errorf("%s: IsIdentifier returns %v", text, !isIdentifier)
+		}
+		if again, _ := ParseMatch(text); !match.Equal(again) || match.Equal(exclusion) {
+			t.Errorf("%s: Equal confuses a match with an exclusion", text)
+		}
+	}
+}
+
+func TestFold_KeepsTheLettersOfOtherScripts(t *testing.T) {
+	if got := fold("Éa Тест 試験"); got != "ea тест 試験" {
+		t.Errorf("got %q", got)
+	}
+}
