@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/upload"
@@ -34,7 +35,7 @@ func (l *List) moveToEngine(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			moving = append(moving, located)
+			moving = append(moving, located...)
 		}
 		if err := l.cfg.Engine.Import(moving); err != nil {
 			return err
@@ -52,15 +53,24 @@ func (l *List) moveToEngine(ctx context.Context) error {
 	return nil
 }
 
-func locateForEngine(locator *Locator, r Record) (resend.ProxyEntry, error) {
+// locateForEngine returns a second entry for the images of a rejected study that have only failed, because a drop must
+// not give these up.
+func locateForEngine(locator *Locator, r Record) ([]resend.ProxyEntry, error) {
 	entry := resend.ProxyEntry{To: r.To, Hold: r.Hold, Cause: r.Cause, Since: r.Since}
 	if r.Study == "" {
-		return entry, nil
+		return []resend.ProxyEntry{entry}, nil
 	}
 	found, err := locator.Locate(r)
 	entry.Study = found.Study
 	entry.Listed = found.Listed
 	entry.Others = found.Others
 	entry.HasDeleted = found.Deleted > 0 || len(found.Listed)+len(found.Others) == 0
-	return entry, err
+	if err != nil || r.NotRejected.Len() == 0 {
+		return []resend.ProxyEntry{entry}, err
+	}
+	r.Images = r.NotRejected
+	failed, err := locator.Locate(r)
+	entry.Listed = slices.DeleteFunc(entry.Listed, func(id string) bool { return slices.Contains(failed.Listed, id) })
+	waiting := resend.ProxyEntry{To: r.To, Study: found.Study, Cause: cause.Text("an earlier upload has failed"), Since: r.Since, Listed: failed.Listed}
+	return []resend.ProxyEntry{entry, waiting}, err
 }

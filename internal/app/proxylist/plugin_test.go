@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,6 +16,7 @@ import (
 	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/journal"
+	"orthanc-oauth/internal/app/resend/upload"
 )
 
 // database is an Orthanc without jobs that has the images 1 to 3 of the study "a", under the id "real-a".
@@ -207,6 +209,26 @@ func TestPlugin_MovesItsEntriesAfterAnUpgrade(t *testing.T) {
 				t.Errorf("the list is %q", got)
 			}
 			kill()
+		}
+	})
+}
+
+func TestPlugin_MovesOnlyRejectedImagesAsRejected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := &database{properties: map[int]string{}, dicomWeb: "1.7"}
+		s, kill := d.startPlugin(t, "north")
+		s.upload(attempt{}, "a.1", "a.2")
+		s.upload(attempt{outcome: upload.OutcomeRefused}, "a.3")
+		kill()
+		d.dicomWeb = "1.20"
+		s, _ = d.startPlugin(t, "north")
+		var got []string
+		for _, e := range s.List.List(t.Context()) {
+			got = append(got, strings.Join(append([]string{string(e.State), string(e.Hold)}, e.Instances...), " "))
+		}
+		slices.Sort(got)
+		if want := "held refused a.3|lost |waiting  a.1 a.2"; strings.Join(got, "|") != want { // The kill has left a gap.
+			t.Errorf("the list is %q", got)
 		}
 	})
 }
