@@ -69,6 +69,9 @@ func (l *List) drop(ctx context.Context, selection resend.Selection) (resend.Sel
 	}
 	own.LogDrop(l.cfg.Log)
 	selected = combine(selected, own)
+	if selection.Study != "" {
+		l.withholdFromForward(ctx, dropped, &selected)
+	}
 	switch {
 	case l.Capabilities().ReadOnly:
 		selected.IsReadOnly = true
@@ -77,7 +80,9 @@ func (l *List) drop(ctx context.Context, selection resend.Selection) (resend.Sel
 	case l.cfg.Engine != nil: // For a sidecar, the command records the drop.
 		selected.Unrecorded = l.recordDrops(ctx, dropped)
 	}
-	l.withholdFromForward(ctx, dropped, &selected) // This is slow for many studies, so it must not delay the records.
+	if selection.Study == "" { // For many studies, this is slow, and must not delay the records.
+		l.withholdFromForward(ctx, dropped, &selected)
+	}
 	return selected, nil
 }
 
