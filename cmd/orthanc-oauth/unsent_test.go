@@ -193,13 +193,14 @@ func TestUnsent_SaysThatAnOlderPluginLacksIt(t *testing.T) {
 	}
 }
 
+// A command to paste would lack the selection and the address, and so remove other entries.
 func TestUnsent_NamesTheRightCommandForAState(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
-		"drop --state lost":           "orthanc-oauth unsent acknowledge",
-		"resend --state lost":         "orthanc-oauth unsent acknowledge",
-		"acknowledge --state held":    "orthanc-oauth unsent drop",
-		"acknowledge --state waiting": "orthanc-oauth unsent drop",
+		"drop --state lost":           "with acknowledge in place of drop",
+		"resend --state lost":         "with acknowledge in place of resend",
+		"acknowledge --state held":    "with drop in place of acknowledge",
+		"acknowledge --state waiting": "with drop in place of acknowledge",
 	} {
 		backlog := new(scriptedBacklog)
 		if got := runCommand(t, "", strings.Fields("unsent "+line+" "+backlog.serve(t))...); got.code != exitUsage || !strings.Contains(got.errOut, want) || len(backlog.actions) > 0 {
