@@ -136,7 +136,8 @@ func (f serverFacts) restoreOutage() {
 	if outage == nil || !outage.IsRestored || f.waiting().studies == 0 || s.Problem != nil || s.LastSent != "" {
 		return
 	}
-	p := &problem.Problem{Side: outage.Side, Code: outage.Code, RemoteStatus: outage.RemoteStatus, Cause: outage.Cause.Text, CauseKind: outage.Cause.Kind, Hints: []string{outage.Advice}}
+	p := &problem.Problem{Side: outage.Side, Code: outage.Code, RemoteStatus: outage.RemoteStatus, Cause: outage.Cause.Text, CauseKind: outage.Cause.Kind}
+	p.WithRemedy(hint.Remedy{Advice: outage.Advice, Mentions: p.Commands()}) // Only the text is stored, so the commands are those of the code.
 	switch {
 	case outage.Side == problem.SideToken && s.TokenValid:
 		return

@@ -204,7 +204,7 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 		},
 		"a backlog that is partly listed": {
 			changes{listed(10, 5), unlisted(2, 1)},
-			"info catching_up: " + strings.Replace(catchingUp, "now;", "now. Only 10 of them can be seen in the list of unsent studies; orthanc-oauth verify pacs --since 7d also names the other 2;", 1) + " [list]",
+			"info catching_up: " + strings.Replace(catchingUp, "now;", "now. Only 10 of them can be seen in the list of unsent studies;", 1) + "; to see the other 2, run orthanc-oauth verify pacs --since 7d [list]",
 		},
 		"the backlog does not shrink": {
 			changes{listed(12, 17), notShrinking},

@@ -86,8 +86,8 @@ func (f serverFacts) describeQueue() *Notice {
 	if left.studies > u.Unlisted.Studies && u.Unlisted.Studies > 0 && !u.HasFormerQueue {
 		verify := verifyCommand(f.server.Name, u.Unlisted.OldestAt)
 		n.Mentions = append(n.Mentions, verify)
-		n.Text += fmt.Sprintf(" Only %d of them can be seen in the list of unsent studies; %s also names the other %d.",
-			left.studies-u.Unlisted.Studies, verify, u.Unlisted.Studies)
+		n.Text += fmt.Sprintf(" Only %d of them can be seen in the list of unsent studies.", left.studies-u.Unlisted.Studies)
+		n.Advice += fmt.Sprintf("; to see the other %d, run %s", u.Unlisted.Studies, verify)
 	}
 	return n
 }
