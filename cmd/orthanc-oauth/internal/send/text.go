@@ -42,8 +42,7 @@ func (r *Report) WriteStudies(out io.Writer) error {
 	return table.Print()
 }
 
-// WritePlan writes what is selected, and what would be sent. The argument address is what a printed
-// command needs to reach this Orthanc.
+// WritePlan writes what is selected, and what would be sent.
 func (r *Report) WritePlan(out io.Writer) {
 	terminal.PrintWrapped(out, "To:       ", fmt.Sprintf("%s (%s)", r.Server, r.ArchiveURL))
 	terminal.PrintWrapped(out, "Selected: ", r.describeSelection())
