@@ -137,7 +137,7 @@ func (f serverFacts) restoreOutage() {
 		return
 	}
 	p := &problem.Problem{Side: outage.Side, Code: outage.Code, RemoteStatus: outage.RemoteStatus, Cause: outage.Cause.Text, CauseKind: outage.Cause.Kind}
-	p.WithRemedy(hint.Remedy{Advice: outage.Advice, Mentions: p.Commands()}) // Only the text is stored, so the commands are those of the code.
+	p = p.WithRemedy(hint.Remedy{Advice: outage.Advice, Mentions: p.Commands()}) // Only the text is stored, so the commands are those of the code.
 	switch {
 	case outage.Side == problem.SideToken && s.TokenValid:
 		return
