@@ -137,7 +137,8 @@ func (f serverFacts) restoreOutage() {
 		return
 	}
 	p := &problem.Problem{Side: outage.Side, Code: outage.Code, RemoteStatus: outage.RemoteStatus, Cause: outage.Cause.Text, CauseKind: outage.Cause.Kind}
-	p = p.WithRemedy(hint.Remedy{Advice: outage.Advice, Mentions: p.Commands()}) // Only the text is stored, so the commands are those of the code.
+	// An outage stores only the text of its advice, so this assumes the commands that are usual for its error code.
+	p = p.WithRemedy(hint.Remedy{Advice: outage.Advice, Mentions: p.Commands()})
 	switch {
 	case outage.Side == problem.SideToken && s.TokenValid:
 		return
