@@ -24,7 +24,8 @@ type Record struct {
 	Since time.Time   `json:"since"`
 
 	Images ImageSet `json:"series,omitempty"`
-	// NotRejected is the part of Images that has failed for another reason. It is set only with resend.HoldRefused.
+	// NotRejected names the images that have failed for another reason, and keeps those that have since left Images.
+	// It is set only with resend.HoldRefused.
 	NotRejected ImageSet `json:"not_rejected,omitempty"`
 	// IsIncomplete says that further images of the study may be unsent.
 	IsIncomplete bool `json:"incomplete,omitempty"`

@@ -65,10 +65,10 @@ func locateForEngine(locator *Locator, r Record) ([]resend.ProxyEntry, error) {
 	entry.Listed = found.Listed
 	entry.Others = found.Others
 	entry.HasDeleted = found.Deleted > 0 || len(found.Listed)+len(found.Others) == 0
-	if err != nil || r.NotRejected.Len() == 0 {
+	r.Images = r.withoutRejected().Images
+	if err != nil || r.Images.Len() == 0 {
 		return []resend.ProxyEntry{entry}, err
 	}
-	r.Images = r.NotRejected
 	failed, err := locator.Locate(r)
 	entry.Listed = slices.DeleteFunc(entry.Listed, func(id string) bool { return slices.Contains(failed.Listed, id) })
 	waiting := resend.ProxyEntry{To: r.To, Study: found.Study, Cause: cause.Text("an earlier upload has failed"), Since: r.Since, Listed: failed.Listed}

@@ -214,21 +214,36 @@ func TestPlugin_MovesItsEntriesAfterAnUpgrade(t *testing.T) {
 }
 
 func TestPlugin_MovesOnlyRejectedImagesAsRejected(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		d := &database{properties: map[int]string{}, dicomWeb: "1.7"}
-		s, kill := d.startPlugin(t, "north")
-		s.upload(attempt{}, "a.1", "a.2")
-		s.upload(attempt{outcome: upload.OutcomeRefused}, "a.3")
-		kill()
-		d.dicomWeb = "1.20"
-		s, _ = d.startPlugin(t, "north")
-		var got []string
-		for _, e := range s.List.List(t.Context()) {
-			got = append(got, strings.Join(append([]string{string(e.State), string(e.Hold)}, e.Instances...), " "))
-		}
-		slices.Sort(got)
-		if want := "held refused a.3|lost |waiting  a.1 a.2"; strings.Join(got, "|") != want { // The kill has left a gap.
-			t.Errorf("the list is %q", got)
-		}
-	})
+	for name, c := range map[string]struct {
+		delivered []string
+		want      string // The kill leaves a gap, which is listed as lost.
+	}{
+		"none of the others has arrived": {nil, "held refused a.3|lost |waiting  a.1 a.2"},
+		"one of the others has arrived":  {[]string{"a.1"}, "held refused a.3|lost |waiting  a.2"},
+		"all of the others have arrived": {[]string{"a.1", "a.2"}, "held refused a.3|lost "},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				d := &database{properties: map[int]string{}, dicomWeb: "1.7"}
+				s, kill := d.startPlugin(t, "north")
+				s.upload(attempt{}, "a.1", "a.2")
+				s.upload(attempt{outcome: upload.OutcomeRefused}, "a.3")
+				for _, image := range c.delivered {
+					s.upload(stored, image)
+				}
+				time.Sleep(time.Minute) // A delivery is saved with a delay.
+				kill()
+				d.dicomWeb = "1.20"
+				s, _ = d.startPlugin(t, "north")
+				var got []string
+				for _, e := range s.List.List(t.Context()) {
+					got = append(got, strings.Join(append([]string{string(e.State), string(e.Hold)}, e.Instances...), " "))
+				}
+				slices.Sort(got)
+				if strings.Join(got, "|") != c.want {
+					t.Errorf("the list is %q, want %q", got, c.want)
+				}
+			})
+		})
+	}
 }
