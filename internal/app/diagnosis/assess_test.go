@@ -290,6 +290,10 @@ func TestAssess_DescribesEachSituation(t *testing.T) {
 			changes{listed(2, 5), func(s *site) { s.backlog.summary.Fault = new(resend.Fault) }},
 			"warning waiting: 2 studies (6 images) are waiting for pacs [list]",
 		},
+		"resending is broken, and the backlog is partly listed": {
+			changes{listed(10, 5), unlisted(2, 1), func(s *site) { s.backlog.summary.Fault = new(resend.Fault) }},
+			"warning waiting: 12 studies (36 images) are waiting for pacs. Only 10 of them can be seen in the list of unsent studies; to see the other 2, run orthanc-oauth verify pacs --since 7d [list]",
+		},
 		"automatic, and nothing waits": {
 			changes{withArchiveDown}, lastFailed + "to check whether the problem is over, run a test: orthanc-oauth test pacs",
 		},

@@ -87,7 +87,7 @@ func (f serverFacts) describeQueue() *Notice {
 		verify := verifyCommand(f.server.Name, u.Unlisted.OldestAt)
 		n.Mentions = append(n.Mentions, verify)
 		n.Text += fmt.Sprintf(" Only %d of them can be seen in the list of unsent studies.", left.studies-u.Unlisted.Studies)
-		n.Advice += fmt.Sprintf("; to see the other %d, run %s", u.Unlisted.Studies, verify)
+		n.Advice = strings.TrimPrefix(fmt.Sprintf("%s; to see the other %d, run %s", n.Advice, u.Unlisted.Studies, verify), "; ")
 	}
 	return n
 }
