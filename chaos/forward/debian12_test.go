@@ -43,6 +43,9 @@ func TestDebian12_SettingCrashesAndLosesNoMoreThanTheScript(t *testing.T) {
 	sites.Go(func() { t.Run("script", func(t *testing.T) { script = stopUnderLoad(t, true) }) })
 	sites.Wait()
 	t.Logf("after %d stops, the setting has %+v, and the script %+v", *stopsFlag, setting, script)
+	if setting.images == 0 || script.images == 0 {
+		t.Fatal("a site has imported no image")
+	}
 	// Two runs of one site differ by a few crashes.
 	if setting.missing > 0 || setting.crashes > script.crashes+*stopsFlag/10 {
 		t.Error("the setting is worse than the script")

@@ -207,16 +207,16 @@ func TestRetryAfter(t *testing.T) {
 		{" 7 ", "", 7 * time.Second},
 		{"0", "", 0},
 		{"-1", "", 0},
-		{"86400", "", maxRetryAfter},
+		{"86400", "", 24 * time.Hour},
 		{"99999999999999999999", "", 0},
 		{"Mon, 23 Nov 2026 10:01:30 GMT", date, 90 * time.Second},
 		{"Mon, 23 Nov 2026 09:00:00 GMT", date, 0},
-		{"Tue, 24 Nov 2026 10:00:00 GMT", date, maxRetryAfter},
+		{"Tue, 24 Nov 2026 10:00:00 GMT", date, 24 * time.Hour},
 		{"soon", date, 0},
 		{"", date, 0},
 	} {
 		h := http.Header{"Retry-After": {c.value}, "Date": {c.date}}
-		if got := min(netutil.RetryAfter(h), maxRetryAfter); got != c.want {
+		if got := netutil.RetryAfter(h); got != c.want {
 			t.Errorf("%q with date %q: %v, want %v", c.value, c.date, got, c.want)
 		}
 	}

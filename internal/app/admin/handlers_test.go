@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"net/http"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -131,5 +132,13 @@ func TestResend_SelectsTheServerOrJobInTheURL(t *testing.T) {
 		if (selected == nil) != (expected.selected == nil) || selected != nil && *selected != *expected.selected {
 			t.Errorf("%s selected %+v, want %+v", target, selected, expected.selected)
 		}
+	}
+}
+
+// The commands tell an idle plugin from a missing one by this kind.
+func TestIdle_NamesItsKindForAnUnknownRoute(t *testing.T) {
+	body := serveRequest(t, NewIdle("1", "off"), http.MethodGet, "/dicomweb-oauth/unsent", "").Body.String()
+	if !regexp.MustCompile(`"kind":\s*"idle"`).MatchString(body) {
+		t.Errorf("the response is %s", body)
 	}
 }
