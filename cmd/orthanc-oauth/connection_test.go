@@ -5,6 +5,7 @@ import (
 	"io"
 	"os/exec"
 	"regexp"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -36,6 +37,10 @@ func TestCommandLines_AddWhatTheUserHasGiven(t *testing.T) {
 		remote  = "status --token-file t --orthanc-token-file k --orthanc-token-header api-key http://s:1"
 		login   = " --user al --password-file pw"
 	)
+	quote := "'"
+	if runtime.GOOS == "windows" {
+		quote = `"`
+	}
 	for _, c := range []struct{ line, command, want string }{
 		{"status", "unsent", "unsent"},
 		{plugin, "resend pacs", "resend pacs" + login + " http://a:1"},
@@ -55,7 +60,7 @@ func TestCommandLines_AddWhatTheUserHasGiven(t *testing.T) {
 		// These get no login, and none can run another program.
 		{plugin, "status http://other:1", "status http://other:1"},
 		{plugin, "check FILE", "check FILE"},
-		{plugin, "later;reboot", "'later;reboot'"},
+		{plugin, "later;reboot", quote + "later;reboot" + quote},
 	} {
 		lines := terminal.CommandLines(connect(t, io.Discard, strings.Fields(c.line)...), strings.Fields(c.command))
 		if got := strings.Join(lines, "\n"); got != "orthanc-oauth "+c.want {
