@@ -97,7 +97,7 @@ func TestParse_LargeFilesAreCheap(t *testing.T) {
 		if (err != nil) != (name == "huge numbers") {
 			t.Errorf("%s: error %.200v", name, err)
 		}
-		if got := after.TotalAlloc - before.TotalAlloc; got > 40*size {
+		if got := after.TotalAlloc - before.TotalAlloc; got > maxAllocatedPerByte*size {
 			t.Errorf("%s: %d bytes allocated for each byte of the file", name, got/size)
 		}
 		if got := strings.Count(fmt.Sprint(err, cfg.Warnings), "malformed JSON"); got > maxListed {
