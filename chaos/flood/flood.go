@@ -124,7 +124,7 @@ func (a Attack) Run(ctx context.Context) (*Result, error) {
 		sleep(probing, 20*time.Millisecond)
 	}
 	a.probe(ctx, r) // However slow the machine is, this request meets the whole flood.
-	r.End, err = a.settledUsage(ctx, r.Rest)
+	r.End, err = a.settledUsage(ctx, r)
 	r.mu.Lock()
 	r.Opened, r.Held = r.opened, r.opened-r.released
 	r.mu.Unlock()
@@ -137,17 +137,19 @@ func (a Attack) Run(ctx context.Context) (*Result, error) {
 	return r, err
 }
 
-// settledUsage returns the process's usage as soon as its descriptors are within their limit, or
-// after settleTimeout.
-func (a Attack) settledUsage(ctx context.Context, rest Usage) (Usage, error) {
-	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
-	defer cancel()
+// settledUsage returns the process's usage as soon as it is within the limits, or after
+// settleTimeout. Go returns freed memory to the system gradually, and only after a garbage
+// collection, so the legitimate client goes on meanwhile. Memory that is still in use never settles.
+func (a Attack) settledUsage(ctx context.Context, r *Result) (Usage, error) {
+	deadline := time.Now().Add(settleTimeout)
 	for {
 		u, err := Of(a.PID)
-		if err != nil || ctx.Err() != nil || u.Descriptors-rest.Descriptors <= maxDescriptors {
+		isSettled := u.Descriptors-r.Rest.Descriptors <= maxDescriptors && u.MiB-r.Rest.MiB <= maxGrowth
+		if err != nil || isSettled || ctx.Err() != nil || !time.Now().Before(deadline) {
 			return u, err
 		}
-		sleep(ctx, 50*time.Millisecond)
+		a.probe(ctx, r)
+		sleep(ctx, 20*time.Millisecond)
 	}
 }
 
