@@ -9,12 +9,14 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
 
+	"orthanc-oauth/internal/app/diagnosis"
 	"orthanc-oauth/internal/testkit/fleettest"
 	"orthanc-oauth/internal/testkit/freeport"
 	"orthanc-oauth/internal/testkit/logtest"
@@ -137,6 +139,34 @@ func (u *playgroundUser) wantCounts(uploads, tokenRequests int) {
 	}
 }
 
+// awaitCleanFlags waits until every gossip member sees that the last instance needs no attention. After a kill, that
+// instance may have announced its unchecked entry just before the playground acknowledged it. The correction takes up
+// to 20 s, which a reader spends between two steps. If the instance stopped earlier, the others would keep the old flags.
+func (u *playgroundUser) awaitCleanFlags() {
+	u.t.Helper()
+	token, _ := os.ReadFile(filepath.Join(u.opts.Link, adminTokenFile)) // Only sidecars have one.
+	err := proctest.Eventually(u.t.Context(), waitfor.HangTimeout, func(ctx context.Context) error {
+		var id string // A killed process can still be listed under the same name.
+		for _, port := range slices.Backward(u.ports.http[:]) {
+			var response struct{ Data diagnosis.ClusterStatus }
+			admin := proctest.Client{Base: "http://" + loopback(port), Token: string(token), HTTP: http.DefaultClient}
+			if err := admin.Get(ctx, "/dicomweb-oauth/cluster", &response); err != nil {
+				return err
+			}
+			view := response.Data
+			i := slices.IndexFunc(view.Members, func(m diagnosis.MemberStatus) bool { return m.ID == id || id == "" && m.Self })
+			if i < 0 || view.Members[i].Flags == nil || view.Members[i].Attention != "" {
+				return fmt.Errorf("%s sees the members %+v", view.Self, view.Members)
+			}
+			id = view.Members[i].ID
+		}
+		return nil
+	})
+	if err != nil {
+		u.t.Fatal(err)
+	}
+}
+
 // wantNothingLeft stops the playground, and checks that its processes, ports and files are gone.
 func (u *playgroundUser) wantNothingLeft() {
 	u.t.Helper()
@@ -180,6 +210,9 @@ func TestPlayground_TheTutorialShowsTheSharing(t *testing.T) {
 				u.paste("4.", "HTTP 200", 3)
 				u.wantCounts(8, requests.afterRestart)
 				u.paste("5.", "(?s)cache_errors_total.*cache_hits_total.*cache_misses_total.*token_acquisitions_total", 1)
+				if backend == gossipBackend {
+					u.awaitCleanFlags()
+				}
 				u.paste("6.", `No check failed, but .*`+loopback(u.ports.http[2])+`.* cannot share tokens .* CacheBackend is memory there(, and orthanc-3 is disconnected from gossip)?\.`, 1)
 				u.wantCounts(8, requests.afterRestart+1)
 				u.wantNothingLeft()
