@@ -103,8 +103,8 @@ func testDroppedCorrection(l resendLab) {
 	if err := l.Get(l.t.Context(), "/studies/"+later.ParentStudy+"/metadata?expand", &metadata); err != nil {
 		l.t.Fatal(err)
 	}
-	record := droprecord.Parse(metadata[droprecord.Metadata])
-	if !record.Has("pacs", dropped[0].ID) || !record.Has("pacs", dropped[1].ID) || record.Has("pacs", later.ID) {
+	record, err := droprecord.Parse(metadata[droprecord.Metadata])
+	if err != nil || !record.Has("pacs", dropped[0].ID) || !record.Has("pacs", dropped[1].ID) || record.Has("pacs", later.ID) {
 		l.t.Errorf("the metadata is %v", metadata)
 	}
 }

@@ -163,12 +163,12 @@ func TestVerify_ThePreviousReleaseReadsEveryListOfADrop(t *testing.T) {
 	if result := m.verify(); result.exitCode != 1 {
 		t.Fatalf("without a record, verify reports %+v", result)
 	}
-	_, err := droprecord.WithholdStudy(client, study, server)
-	must(t, err)
+	must(t, droprecord.Withhold(client, study, []string{server, droprecord.EveryServer}))
+	must(t, droprecord.SkipQueued(client, study, server))
 	rejected := store(t, m, images[2:])[0].ID
 	must(t, m.AwaitStable(t.Context(), study))
-	must(t, droprecord.GiveUp(client, study, server, []string{rejected}))
+	must(t, droprecord.Drop{Images: []string{rejected}, IsGivenUp: true}.Write(client, study, server))
 	if result := m.verify(); result.exitCode != 0 || result.Selected != 1 {
-		t.Errorf("with last_change and given_up_at in the record, verify reports %+v", result)
+		t.Errorf("with every kind of list in the record, verify reports %+v", result)
 	}
 }

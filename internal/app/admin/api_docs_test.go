@@ -31,7 +31,7 @@ func TestAPI_EachDocumentedRouteExists(t *testing.T) {
 		c.Entry = func(string) proxylist.Record { return proxylist.Record{} }
 		c.Confirm = func(string, time.Time) error { return nil }
 		c.Extend = func(context.Context, proxylist.JobStudy) error { return nil }
-		c.Hold = func(string) error { return nil }
+		c.Hold = func(string, bool) error { return nil }
 		c.Judge = func(context.Context, string, string) Verdict { return VerdictSelected }
 		c.Redacted = func() any { return nil }
 		c.Auth = newTestAuthenticator(t)

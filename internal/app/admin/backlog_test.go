@@ -97,7 +97,7 @@ func TestUnsentActions_SayWhatIsNotListedYet(t *testing.T) {
 	}{
 		{"resend", "idle", resend.Selected{}, "no study to resend"},
 		{"resend", "busy", resend.Selected{}, "no study to resend" + unfinished},
-		{"drop", "busy", resend.Selected{}, "no waiting or held study to drop" + unfinished},
+		{"drop", "busy", resend.Selected{}, "no waiting or held study to drop" + strings.Replace(unfinished, "see orthanc-oauth status", AdviceOnJobsAfterDrop, 1)},
 		{"resend", "idle", resend.Selected{AwaitsFormerQueue: true}, "any images that were queued when Forward was turned off are sent as they enter the list"},
 		{"resend", "idle", resend.Selected{IsListIncomplete: true}, "no study to resend" + incomplete},
 		{"drop", "idle", resend.Selected{IsListIncomplete: true}, "no waiting or held study to drop" + incomplete},
@@ -248,9 +248,8 @@ func TestResendAndDrop_NameTheQueueOfForward(t *testing.T) {
 func TestDrop_SaysWhatMayStillArrive(t *testing.T) {
 	for want, selected := range map[string]resend.Selected{
 		"": {},
-		"1 study was already being uploaded, so its images may still arrive":                                               {Uploading: []resend.StudyName{{Server: "pacs", Study: "a"}}},
-		"another Orthanc has a job for 1 study, whose images may still arrive if the upload has begun":                     {SentElsewhere: []resend.StudyName{{Server: "pacs", Study: "a"}}},
-		"Forward will still send images of this study to other, because they are queued, and not among the unsent studies": {StillQueuedFor: []string{"other"}},
+		"1 study was already being uploaded, so its images may still arrive":                           {Uploading: []resend.StudyName{{Server: "pacs", Study: "a"}}},
+		"another Orthanc has a job for 1 study, whose images may still arrive if the upload has begun": {SentElsewhere: []resend.StudyName{{Server: "pacs", Study: "a"}}},
 	} {
 		selected.Studies = 1
 		result := dropWithResult(t, selected)
@@ -262,7 +261,7 @@ func TestDrop_SaysWhatMayStillArrive(t *testing.T) {
 func TestDrop_CountsAStudyForTwoServersOnceInItsSummary(t *testing.T) {
 	names := []resend.StudyName{{Server: "pacs", Study: "a"}, {Server: "other", Study: "a"}}
 	result := dropWithResult(t, resend.Selected{Studies: 2, Instances: 42, Names: names})
-	wantEqual(t, "the summary", result.Summary, "dropped 1 study for 2 servers (42 images): a for pacs, a for other")
+	wantEqual(t, "the outcome", result.Outcome, "dropped 1 study for 2 servers (42 images): a for pacs, a for other")
 	wantEqual(t, "the field studies", result.Studies, 2)
 }
 

@@ -17,7 +17,7 @@ func TestDrop_NamesTheServersThatStillListADroppedStudy(t *testing.T) {
 	}
 	for want, entries := range map[string][]resend.Entry{
 		"": harmless,
-		"2 dropped studies are still unsent for offsite, pacs, and can be sent there": append([]resend.Entry{
+		"a dropped study is still unsent or queued for offsite, and can be sent there": append([]resend.Entry{
 			{Server: "pacs", Study: "a", State: resend.StateHeld},
 			{Server: "offsite", Study: "a", State: resend.StateWaiting},
 			{Server: "offsite", Study: "b", State: resend.StateWaiting},
@@ -31,7 +31,7 @@ func TestDrop_NamesTheServersThatStillListADroppedStudy(t *testing.T) {
 		w := serveRequest(t, h, http.MethodPost, routePrefix+"unsent/drop", `{"server": "pacs", "state": "waiting"}`, "Content-Type", "application/json")
 		must(t, json.Unmarshal(w.Body.Bytes(), &response))
 		result := response.Data
-		wantEqual(t, "the notes", strings.Join(result.Notes, "|"), want)
+		wantEqual(t, "the notes", strings.Join(result.Notes[1:], "|"), want)
 		wantEqual(t, "the advice", len(result.NoteAdvice), len(result.Notes))
 		wantEqual(t, "the summary has the note", strings.Contains(result.Summary, want), true)
 		wantEqual(t, "the outcome", result.Outcome, "dropped 2 studies (2 images): a, b")
@@ -104,14 +104,47 @@ func TestDrop_AtASidecarIsRefusedUnlessRecordedOrForced(t *testing.T) {
 	}
 }
 
-func TestDescribeOtherImages_NamesEachServerInACommandOfItsOwn(t *testing.T) {
-	const drop = "orthanc-oauth unsent drop "
-	for want, givenUp := range map[string][]resend.StudyName{
-		drop + "--server pacs --study a":                                              {{Server: "pacs", Study: "a"}},
-		drop + "--server pacs --study STUDY":                                          {{Server: "pacs", Study: "a"}, {Server: "pacs", Study: "b"}},
-		drop + "--server offsite --study a, then " + drop + "--server pacs --study a": {{Server: "pacs", Study: "a"}, {Server: "offsite", Study: "a"}},
+func TestDrop_SaysWhatBecomesOfFurtherImages(t *testing.T) {
+	const study = "27f7126f-4f66fb14-03f4081b-f9341db2-53925988"
+	one := []resend.StudyName{{Server: "pacs", Study: study}}
+	two := []resend.StudyName{one[0], {Server: "pacs", Study: "b"}}
+	for _, c := range []struct {
+		selected      resend.Selected
+		note, command string
+	}{
+		{resend.Selected{Names: one, Withheld: one}, "the study is withheld from pacs", study},
+		{resend.Selected{Names: one, Withheld: one, GivenUp: one}, "the study is withheld from pacs", study},
+		{resend.Selected{Names: one, GivenUp: one}, "only the rejected images were given up, so the other and later images are still sent", study},
+		{resend.Selected{Names: two, GivenUp: one}, "withholds no study from pacs, so later images are still sent", "STUDY"},
 	} {
-		advice := DescribeOtherImages(givenUp, 3).Advice
-		wantEqual(t, "the advice", advice, "to withhold them, drop the study a second time: "+want)
+		c.selected.Studies = len(c.selected.Names)
+		result := dropWithResult(t, c.selected)
+		if len(result.Notes) != 1 || !strings.Contains(result.Notes[0], c.note) || !strings.Contains(result.Notes[0], "what has arrived stays in the archive") {
+			t.Fatalf("for %+v, the notes are %q", c.selected, result.Notes)
+		}
+		wantEqual(t, "the advice ends with the command", strings.HasSuffix(result.NoteAdvice[0], "orthanc-oauth unsent drop --study "+c.command+" --withhold"), true)
+	}
+}
+
+func TestDrop_OfAWithheldStudyNeedsNoEntry(t *testing.T) {
+	for request, want := range map[[2]string]string{
+		{"drop", `"study": "a"`}:                   "200 withheld study a from every server",
+		{"drop", `"study": "a", "server": "pacs"`}: "200 withheld study a from pacs",
+		{"drop", `"study": "a", "state": "held"`}:  "400 ",
+		{"drop", `"all": true`}:                    "400 ",
+		{"resend", `"study": "a"`}:                 "400 ",
+	} {
+		for _, isSidecar := range []bool{false, true} {
+			h := newTestHandler(t, func(config *Config) {
+				config.Backlog = &fakeBacklog{capabilities: resend.Capabilities{Known: true, IsSidecar: isSidecar}, act: func(s resend.Selection) (resend.Selected, error) {
+					wantEqual(t, "IsWithheld", s.IsWithheld, true)
+					return resend.Selected{}, resend.ErrNoMatch
+				}}
+			})
+			var response struct{ Data UnsentResult }
+			w := serveRequest(t, h, http.MethodPost, routePrefix+"unsent/"+request[0], `{"withheld": true, `+request[1]+`}`, "Content-Type", "application/json")
+			must(t, json.Unmarshal(w.Body.Bytes(), &response))
+			wantEqual(t, fmt.Sprint(request), fmt.Sprint(w.Code, " ", response.Data.Outcome), want)
+		}
 	}
 }

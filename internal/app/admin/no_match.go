@@ -25,6 +25,9 @@ func (a *adminHandler) adviseOnNoMatch(r *http.Request, s resend.Selection) hint
 		if s.Server != "" && s.Server != e.Server {
 			continue
 		}
+		if e.Study == s.Study && e.State == resend.StateWaiting && s.State == "" && path.Base(r.URL.Path) == "drop" {
+			return hint.Do(adviceOnRest) // See proxylist.Record.IsKeptBy.
+		}
 		if e.Study == s.Study {
 			return hint.Do("study " + s.Study + " is " + string(e.State) + "; " + rule)
 		}

@@ -25,7 +25,11 @@ var releasedMarks = []struct {
 	},
 }
 
-const droppedWords = "the study was dropped, and an earlier job of a user has failed since; a resend would send only these images, not the whole study"
+// DroppedText is shown in place of droppedWords, which name only one of the ways in which such images come to be held.
+const (
+	DroppedText  = "the study was dropped or withheld; a resend would send only these images, not the whole study"
+	droppedWords = "the study was dropped, and an earlier job of a user has failed since; a resend would send only these images, not the whole study"
+)
 
 func addAtStart(text, words string) string { return words + "; " + text }
 func addAtEnd(text, words string) string   { return text + "; " + words }
@@ -34,7 +38,7 @@ func addAtEnd(text, words string) string   { return text + "; " + words }
 func (c Cause) MarshalText() ([]byte, error) {
 	text := c.Text
 	if c.Is(Dropped) { // These words are added again below, after the names.
-		text = strings.TrimSuffix(text, "; "+droppedWords)
+		text = strings.TrimSuffix(strings.ReplaceAll(text, DroppedText, droppedWords), "; "+droppedWords)
 	}
 	for _, t := range traits {
 		if t.name != "" && c.Is(t.kind) {
@@ -62,5 +66,6 @@ func (c *Cause) UnmarshalText(stored []byte) error {
 			*c = Cause{c.Kind | t.kind, before + after}
 		}
 	}
+	c.Text = strings.ReplaceAll(c.Text, droppedWords, DroppedText)
 	return nil
 }

@@ -33,7 +33,7 @@ func TestCause_KeepsTheBytesAndTheMeaningOfReleasedRecords(t *testing.T) {
 		"the archive's storage is full [] [of a later version]":                                          0,
 	} {
 		_, read := store(t, Text(text))
-		if stored, _ := store(t, read); read != (Cause{kind, text}) || stored != text {
+		if stored, _ := store(t, read); read != (Cause{kind, strings.Replace(text, releasedDrop, DroppedText, 1)}) || stored != text {
 			t.Errorf("%q is read as %#v, and stored again as %q", text, read, stored)
 		}
 	}

@@ -68,7 +68,7 @@ var adviceByHold = map[resend.Hold]string{
 	resend.HoldServerRemoved: "add the server to the configuration again with the same name and Url, or drop the study",
 }
 
-const adviceOnDropped = "somebody may have dropped this study to withhold it, so it is resent only if you select it by its ID; " +
+const adviceOnDropped = "somebody may have dropped this study to withhold it, so only unsent resend with --server and --study sends these images; " +
 	"drop it again, unless you know that it belongs in the archive"
 
 const adviceOnSharedUID = "look up the study in the archive, which may have it under another patient; if it is wrong there, have it deleted there and resend it; " +

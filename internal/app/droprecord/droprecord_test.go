@@ -4,7 +4,6 @@ import (
 	"errors"
 	"net/http"
 	"path"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -66,22 +65,37 @@ func (s *fakeStudy) Do(request orthanc.Request) (orthanc.Response, error) {
 
 func mustAdd(t *testing.T, api *fakeStudy, server string, imageIDs ...string) {
 	t.Helper()
-	if err := Add(orthanc.Client{Transport: api}, "study", server, imageIDs); err != nil {
+	if err := (Drop{Images: imageIDs}).Write(orthanc.Client{Transport: api}, "study", server); err != nil {
 		t.Fatal(err)
 	}
 }
 
+func mustParse(t *testing.T, text string) Record {
+	t.Helper()
+	record, err := Parse(text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return record
+}
+
 func TestParse_ExcusesOnlyTheListedImagesOfAServer(t *testing.T) {
-	record := Parse(`{"archive": ["33333333-cccccccc", "11111111-aaaaaaaa"], "offsite": ["22222222-bbbbbbbb"]}`)
+	record := mustParse(t, `{"archive": ["33333333-cccccccc", "11111111-aaaaaaaa"], "offsite": ["22222222-bbbbbbbb"]}`)
 	if !record.Has("archive", first) || !record.Has("offsite", second) {
 		t.Error("a listed image is not dropped")
 	}
 	if record.Has("archive", second) || record.Has("other", first) || record.Has("archive", "") {
 		t.Error("an image is dropped without an entry for its server")
 	}
-	for _, text := range []string{"", "null", "[]", `{"archive": ["11111111-aaaaaaaa"`, `{"archive": ["11111111-aaaaaaaa", 1]}`} {
-		if Parse(text).Has("archive", first) {
-			t.Errorf("%q excuses an image", text)
+}
+
+func TestParse_TellsADamagedRecordFromAMissingOne(t *testing.T) {
+	for text, want := range map[string]error{
+		"": nil, "null": nil, "{}": nil,
+		"[]": ErrDamaged, `{"archive": ["11111111-aaaaaaaa"`: ErrDamaged, `{"archive": ["11111111-aaaaaaaa", 1]}`: ErrDamaged,
+	} {
+		if record, err := Parse(text); !errors.Is(err, want) || record.Has("archive", first) {
+			t.Errorf("%q gives %v and %v, want %v", text, record, err, want)
 		}
 	}
 }
@@ -113,7 +127,7 @@ func TestAdd_KeepsTheEntriesOfAConcurrentWriter(t *testing.T) {
 			study.afterWrite = otherWriter
 		}
 		mustAdd(t, study, "archive", first)
-		if record := Parse(study.text); !record.Has("archive", first) || !record.Has("offsite", second) {
+		if record := mustParse(t, study.text); !record.Has("archive", first) || !record.Has("offsite", second) {
 			t.Errorf("%s: the record is %s", moment, study.text)
 		}
 	}
@@ -130,26 +144,26 @@ func TestAdd_FailsUnlessTheImagesAreRecordedOrTheStudyIsGone(t *testing.T) {
 		"a failed write":    {fakeStudy{writeError: errDatabase}, errDatabase},
 		"endless conflicts": {fakeStudy{writeError: orthanc.ErrConflict}, orthanc.ErrConflict},
 	} {
-		if err := Add(orthanc.Client{Transport: &c.study}, "study", "archive", []string{first}); !errors.Is(err, c.want) {
+		if err := (Drop{Images: []string{first}}).Write(orthanc.Client{Transport: &c.study}, "study", "archive"); !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)
 		}
 	}
 }
 
-func TestGiveUp_NamesItsImagesInASecondListUntilTheStudyIsWithheld(t *testing.T) {
+func TestGiveUp_NamesItsImagesInASecondListUntilAnotherDrop(t *testing.T) {
 	study := &fakeStudy{lastUpdate: "20270101T000000"}
-	giveUp := func(server string, imageIDs ...string) {
+	mustGiveUp := func(server string, imageIDs ...string) {
 		t.Helper()
-		if err := GiveUp(orthanc.Client{Transport: study}, "study", server, imageIDs); err != nil {
+		if err := giveUp(orthanc.Client{Transport: study}, "study", server, imageIDs); err != nil {
 			t.Fatal(err)
 		}
 	}
 	mustAdd(t, study, "archive", first)
-	giveUp("archive", first, second)
-	giveUp("offsite", first)
-	giveUp("offsite", first)
+	mustGiveUp("archive", first, second)
+	mustGiveUp("offsite", first)
+	mustGiveUp("offsite", first)
 	study.lastUpdate = "20270102T000000" // A corrected copy is rejected too.
-	giveUp("offsite", first)
+	mustGiveUp("offsite", first)
 	// Version 1.11.0 takes the record for empty unless each value is a list.
 	const want = `{"archive":["11111111-aaaaaaaa","22222222-bbbbbbbb"],"archive/given_up":["22222222-bbbbbbbb"],` +
 		`"archive/given_up_at":["22222222-bbbbbbbb 20270101T000000"],` +
@@ -160,25 +174,25 @@ func TestGiveUp_NamesItsImagesInASecondListUntilTheStudyIsWithheld(t *testing.T)
 	}
 
 	mustAdd(t, study, "archive", second)
-	record := Parse(study.text)
-	if strings.Contains(study.text, "archive/") || !record.Has("archive", second) || !slices.Equal(record.ServersWithGivenUp(), []string{"offsite"}) {
-		t.Errorf("after the study was withheld, the record is %s", study.text)
+	record := mustParse(t, study.text)
+	if strings.Contains(study.text, "archive/") || !record.Has("archive", second) || !record.IsGivenUp("offsite", first) {
+		t.Errorf("after another drop, the record is %s", study.text)
 	}
 }
 
-func TestWithholdStudy_AndGiveUpKeepEachOthersLists(t *testing.T) {
+func TestDrop_ThatWithholdsAndGiveUpKeepEachOthersLists(t *testing.T) {
 	const later = "33333333-cccccccc-00000000-00000000-00000000"
 	study := &fakeStudy{lastUpdate: "20270101T000000", lastChange: 7}
 	for _, server := range []string{"archive", "offsite"} {
-		if err := GiveUp(orthanc.Client{Transport: study}, "study", server, []string{first}); err != nil {
+		if err := giveUp(orthanc.Client{Transport: study}, "study", server, []string{first}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if _, err := WithholdStudy(orthanc.Client{Transport: study}, "study", "archive"); err != nil {
+	if err := (Drop{Withholds: true}).Write(orthanc.Client{Transport: study}, "study", "archive"); err != nil {
 		t.Fatal(err)
 	}
 	study.lastUpdate = "20270102T000000"
-	if err := GiveUp(orthanc.Client{Transport: study}, "study", "archive", []string{first, later}); err != nil {
+	if err := giveUp(orthanc.Client{Transport: study}, "study", "archive", []string{first, later}); err != nil {
 		t.Fatal(err)
 	}
 	const want = `{"archive":["11111111-aaaaaaaa","22222222-bbbbbbbb","33333333-cccccccc"],"archive/given_up":["33333333-cccccccc"],` +
@@ -186,12 +200,5 @@ func TestWithholdStudy_AndGiveUpKeepEachOthersLists(t *testing.T) {
 		`"offsite":["11111111-aaaaaaaa"],"offsite/given_up":["11111111-aaaaaaaa"],"offsite/given_up_at":["11111111-aaaaaaaa 20270101T000000"]}`
 	if study.text != want {
 		t.Errorf("the record is %s", study.text)
-	}
-	record := Parse(study.text)
-	if !record.WithholdsChange("archive", first, 7) || record.WithholdsChange("archive", first, 8) || record.WithholdsChange("offsite", first, 7) {
-		t.Error("want only the changes up to 7 withheld, and only from archive")
-	}
-	if servers := record.ServersWithGivenUp(); !slices.Equal(servers, []string{"archive", "offsite"}) {
-		t.Errorf("images were given up for %q", servers)
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"orthanc-oauth/internal/app/droprecord"
+	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/upload"
 )
@@ -63,4 +65,34 @@ func TestPlugin_ShowsTheImagesThatForwardIsNotGoingToSend(t *testing.T) {
 			t.Errorf("%d studies need the command, want 1", byCommand)
 		}
 	})
+}
+
+// Locating the dropped images can take long, and Forward must not send the study meanwhile.
+func TestPlugin_KeepsADroppedStudyFromForwardBeforeItLocatesTheImages(t *testing.T) {
+	for name, c := range map[string]struct {
+		failure          attempt
+		withholds, skips bool
+	}{
+		"a waiting study": {attempt{}, true, true},
+		"own headers":     {attempt{headers: "tenant"}, false, true},
+		"a rejection":     {attempt{outcome: upload.OutcomeRefused}, false, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				d := &database{properties: map[int]string{}, dicomWeb: "1.7", isSQLite: true}
+				s, _ := d.startPlugin(t, "north")
+				s.servers[0].Forward = true
+				s.upload(c.failure, "real-a.1")
+				d.failsBelow.Store("/studies/real-a/instances")
+				go s.Drop(t.Context(), resend.Selection{Study: "real-a"})
+				time.Sleep(storeTimeout / 2)
+				record, err := droprecord.Read(orthanc.Client{Transport: d}, "real-a")
+				if err != nil || record.Withholds("pacs") != c.withholds || record.SkipsChange("pacs", "a.2", 0) != c.skips {
+					t.Errorf("the record is %v, %v", record, err)
+				}
+				d.failsBelow.Store("")
+				time.Sleep(time.Minute)
+			})
+		})
+	}
 }

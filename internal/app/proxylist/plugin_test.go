@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"orthanc-oauth/internal/app/droprecord"
 	"orthanc-oauth/internal/app/orthanc"
 	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/app/resend/journal"
@@ -25,6 +26,8 @@ type database struct {
 	properties   map[int]string
 	dicomWeb     string
 	findsStudies bool
+	isSQLite     bool
+	dropRecord   string       // This is the metadata of "real-a".
 	failsBelow   atomic.Value // Requests fail if their URI begins with this string.
 }
 
@@ -51,6 +54,15 @@ func (d *database) Do(request orthanc.Request) (orthanc.Response, error) {
 	}
 	var body any
 	switch uri := request.URI; {
+	case uri == "/studies/real-a/metadata/"+droprecord.Metadata:
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if request.Body != nil {
+			d.dropRecord = string(request.Body)
+		}
+		return orthanc.Response{Body: []byte(d.dropRecord)}, nil
+	case uri == "/system" && d.isSQLite:
+		body = object{}
 	case uri == "/system":
 		body = object{"DatabaseBackendPlugin": "postgresql"}
 	case uri == "/plugins/dicom-web":
@@ -58,7 +70,7 @@ func (d *database) Do(request orthanc.Request) (orthanc.Response, error) {
 	case uri == "/studies/real-a/instances", uri == "/series/s/instances":
 		body = []object{image("a.1"), image("a.2"), image("a.3")}
 	case uri == "/studies/real-a/series":
-		body = []object{{"ID": "s"}}
+		body = []object{{"ID": "s", "Instances": []string{"a.1", "a.2", "a.3"}}}
 	case uri == "/tools/find" && d.findsStudies:
 		body = []string{"real-a"}
 	case uri == "/series/s":

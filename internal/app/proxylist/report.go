@@ -33,7 +33,7 @@ func (l *List) destinations() destinations {
 func (d destinations) describe(e *entry) resend.Entry {
 	described := resend.Entry{
 		ID: e.id, Server: e.To.Server, Study: e.shownStudy(), State: resend.StateHeld, Hold: e.Hold, Cause: e.Cause, Since: e.Since,
-		Unnamed: e.Images.Len(), Attempts: e.Uploads - 1, IsIncomplete: e.IsIncomplete, HasSharedUID: e.SharesUID,
+		Unnamed: e.Images.Len(), Attempts: e.Uploads - 1, IsIncomplete: e.IsIncomplete, HasSharedUID: e.SharesUID, WasDropped: e.WasDropped(),
 	}
 	if e.OrthancID == "" {
 		described.StudyUID = uint64(e.StudyUID)

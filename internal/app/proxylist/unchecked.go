@@ -130,7 +130,7 @@ func (l *List) Extend(ctx context.Context, s JobStudy) error {
 			e.IsIncomplete = true
 			e.addPartialUploads(s.Uploads)
 		}
-		if s.WhyHeld != "" && !e.IsLeftOut() {
+		if s.WhyHeld != "" && !e.IsLeftOut() && !e.WasDropped() {
 			e.Hold = resend.HoldCancelled
 			e.Cause = causeOfJob.And(cause.Text(s.WhyHeld))
 		}

@@ -1,7 +1,6 @@
 package resend
 
 import (
-	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -10,13 +9,15 @@ import (
 	"orthanc-oauth/internal/app/resend/upload"
 )
 
+func recordURI(study string) string { return "/studies/" + study + "/metadata/" + droprecord.Metadata }
+
 // wantRecorded checks which of Orthanc's images are recorded as dropped for a server.
 func (s *site) wantRecorded(server string, want ...string) {
 	s.Helper()
 	var got []string
 	s.locked(func() {
 		for id := range s.db.instances {
-			if droprecord.Parse(s.db.metadata["/studies/"+studyOf(id)+"/metadata/"+droprecord.Metadata]).Has(server, id) {
+			if record, _ := droprecord.Parse(s.db.metadata[recordURI(studyOf(id))]); record.Has(server, id) {
 				got = append(got, id)
 			}
 		}
@@ -43,10 +44,10 @@ func TestDrop_RecordsExactlyTheDroppedImagesBeforeItReturns(t *testing.T) {
 		if selected := m.mustDrop(Selection{Server: "alias", Study: "a"}); selected.Unrecorded != 0 {
 			m.Errorf("the drop returns %+v", selected)
 		}
-		m.wantRecorded("pacs", "a.2")
-		m.fail("a.3")
+		m.wantRecorded("pacs", "a.1", "a.2") // The study is withheld as a whole.
+		m.send("b.2")
 		m.mustDrop(Selection{})
-		m.wantRecorded("pacs", "a.2", "a.3", "b.1")
+		m.wantRecorded("pacs", "a.1", "a.2", "b.1")
 		m.wantRecorded("other")
 	})
 }
@@ -149,7 +150,7 @@ func TestDrop_RecordsTheQueuedImagesAndNamesAServerThatOnlyQueuesTheStudy(t *tes
 		m.receive("a.later")
 		m.wait(dueTime)
 		selected := m.mustDrop(Selection{Server: "pacs", Study: "a"})
-		if selected.Unlisted != 1 || !slices.Equal(selected.StillQueuedFor, []string{"other"}) {
+		if len(selected.Withheld) != 1 || !slices.Equal(m.engine.ServersQueuing("a"), []string{"other"}) {
 			m.Errorf("the drop returns %+v", selected)
 		}
 		m.wantRecorded("pacs", "a.first", "a.later")
@@ -170,39 +171,4 @@ func TestDrop_GivesUpOnlyRejectedImagesDespiteARestart(t *testing.T) {
 		m.wantRecorded("pacs", "both.1", "both.2", "rejected.1", "waiting.1")
 		m.wantRecorded("pacs/given_up", "rejected.1")
 	})
-}
-
-// withhold does what the command's second drop of a study does.
-func (m *member) withhold(study string) (Selected, error) {
-	m.Helper()
-	if _, err := droprecord.WithholdStudy(m.engine.rt.Client, study, "pacs"); err != nil {
-		m.Fatal(err)
-	}
-	return m.engine.Drop(m.Context(), Selection{Study: study})
-}
-
-func TestDrop_ForwardSendsNoWithheldImageButTheLaterOnes(t *testing.T) {
-	for name, test := range map[string]struct {
-		age     time.Duration
-		dropped int
-	}{"unread": {0, 0}, "not due": {stableAge / 2, 0}, "in a queued job": {time.Minute, 2}} {
-		t.Run(name, func(t *testing.T) {
-			withForwarder(t, orthancOptions{}, func(m *member) {
-				m.wait(time.Second)
-				release := m.occupyWorkers(2)
-				m.receive("a.1", "a.2")
-				m.wait(test.age)
-				if _, err := m.engine.Drop(m.Context(), Selection{Study: "a"}); !errors.Is(err, ErrNoMatch) {
-					m.Errorf("a drop without a record returns %v", err)
-				}
-				if selected, _ := m.withhold("a"); selected.Instances != test.dropped {
-					m.Errorf("the drop returns %+v", selected)
-				}
-				m.receive("a.later", "a.2") // The second one overwrites a withheld image.
-				release()
-				m.wantArrivals(time.Minute, "a.2", "a.later")
-				m.wantBacklog()
-			})
-		})
-	}
 }

@@ -11,13 +11,13 @@ import (
 
 func TestDrop_CountsAStudyThatIsBeingUploaded(t *testing.T) {
 	for name, c := range map[string]struct {
-		send              func(sender *member)
-		images, uploading int
+		send      func(sender *member)
+		uploading int
 	}{
-		"no job":           {func(*member) {}, 1, 0},
-		"a forwarding job": {func(m *member) { m.receive("a.later"); m.wait(dueTime) }, 2, 1},
-		"a resend job":     {func(m *member) { m.resend(Selection{Study: "a"}, 1); m.wait(time.Second) }, 1, 1},
-		"another study":    {func(m *member) { m.receive("b.1"); m.wait(dueTime) }, 1, 0},
+		"no job":           {func(*member) {}, 0},
+		"a forwarding job": {func(m *member) { m.receive("a.later"); m.wait(dueTime) }, 1},
+		"a resend job":     {func(m *member) { m.resend(Selection{Study: "a"}, 1); m.wait(time.Second) }, 1},
+		"another study":    {func(m *member) { m.receive("b.1"); m.wait(dueTime) }, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, isOnSender := range []bool{true, false} {
@@ -30,9 +30,9 @@ func TestDrop_CountsAStudyThatIsBeingUploaded(t *testing.T) {
 					sender.listFirstImage()
 					s.hang("")
 					c.send(sender)
-					selected := decider.drop("a", c.images)
+					selected := decider.drop("a", 1)
 					got := map[bool]int{true: len(selected.Uploading), false: len(selected.SentElsewhere)}
-					if got[isOnSender] != c.uploading || got[!isOnSender] != 0 || selected.StillQueuedFor != nil {
+					if got[isOnSender] != c.uploading || got[!isOnSender] != 0 {
 						s.Errorf("on the sender: %v; the drop returns %+v", isOnSender, selected)
 					}
 				})
@@ -53,31 +53,8 @@ func TestDrop_CountsTheRunningJobOfAUserButNoQueuedJob(t *testing.T) {
 	})
 }
 
-func TestDrop_NamesTheServersForWhichTheStudyStaysQueued(t *testing.T) {
-	withForwarder(t, orthancOptions{}, func(m *member) {
-		m.listFirstImage()
-		m.receive("a.arriving")
-		m.wait(time.Second)
-		if selected := m.drop("a", 1); !slices.Equal(selected.StillQueuedFor, []string{"pacs"}) {
-			m.Errorf("with an image that is not due, the drop returns %+v", selected)
-		}
-	})
-	withForwarder(t, orthancOptions{}, func(m *member) {
-		other := Server{Name: "other", URL: otherURL, Forward: true}
-		m.listFirstImage()
-		m.configure(forwardedPacs, other)
-		m.occupyWorkers(2)
-		m.wait(2 * time.Second)
-		m.receive("a.later")
-		m.wait(dueTime)
-		if selected := m.drop("a", 2); !slices.Equal(selected.StillQueuedFor, []string{"other"}) {
-			m.Errorf("with a second archive, the drop returns %+v", selected)
-		}
-	})
-}
-
 func TestDrop_IsNotUndoneByAnEarlierJobOfAUserThatFails(t *testing.T) {
-	for selection, want := range map[*Selection]string{{Study: "a"}: "cancelled a.1", {Server: "pacs"}: "waiting a.1"} {
+	for selection, want := range map[*Selection]string{{Study: "a"}: "cancelled a.1", {Server: "pacs"}: "cancelled a.1"} {
 		withOrthanc(t, orthancOptions{manual: true}, func(m *member) {
 			m.fail("a")
 			release := m.hang("")
@@ -103,8 +80,8 @@ func TestDrop_IsNotUndoneByAQueuedJobOfAUserThatFails(t *testing.T) {
 		"another image of the study":   {images: []string{"a.2"}, want: []string{"cancelled a.2"}},
 		"the study and another one":    {images: []string{"a.1", "b.1"}, want: []string{"cancelled a.1", "waiting b.1"}},
 		"another server":               {server: "other", images: []string{"a.1"}, want: []string{"waiting a.1"}},
-		"a job after the drop":         {isAfterDrop: true, images: []string{"a.1"}, want: []string{"waiting a.1"}},
-		"a held image and another one": {isHeld: true, images: []string{"a.1", "a.2"}, want: []string{"cancelled a.1 a.2"}},
+		"a job after the drop":         {isAfterDrop: true, images: []string{"a.1"}, want: []string{"cancelled a.1"}},
+		"a given-up image and another": {isHeld: true, images: []string{"a.1", "a.2"}, want: []string{"waiting a.1 a.2"}},
 		"no held image":                {isHeld: true, images: []string{"a.2"}, want: []string{"waiting a.2"}},
 	} {
 		// Version 1.20 of the DICOMweb plugin reports the content of a job only once the job runs.
@@ -119,7 +96,6 @@ func TestDrop_IsNotUndoneByAQueuedJobOfAUserThatFails(t *testing.T) {
 						m.fail("a.1")
 					}
 					release := m.occupyWorkers(1)
-					// This job makes the engine remember the drop even if the job under test is submitted later.
 					m.send("bystander")
 					if c.isAfterDrop {
 						m.drop("a", 1)

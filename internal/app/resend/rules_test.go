@@ -99,7 +99,7 @@ func TestRules_OlderAndDroppedImagesDoNotFollow(t *testing.T) {
 		m.receive("a.SR1", "a.SR2")
 		m.wait(dueTime)
 		m.fail("a.SR2")
-		m.drop("a", 1)
+		m.mustDrop(Selection{Study: "a", IsImplied: true}) // This drop does not withhold the study.
 		m.receive("a.CT1")
 		m.wantArrivals(time.Hour, "a.CT1", "a.SR1")
 	})

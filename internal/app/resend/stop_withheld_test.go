@@ -114,7 +114,7 @@ func TestStop_WarnsIfADropIsNotStored(t *testing.T) {
 		m.hang("")
 		m.receive("a.1")
 		m.wait(dueTime)
-		m.drop("a", 2)
+		m.drop("a", 1)
 		m.locked(func() { m.orthanc.markDelay = time.Minute })
 		if m.stop(); m.logged(stopWarning) != 1 {
 			m.Error("the stop has not warned")

@@ -84,7 +84,7 @@ func TestBulkResend_LeavesOnlyTheDroppedStudy(t *testing.T) {
 					m.Errorf("no entry says that the study was dropped: %+v", entries)
 				}
 
-				m.resend(Selection{Study: "dropped"}, 1)
+				m.resend(Selection{Server: "pacs", Study: "dropped"}, 1)
 				m.wantArrivals(time.Minute, at+"dropped.1")
 			})
 		})
@@ -128,7 +128,7 @@ func TestResend_ByNameEndsTheEffectOfADrop(t *testing.T) {
 	withOrthanc(t, orthancOptions{manual: true}, func(m *member) {
 		m.dropBeforeAJobFails(nil)
 		release := m.occupyWorkers(2)
-		m.resend(Selection{Study: "dropped"}, 1)
+		m.resend(Selection{Server: "pacs", Study: "dropped"}, 1)
 		if entry := m.engine.List(m.Context())[0]; entry.WasDropped {
 			m.Errorf("the entry is %+v", entry)
 		}

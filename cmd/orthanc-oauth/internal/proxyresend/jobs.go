@@ -240,7 +240,7 @@ func (s *site) findNameForGap(ctx context.Context, d *delivery) string {
 		return ""
 	}
 	name, _ := s.findName(ctx, d, d.uncheckedEntry) // The comparison reports an error.
-	if u, err := url.Parse(s.serverURLs[name]); err == nil && s.isSidecar {
+	if u, err := url.Parse(s.orthancServers[name].URL); err == nil && s.isSidecar {
 		d.uncheckedEntry.record.Host = cmp.Or(d.uncheckedEntry.record.Host, u.Host)
 	}
 	if chosen, _ := s.chooseName(d.uncheckedEntry); chosen != name {

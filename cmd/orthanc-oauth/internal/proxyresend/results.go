@@ -13,12 +13,11 @@ type resultKind int
 
 const (
 	resultArrived resultKind = iota
-	resultHeld               // The study was held before the resend, or the rules leave it out.
+	resultHeld               // The study was held before the resend, was dropped, or the rules leave it out.
 	resultNowHeld
 	resultUnanswered
 	resultDeclined
 	resultCancelled
-	resultDropped
 	resultDeleted
 	resultStopped
 	// These kinds have a detail.
@@ -35,13 +34,12 @@ var whyUnsent = map[resultKind]string{
 	resultUnanswered:  "not confirmed by you; run the command at a terminal, where it asks, or see its help",
 	resultDeclined:    "you have declined; repeat this command, or withhold a study with unsent drop --study",
 	resultCancelled:   "a job was cancelled when the upload failed; drop the study, or select it with unsent resend --study",
-	resultDropped:     "dropped earlier; drop the study again, or select it with unsent resend --study",
 	resultDeleted:     "Orthanc no longer has all of the images; if another Orthanc has sent them, give its address with --orthanc; otherwise send them again from their source, or drop the study",
 	resultStopped:     "not sent yet; repeat this command",
 	resultNoServer:    "",
 	resultUnchecked:   "could not be checked: ",
 	resultFailedAgain: "failed again: ",
-	resultNotHeld:     "the server's rules leave it out, but it could not be held: ",
+	resultNotHeld:     "it was dropped, or the server's rules leave it out, but it could not be held: ",
 	resultNotCleared:  "the archive has the images, but the entry stays: ",
 }
 

@@ -31,12 +31,13 @@ type site struct {
 	instance         string
 	isSidecar        bool
 	servers          int      // This counts the instance's servers.
+	hasPendingDrops  bool     // The plugin has yet to record some drops in Orthanc.
 	uncheckedEntries []*entry // They belong to the selection of readEntries.
 
 	// connect sets these fields.
-	orthanc    orthancrest.API
-	locator    proxylist.Locator
-	serverURLs map[string]string // These are Orthanc's DICOMweb servers, by name.
+	orthanc        orthancrest.API
+	locator        proxylist.Locator
+	orthancServers map[string]verify.Server // These are Orthanc's DICOMweb servers, by name.
 
 	history jobHistory // It is empty unless failed jobs are needed.
 }
@@ -55,6 +56,7 @@ func readEntries(ctx context.Context, c *apiclient.Client, instance string, sele
 		return nil, nil, errors.New(list.Error)
 	}
 	s := &site{client: c, instance: instance, servers: len(list.Servers), isSidecar: list.Backlog != nil && list.Backlog.Sidecar}
+	s.hasPendingDrops = list.Backlog != nil && list.Backlog.UnrecordedDrops > 0
 	readAt := time.Now()
 	var entries []*entry
 	for _, study := range list.Studies {
@@ -87,7 +89,7 @@ func (s *site) connect(ctx context.Context) (err error) {
 	if s.orthanc, err = orthancrest.Of(s.client, s.instance, s.isSidecar); err != nil {
 		return err
 	}
-	s.serverURLs, err = verify.ServerURLs(ctx, s.orthanc)
+	s.orthancServers, err = verify.Servers(ctx, s.orthanc)
 	s.orthanc.HasAccess = true
 	s.locator.Client = s.orthanc.With(ctx)
 	return err
@@ -99,8 +101,8 @@ func (s *site) namesInOrthanc(e *entry) ([]string, error) {
 	if !s.isSidecar {
 		return []string{e.Server}, nil
 	}
-	names := slices.DeleteFunc(slices.Sorted(maps.Keys(s.serverURLs)), func(name string) bool {
-		u, err := url.Parse(s.serverURLs[name])
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(s.orthancServers)), func(name string) bool {
+		u, err := url.Parse(s.orthancServers[name].URL)
 		return err != nil || e.record.Host != "" && !isSameHost(u, e.record.Host) || strings.Trim(u.Path, "/") != e.Server
 	})
 	if len(names) == 0 {
@@ -123,6 +125,28 @@ func (s *site) archiveURL(ctx context.Context, server string) (string, error) {
 		return "", errors.New(header.Error)
 	}
 	return diagnosis.Assessment{Servers: list.Servers}.Server(server).URL, nil
+}
+
+// listJobStudy has the list remember that failed jobs had images of a study. The resend's own jobs are about to push
+// those jobs out of Orthanc's history, and the resend may fail or be killed. With a reason, the study is held.
+func (s *site) listJobStudy(ctx context.Context, d *delivery, e *entry, id, whyHeld string) (proxylist.Record, error) {
+	body := proxylist.JobStudy{UncheckedID: d.uncheckedEntry.ID, Study: e.record.Study, Host: e.record.Host, WhyHeld: whyHeld}
+	for _, j := range d.jobsOf[id] {
+		if !e.hasUpload(j.upload) {
+			body.Uploads = append(body.Uploads, j.upload)
+		}
+	}
+	if len(body.Uploads) == 0 {
+		return e.record, nil
+	}
+	if result := action.SendWithBody(ctx, s.client, s.instance, "unsent/extend", body); !result.OK {
+		return e.record, fmt.Errorf("cannot list a study of a failed job: %s", result.Error)
+	}
+	record, err := s.readRecord(ctx, e.ID)
+	if record.Uploads == 0 {
+		return e.record, err
+	}
+	return record, nil
 }
 
 // confirm removes an entry, unless it has failed again since this record of it was read.

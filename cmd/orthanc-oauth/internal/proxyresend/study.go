@@ -37,6 +37,11 @@ func keyOf(i verify.Image) proxylist.ImageKey { return proxylist.KeyOf(i.SeriesU
 // isListed reports whether the list had the study when the resend began.
 func (s *study) isListed() bool { return s.record.Uploads > 0 }
 
+// wasInJob implements verify.Choice.WasInJob.
+func (s *study) wasInJob(i verify.Image) bool {
+	return s.record.Images.Has(keyOf(i)) || s.delivery.jobImages[s.id][i.ID]
+}
+
 // sortImages returns the images that a job had or may have had, and those whose upload is known to have failed.
 func (s *study) sortImages(all []verify.Image) (others, failed []verify.Image) {
 	s.images = map[string]verify.Image{}

@@ -5,6 +5,7 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/outage"
+	"orthanc-oauth/internal/app/droprecord"
 )
 
 // maxFailures is the number of failures that end a comparison.
@@ -37,7 +38,8 @@ func (b *circuitBreaker) record(state State, err error) error {
 		return errStoppedByRateLimit
 	case errors.Is(err, orthancrest.ErrDenied):
 		return errStoppedByDenial
-	case state == Listed, state == Missing, state == Incomplete, state == Dropped, errors.Is(err, ErrOtherUIDs), errors.Is(err, errFormerPatient):
+	case state == Listed, state == Missing, state == Incomplete, state == Dropped, errors.Is(err, ErrOtherUIDs), errors.Is(err, errFormerPatient),
+		errors.Is(err, droprecord.ErrDamaged):
 		b.failuresInARow = 0
 	case err != nil && !errors.Is(err, errUnusableUID):
 		b.failuresInARow++

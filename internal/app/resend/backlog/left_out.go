@@ -14,16 +14,17 @@ func (g *Group) isLeftOut() bool {
 // before that is not enough, because nothing has told the operator that it does not belong in the archive.
 func (batch *Batch) OverridesRules() bool { return batch.overridesRules }
 
-// HoldLeftOut ends a batch whose study the rules leave out, and holds the waiting instances of that study.
-func (b *Backlog) HoldLeftOut(batch *Batch) {
-	items := batch.group.itemsOfJob("")
+// HoldUnwanted ends a batch that must not be sent, and holds the waiting instances of its study. The reason is CauseLeftOut
+// or CauseDropped.
+func (b *Backlog) HoldUnwanted(batch *Batch, reason cause.Cause) {
+	items := batch.group.selectItems(func(it *item) bool { return reason == CauseLeftOut || it.isKeptByDrop() })
 	b.Abandon(batch)
 	if len(items) == 0 {
 		return
 	}
-	held := b.move(items, batch.group.details.To, HoldCancelled, CauseLeftOut)[0].group
-	if !held.isLeftOut() { // It has kept the cause of a drop.
-		held.details.Cause = CauseLeftOut.And(held.details.Cause)
+	held := b.move(items, batch.group.details.To, HoldCancelled, reason)[0].group
+	if !held.details.Cause.Is(reason.Kind) { // It has kept the cause of a drop.
+		held.details.Cause = reason.And(held.details.Cause)
 		b.saveGroup(held)
 	}
 	b.logHeld(held)

@@ -77,8 +77,6 @@ var lockedActions = map[string]func(*history){
 	"forwarded":    func(h *history) { h.jobs.AttachOrderLocked(&h.submission, "order", "job", pacs, []string{image.ID}) },
 	"resent":       func(h *history) { h.jobs.AttachResendLocked(&h.submission, "batch", "job", pacs, []string{image.ID}) },
 	"matched":      func(h *history) { h.jobs.RecentLocked("job").SetUploads(h.upload) },
-	"drop":         func(h *history) { h.dropStudy("a") },
-	"dropOther":    func(h *history) { h.dropStudy("b") },
 	"uploadBegins": (*history).beginUpload,
 	"uploadFails": func(h *history) {
 		h.servers.RecordResult(pacs, upload.Result{Failed: true}, archives.UploadTiming{}, time.Now())

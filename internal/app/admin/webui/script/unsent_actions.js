@@ -22,7 +22,7 @@ function describeOtherArchives({server, study}, {also_unsent: alsoUnsent = {}, q
   const unknown = namesOf((other) => !isQueuing(other));
   const unsent = study ? [] : Object.entries(alsoUnsent).map(([name, count]) => formatCount(count) + ' for ' + name);
   return [
-    queuing && 'Forward has queued this study for ' + queuing + '. To keep it from being sent there, delete it in Orthanc.',
+    queuing && 'Forward has queued this study for ' + queuing + '. To keep it from being sent there, use the command unsent drop with --withhold.',
     forwarding && 'This drop does not stop Forward for ' + forwarding + '.',
     unsent.length > 0 && 'These studies are unsent for other servers too, and can still be sent there: ' + listNames(unsent) + '.',
     unknown && 'This instance does not know whether ' + (study ? 'the study has' : 'the studies have') + ' reached ' + unknown + '.',
@@ -38,12 +38,11 @@ function describeLeftOut({study}, {left_out: leftOut = 0, more_may_be_left_out: 
 
 // explainDrop says what a drop does. An upload can begin while the dialog is open, so it never promises that nothing arrives.
 function explainDrop(selection, studies) {
-  const takesQueued = selection.state === 'waiting' && shownData?.servers.some((server) => server.name === selection.server && server.forward);
   return [
     studies.some((entry) => entry.sending) && 'Some of these images are being sent now, and may still arrive. ',
     'No further upload of the missing images will begin, and this list will no longer show them. ',
     studies.some((entry) => entry.hold === 'refused') && 'Rejected images are only given up, so the other images of their study can still be sent. ',
-    takesQueued && 'That includes any further images of the study that are due. ',
+    selection.study && selection.state === 'waiting' ? 'This withholds the whole study from that server, and later images are held. ' : 'This withholds no study, so later images are still sent. ',
     'A drop cannot stop an upload that has begun. Nothing is deleted from Orthanc.',
   ];
 }
