@@ -38,7 +38,7 @@ var (
 
 func TestManual_WithholdAStudy(t *testing.T) {
 	t.Parallel()
-	// The reader has this long to delete the study, so it must suffice on a busy machine.
+	// The reader has this long to withhold the study, so it must suffice on a busy machine.
 	const stableAge = 20 * time.Second
 	for name, c := range map[string]struct{ isDown, hasUserJob bool }{
 		"the archive works":                        {},
@@ -63,13 +63,18 @@ func TestManual_WithholdAStudy(t *testing.T) {
 			r.startSenders(2 * time.Second)
 
 			if c.isDown {
-				if isKept := r.tryToKeepStudy(study, stableAge); !isKept && !c.hasUserJob {
-					t.Error("the study was deleted, although it could have been dropped")
-				}
+				r.listUnsent(study)
+			}
+			if isKept := r.withhold(study); isKept == c.hasUserJob {
+				t.Errorf("the study has stayed in Orthanc: %v", isKept)
+			}
+			if !c.hasUserJob {
+				images = proctest.SyntheticStudy(ownStudyNumber, 8)
+				store(t, r, images[5:])
+			}
+			if c.isDown {
 				must(t, r.site.gate.Up())
 				r.Resend()
-			} else {
-				r.withholdByDeleting(study)
 			}
 
 			if c.hasUserJob {
@@ -85,34 +90,20 @@ func TestManual_WithholdAStudy(t *testing.T) {
 	}
 }
 
-// withholdByDeleting follows the first procedure of "Withhold a study".
-func (r *reader) withholdByDeleting(study string) {
-	r.follow("forwarding.md", "Withhold a study", map[string]func(){
-		"Stop the study's sender":            func() {}, // It has sent all its images.
-		"Delete the study in Orthanc":        func() { r.deleteStudy(study) },
-		"Look for the study in each archive": func() {}, // The test's verdict does that.
-	})
-}
-
-// tryToKeepStudy follows the second procedure, and reports whether it has let the study stay in Orthanc.
-func (r *reader) tryToKeepStudy(study string, stableAge time.Duration) (isKept bool) {
-	const heading = "Keep the study in Orthanc"
-	var list string
+// withhold follows "Withhold a study", and reports whether that has let the study stay in Orthanc.
+func (r *reader) withhold(study string) (isKept bool) {
+	const heading = "Withhold a study"
+	var output string
 	isKept = true
-	deleteIf := func(isNeeded bool) {
-		if isKept && isNeeded {
-			r.withholdByDeleting(study)
-			isKept = false
-		}
-	}
 	r.follow("forwarding.md", heading, map[string]func(){
-		"wait for Orthanc's `StableAge`": func() { time.Sleep(stableAge) },
-		"orthanc-oauth unsent --details": func() { list = r.listUnsent(study) },
-		"is not unsent for every server": func() { deleteIf(!strings.Contains(list, study)) },
-		"reports unfinished upload jobs": func() { deleteIf(strings.Contains(list, "unfinished upload job")) },
 		"orthanc-oauth unsent drop": func() {
-			if isKept {
-				r.run(strings.ReplaceAll(readCommands(r.site.T, "forwarding.md", heading), "STUDY", study))
+			output = r.run(strings.ReplaceAll(readCommands(r.site.T, "forwarding.md", heading), "STUDY", study))
+		},
+		"Stop the study's sender": func() {}, // The test sends further images if the study stays.
+		"reports unfinished upload jobs": func() {
+			if strings.Contains(output, "unfinished upload job") {
+				r.deleteStudy(study)
+				isKept = false
 			}
 		},
 		"Look for the study in each archive": func() {}, // The test's verdict does that.
