@@ -24,7 +24,7 @@ func eventually(t *testing.T, ok func() error) {
 func startLoopbackNode(t *testing.T, peers ...string) *Cluster {
 	t.Helper()
 	c, err := New(Config{
-		BindAddr: "127.0.0.1", Peers: peers, Secrets: [][]byte{testSecret(1)},
+		BindAddr: "127.0.0.1", AnyPort: true, Peers: peers, Secrets: [][]byte{testSecret(1)},
 		Keys: []string{testKey(1)}, MAC: allCredentials, Handler: http.HandlerFunc(echoHandler),
 	})
 	if err != nil {

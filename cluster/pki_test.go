@@ -257,7 +257,7 @@ func TestPKI_NewAndSetSecretsRequireThePeerName(t *testing.T) {
 			pki := ca.issueNodeCert(time.Hour)
 			pki.PeerName = tt.demanded
 			ca.renew(pki, time.Hour, tt.carried...)
-			c, err := New(Config{BindAddr: "127.0.0.1", MAC: noCredentials, Secrets: [][]byte{testSecret(1)}, PKI: pki})
+			c, err := New(Config{BindAddr: "127.0.0.1", AnyPort: true, MAC: noCredentials, Secrets: [][]byte{testSecret(1)}, PKI: pki})
 			if tt.wrong != nil {
 				if err == nil || !errors.Is(tt.wrong, errAny) && !errors.Is(err, tt.wrong) {
 					t.Fatalf("error %v, want %v", err, tt.wrong)

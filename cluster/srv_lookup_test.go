@@ -39,7 +39,7 @@ func (d fakeDNS) network(t *testing.T) systemNetwork {
 func (d fakeDNS) newNode(t *testing.T, peers ...string) *Cluster {
 	t.Helper()
 	c, err := New(Config{
-		BindAddr: "127.0.0.1", Peers: peers, Secrets: [][]byte{testSecret(1)},
+		BindAddr: "127.0.0.1", AnyPort: true, Peers: peers, Secrets: [][]byte{testSecret(1)},
 		Keys: []string{testKey(1)}, MAC: allCredentials, Network: d.network(t),
 	})
 	if err != nil {

@@ -20,7 +20,7 @@ import (
 )
 
 // Two members share one token. In a real fleet, each is a process on its own machine, and all have
-// the same BindPort and Peers.
+// the same BindPort and Peers instead of AnyPort.
 func Example() {
 	idp := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Println("the identity provider gets a request")
@@ -38,7 +38,7 @@ func Example() {
 
 	var peers []string
 	for range 2 {
-		member, err := gossip.NewMember(cluster.Config{BindAddr: "127.0.0.1", Peers: peers, Secrets: [][]byte{secret}})
+		member, err := gossip.NewMember(cluster.Config{BindAddr: "127.0.0.1", AnyPort: true, Peers: peers, Secrets: [][]byte{secret}})
 		if err != nil {
 			log.Fatal(err)
 		}
@@ -112,7 +112,7 @@ func ExampleMember_Serve() {
 	key := fmt.Sprintf("%x", sha256.Sum256([]byte("greeting"))) // A key has 64 hexadecimal digits.
 
 	start := func(peers ...string) *gossip.Member {
-		member, err := gossip.NewMember(cluster.Config{BindAddr: "127.0.0.1", Peers: peers, Secrets: [][]byte{secret}})
+		member, err := gossip.NewMember(cluster.Config{BindAddr: "127.0.0.1", AnyPort: true, Peers: peers, Secrets: [][]byte{secret}})
 		if err != nil {
 			log.Fatal(err)
 		}
@@ -151,7 +151,7 @@ func Example_tokenSource() {
 	for _, name := range []string{"first", "second"} {
 		// A real program has a source such as google.DefaultTokenSource.
 		library := oauth2.StaticTokenSource(&oauth2.Token{AccessToken: "token-of-the-" + name, Expiry: time.Now().Add(time.Hour)})
-		member, err := gossip.NewMember(cluster.Config{BindAddr: "127.0.0.1", Peers: peers, Secrets: [][]byte{gossipSecret}})
+		member, err := gossip.NewMember(cluster.Config{BindAddr: "127.0.0.1", AnyPort: true, Peers: peers, Secrets: [][]byte{gossipSecret}})
 		if err != nil {
 			log.Fatal(err)
 		}

@@ -40,7 +40,7 @@ func newPeerObserver(w *testWorld) (*peerObserver, error) {
 		return nil, err
 	}
 	c, err := cluster.New(cluster.Config{
-		Name: "observer", BindAddr: w.net.hub.addr, Secrets: [][]byte{w.secret}, Network: namespaceNetwork{w.net.hub},
+		Name: "observer", BindAddr: w.net.hub.addr, AnyPort: true, Secrets: [][]byte{w.secret}, Network: namespaceNetwork{w.net.hub},
 		MAC: func(string, ...string) []byte { return nil }, // it is not a member
 	})
 	return &peerObserver{cluster: c, manager: manager, cache: cache, keys: keys}, err
