@@ -27,7 +27,7 @@ func TestRootKeys_AreDerivedOnceForEachSecret(t *testing.T) {
 		for _, secret := range []string{"old", "new"} {
 			for scope := range 50 {
 				client := provider.Config{TokenEndpoint: "https://idp.example/token", ClientID: "id", ClientSecret: provider.NewSecret(secret), Scope: fmt.Sprint(scope)}
-				source, err := m.SetServer(Server{Name: client.Scope, Client: client, Account: newFakeProvider(time.Hour)})
+				source, err := m.SetServer(Server{Name: client.Scope, Client: client, Account: newFakeProvider(time.Hour), SharesAccount: true})
 				if err != nil {
 					t.Fatal(err)
 				}

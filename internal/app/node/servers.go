@@ -150,6 +150,7 @@ func (s *serverState) loadTokenConfig() (tokenConfig tokens.Server, err error) {
 	tokenConfig = tokens.Server{
 		Name: conf.Name, URL: conf.URL, RefreshBuffer: conf.RefreshBuffer, Budget: tokenBudget(conf.Budget),
 		SecretLocation: conf.ClientSecretLocation(),
+		SharesAccount:  true, // Client names the account and its scope; see newAccountFetcher.
 	}
 	var secret config.Secret
 	if conf.ClientSecret.IsSet() {
