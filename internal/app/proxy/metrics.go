@@ -86,11 +86,23 @@ func (m *Metrics) countResult(t *transfer) {
 	}
 }
 
-// deleteServer removes all series of a server. A transfer that is still running may create its
-// series again when it ends.
-func (m *Metrics) deleteServer(server string) {
-	labels := prometheus.Labels{"server": server}
-	for _, c := range []*prometheus.CounterVec{m.transfers, m.remoteResponses, m.bytes, m.replays, m.delayed, m.failures} {
-		c.DeletePartialMatch(labels)
+// deleteServers removes all series of the given servers. It lists the series once, because DeletePartialMatch
+// would scan them for each server. A transfer that is still running may create its series again when it ends.
+func (m *Metrics) deleteServers(isRemoved map[string]bool) {
+	for _, counters := range []*prometheus.CounterVec{m.transfers, m.remoteResponses, m.bytes, m.replays, m.delayed, m.failures} {
+		registry := prometheus.NewRegistry()
+		registry.MustRegister(counters)
+		families, _ := registry.Gather() // The series of one vector cannot conflict.
+		for _, family := range families {
+			for _, series := range family.GetMetric() {
+				labels := prometheus.Labels{}
+				for _, label := range series.GetLabel() {
+					labels[label.GetName()] = label.GetValue()
+				}
+				if isRemoved[labels["server"]] {
+					counters.Delete(labels)
+				}
+			}
+		}
 	}
 }

@@ -3,6 +3,8 @@ package proxy
 import (
 	"net/http"
 	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
 )
 
 // The series of successful requests are looked up only once for each configuration of a server.
@@ -30,4 +32,21 @@ func TestMetrics_FollowTheConfigurationOfAServer(t *testing.T) {
 	must(t, r.proxy.SetUpstreams(servers))
 	r.get("/pacs/studies")
 	expectQueries(1)
+}
+
+func TestMetrics_RemovingServersKeepsTheSeriesOfOthers(t *testing.T) {
+	m, err := NewMetrics(nil)
+	must(t, err)
+	all := []*prometheus.CounterVec{m.transfers, m.remoteResponses, m.bytes, m.replays, m.delayed, m.failures}
+	for _, counters := range all {
+		for _, server := range []string{"first", "kept", "second"} {
+			counters.WithLabelValues(server, "first").Inc()
+			counters.WithLabelValues(server, "other").Inc()
+		}
+	}
+	m.deleteServers(map[string]bool{"first": true, "second": true})
+	for _, counters := range all {
+		wantEqual(t, "series of the server that stays", counters.DeletePartialMatch(prometheus.Labels{"server": "kept"}), 2)
+		wantEqual(t, "series of removed servers", counters.DeletePartialMatch(prometheus.Labels{"server": "first"})+counters.DeletePartialMatch(prometheus.Labels{"server": "second"}), 0)
+	}
 }

@@ -133,14 +133,18 @@ func (p *Proxy) SetUpstreams(list []Upstream) error {
 	}
 	p.budget.setArchiveCount(len(next))
 	old := *p.upstreams.Swap(&next)
+	isRemoved := make(map[string]bool)
 	for name, u := range old {
 		replacement := next[name]
 		if replacement == nil || replacement.Transport != u.Transport {
 			closeIdleConns(u.Transport)
 		}
 		if replacement == nil {
-			p.cfg.Metrics.deleteServer(name)
+			isRemoved[name] = true
 		}
+	}
+	if len(isRemoved) > 0 {
+		p.cfg.Metrics.deleteServers(isRemoved)
 	}
 	return nil
 }
