@@ -13,6 +13,7 @@
 //
 // [Source] is for programs that need the token itself or their own transport, and
 // [Source.OAuth2] for libraries that need a TokenSource of golang.org/x/oauth2.
+// [provider.FromTokenFunc] lets another library request the tokens, as the Account of a [Server].
 // [Manager.SetServer], [Manager.RemoveServer] and [Manager.Replace] change the servers while the
 // program runs, and are safe for concurrent use. The rest is mainly for proxies and status reports.
 //

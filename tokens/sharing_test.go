@@ -1,8 +1,10 @@
 package tokens
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -96,5 +98,116 @@ func TestFromTokenSource_RepeatedTokenNeverFailsOrExpires(t *testing.T) {
 		if calls := source.Status().Fills; issued.Load() != 6 || calls > 40 {
 			t.Errorf("%d tokens were issued in %d calls", issued.Load(), calls)
 		}
+	})
+}
+
+// accountServer returns a server whose Client names only the account, and not what it requests.
+func accountServer(name, token string) Server {
+	return Server{Name: name, Account: listAccount{token}, Client: provider.Config{ClientID: "robot"}, Root: func() []byte { return make([]byte, keySize) }}
+}
+
+func TestAccount_SharesItsTokenOnlyWithServersOfItsName(t *testing.T) {
+	for kind, change := range map[string]func(*Server){
+		"no secret":       func(*Server) {},
+		"a client secret": func(s *Server) { s.Client.ClientSecret = provider.NewSecret("secret") },
+		"equal URLs":      func(s *Server) { s.URL = "https://archive.example" },
+	} {
+		t.Run(kind, func(t *testing.T) {
+			withEachBackend(t, func(t *testing.T, _ string, join func() backend.Backend) {
+				server := func(name, token string) Server {
+					s := accountServer(name, token)
+					change(&s)
+					return s
+				}
+				first := mustOpen(t, Config{Backend: join()}, server("own", "admin"), server("partner", "read"))
+				setServerOnAll(t, []*Manager{first}, server("added", "write"))
+				want := map[string]string{"own": "admin", "partner": "read", "added": "write"}
+				for name, token := range want {
+					if got := provenToken(t, first, name); got != token {
+						t.Errorf("server %s has the token %s, want %s", name, got, token)
+					}
+				}
+
+				second := mustOpen(t, Config{Backend: join()}, server("partner", "needless"), server("tenant", "list"))
+				if got := provenToken(t, second, "partner") + " " + provenToken(t, second, "tenant"); got != "read list" {
+					t.Errorf("another process has the tokens %s, want read list", got)
+				}
+			})
+		})
+	}
+}
+
+func TestSharesAccount_SharesATokenOnlyAmongEqualClientsThatSetIt(t *testing.T) {
+	sharing := func(name, scope string) Server {
+		s := accountServer(name, name)
+		s.Client.Scope = scope
+		s.SharesAccount = true
+		return s
+	}
+	clientless := func(name string) Server { return Server{Name: name, Account: listAccount{name}, SharesAccount: true} }
+	m := mustOpen(t, Config{Backend: backend.NewMemory(nil)},
+		sharing("a", ""), sharing("b", ""), sharing("c", "read"), accountServer("d", "d"), clientless("e"), clientless("f"))
+	var got []string
+	for _, s := range m.Sources() {
+		got = append(got, provenToken(t, m, s.Name()))
+	}
+	if got := strings.Join(got, " "); got != "a a c d e f" {
+		t.Errorf("the tokens are %s, want a a c d e f", got)
+	}
+}
+
+func TestAccount_KeepsItsTokenUntilItsClientChanges(t *testing.T) {
+	for method, apply := range map[string]func(*Manager, Server) error{
+		"SetServer": func(m *Manager, s Server) error { _, err := m.SetServer(s); return err },
+		"Replace": func(m *Manager, s Server) error {
+			source, err := m.NewSource(s)
+			if err != nil {
+				return err
+			}
+			return m.Replace([]*Source{source})
+		},
+	} {
+		m := mustOpen(t, Config{Backend: backend.NewMemory(nil)})
+		for _, step := range []struct{ name, scope, granted, want string }{
+			{"own", "admin", "first", "first"},
+			{"own", "admin", "second", "first"},
+			{"own", "read", "third", "third"},
+			{"partner", "read", "fourth", "fourth"},
+		} {
+			server := accountServer(step.name, step.granted)
+			server.Client.Scope = step.scope
+			if err := apply(m, server); err != nil {
+				t.Fatal(err)
+			}
+			source, _ := m.Source(step.name)
+			if token, err := source.Token(t.Context()); err != nil || token.Reveal() != step.want {
+				t.Errorf("%s, %+v: got %s, %v", method, step, token.Reveal(), err)
+			}
+		}
+	}
+}
+
+// Members of different versions share an Account's token only if this key stays the same.
+func TestAccount_HasTheSameKeyEverywhere(t *testing.T) {
+	m := mustOpen(t, Config{Backend: backend.NewMemory(nil)})
+	source, err := m.SetServer(accountServer("archive", "token"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if key := source.Status().Key; key != "619200e3" {
+		t.Errorf("the key is %s", key)
+	}
+}
+
+func TestFromTokenFunc_ReplacesARevokedToken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var issued atomic.Int32
+		account := provider.FromTokenFunc(func(context.Context) (*oauth2.Token, error) {
+			return &oauth2.Token{AccessToken: fmt.Sprint("tok-", issued.Add(1)), Expiry: time.Now().Add(time.Hour)}, nil
+		})
+		archive := newTestProcess(t, account).addServer("archive")
+		archive.warmUp("tok-1")
+		archive.rejectWith(http.StatusUnauthorized, "tok-1")
+		archive.expectSuccess("tok-2")
 	})
 }

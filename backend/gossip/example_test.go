@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"golang.org/x/oauth2"
+	"golang.org/x/oauth2/clientcredentials"
 
 	"orthanc-oauth/backend/gossip"
 	"orthanc-oauth/cluster"
@@ -143,14 +144,26 @@ func ExampleMember_Serve() {
 	// Clear: <nil>
 }
 
-// Two members share the token of a TokenSource. There is no client secret to encrypt it with, so they
+// Two members share a token that a library requests. There is no client secret to encrypt it with, so they
 // need an EncryptionKey.
 func Example_tokenSource() {
+	idp := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Println("the identity provider gets a request")
+		w.Header().Set("Content-Type", "application/json")
+		fmt.Fprint(w, `{"access_token":"secret-token","token_type":"Bearer","expires_in":3600}`)
+	}))
+	defer idp.Close()
+
+	// A TokenSource caches its token, even a revoked one, so each call creates another source. A real
+	// program has one such as google.DefaultTokenSource(ctx, scope).
+	library := &clientcredentials.Config{TokenURL: idp.URL, ClientID: "radiology@example.org", Scopes: []string{"dicom"}}
+	account := provider.FromTokenFunc(func(ctx context.Context) (*oauth2.Token, error) {
+		return library.TokenSource(ctx).Token()
+	})
+
 	gossipSecret, encryptionKey := []byte(rand.Text()+rand.Text()), []byte(rand.Text()) // A real fleet reads both from files.
 	var peers []string
-	for _, name := range []string{"first", "second"} {
-		// A real program has a source such as google.DefaultTokenSource.
-		library := oauth2.StaticTokenSource(&oauth2.Token{AccessToken: "token-of-the-" + name, Expiry: time.Now().Add(time.Hour)})
+	for range 2 {
 		member, err := gossip.NewMember(cluster.Config{BindAddr: "127.0.0.1", AnyPort: true, Peers: peers, Secrets: [][]byte{gossipSecret}})
 		if err != nil {
 			log.Fatal(err)
@@ -159,8 +172,8 @@ func Example_tokenSource() {
 		manager, err := tokens.Open(tokens.Config{Backend: member}, tokens.Server{
 			Name:          "archive",
 			URL:           "https://archive.example.org/dicom-web",
-			Account:       provider.FromTokenSource(library),
-			Client:        provider.Config{ClientID: "radiology@example.org"}, // the account's name
+			Account:       account,
+			Client:        provider.Config{ClientID: "radiology@example.org", Scope: "dicom"}, // the account, and what it requests
 			EncryptionKey: encryptionKey,
 		})
 		if err != nil {
@@ -176,6 +189,7 @@ func Example_tokenSource() {
 		fmt.Println(token.Header(), err)
 	}
 	// Output:
-	// Bearer token-of-the-first <nil>
-	// Bearer token-of-the-first <nil>
+	// the identity provider gets a request
+	// Bearer secret-token <nil>
+	// Bearer secret-token <nil>
 }

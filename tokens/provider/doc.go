@@ -17,7 +17,8 @@
 //	req.Header.Set("Authorization", token.Scheme+" "+token.AccessToken.Reveal())
 //
 // Every call of Fetch contacts the provider. To cache, renew and share tokens, pass the [Config] to
-// package tokens instead. [FromOAuth2] makes a Config from a client of golang.org/x/oauth2.
+// package tokens instead. [FromOAuth2] makes a Config from a client of golang.org/x/oauth2, and
+// [FromTokenFunc] lets any other library request the tokens.
 //
 // The package has its own response parser, because real providers send lifetimes as strings, as
 // fractions or not at all, errors as HTML, and endless bodies. No part of a token response

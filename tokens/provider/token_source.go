@@ -15,26 +15,34 @@ import (
 	"orthanc-oauth/internal/util/taskgroup"
 )
 
-// maxTokenSourceCalls limits the running calls of one TokenSource. A call cannot be cancelled, so a source
+// maxTokenSourceCalls limits the running calls of one token source. A call may ignore its context, so a source
 // that hangs would otherwise get another goroutine at each attempt.
 const maxTokenSourceCalls = 8
 
-var hintTokenSource = hint.New("the program's own oauth2.TokenSource has failed", "check the credentials with which the program creates it")
+var hintTokenSource = hint.New("the program's own token source has failed", "check the credentials with which the program creates it")
 
-// FromTokenSource makes a source of golang.org/x/oauth2, such as a cloud library's, the Account of a
-// tokens.Server. To share its token between processes, also set that server's Client.ClientID and
-// EncryptionKey.
+// FromTokenFunc makes a function the Account of a tokens.Server. To share its token between processes,
+// also set that server's EncryptionKey, Client.ClientID and Client.Scope.
 //
-// The token's lifetime comes from its Expiry, and is five minutes if that is zero. A source that caches its
-// token, such as oauth2.ReuseTokenSource, works too, but then a rejected or deleted token is not replaced
-// before the source renews it. Of an oauth2.RetrieveError, only the status and a standard error code are shown.
+// The function must request a new token at each call, or a rejected token cannot be replaced. The sources of
+// golang.org/x/oauth2 cache their token, so create one inside the function, with the function's context. That
+// context has the timeout of the token request. Calls can overlap.
+//
+// The token's lifetime comes from its Expiry, and is five minutes if that is zero. Of an
+// oauth2.RetrieveError, only the status and a standard error code are shown.
+func FromTokenFunc(request func(context.Context) (*oauth2.Token, error)) Fetcher {
+	return &tokenSourceFetcher{request: request, calls: make(chan struct{}, maxTokenSourceCalls)}
+}
+
+// FromTokenSource is like [FromTokenFunc] for an existing source. If that source caches its token, as those of
+// golang.org/x/oauth2 do, a rejected or deleted token is not replaced before the source renews it.
 func FromTokenSource(source oauth2.TokenSource) Fetcher {
-	return &tokenSourceFetcher{source: source, calls: make(chan struct{}, maxTokenSourceCalls)}
+	return FromTokenFunc(func(context.Context) (*oauth2.Token, error) { return source.Token() })
 }
 
 type tokenSourceFetcher struct {
-	source oauth2.TokenSource
-	calls  chan struct{} // has an element for each running call
+	request func(context.Context) (*oauth2.Token, error)
+	calls   chan struct{} // has an element for each running call
 }
 
 // Probe implements Fetcher. A TokenSource cannot be tested without a token request.
@@ -50,16 +58,19 @@ func (f *tokenSourceFetcher) Fetch(ctx context.Context) (Response, error) {
 		return Response{}, transportError(ctx.Err(), Unreachable)
 	}
 	var token *oauth2.Token
-	err := errors.New("the TokenSource has panicked")
+	err := errors.New("the token source has panicked")
 	done := make(chan struct{})
 	taskgroup.New(nil).Go("call token source", func(context.Context) {
 		defer close(done)
 		defer func() { <-f.calls }()
-		token, err = f.source.Token()
+		token, err = f.request(ctx)
 	})
 	select {
 	case <-done:
 	case <-ctx.Done():
+		return Response{}, transportError(ctx.Err(), Unanswered)
+	}
+	if err != nil && ctx.Err() != nil { // Libraries often hide the context's error in a text of their own.
 		return Response{}, transportError(ctx.Err(), Unanswered)
 	}
 	if err != nil {
@@ -70,7 +81,7 @@ func (f *tokenSourceFetcher) Fetch(ctx context.Context) (Response, error) {
 
 func responseFromToken(token *oauth2.Token) (Response, error) {
 	if token == nil || token.AccessToken == "" {
-		return Response{}, badResponseError(errors.New("the TokenSource returned no access token"))
+		return Response{}, badResponseError(errors.New("the token source returned no access token"))
 	}
 	r := Response{AccessToken: NewSecret(token.AccessToken), Scheme: token.Type(), Sent: time.Now()}
 	r.Lifetime = token.Expiry.Sub(r.Sent)
@@ -79,7 +90,7 @@ func responseFromToken(token *oauth2.Token) (Response, error) {
 		r.Assumed = true
 	}
 	if r.Lifetime < time.Millisecond {
-		return Response{}, &Error{Code: CodeExpired, Reach: Unanswered, Err: errors.New("the TokenSource returned an expired token")}
+		return Response{}, &Error{Code: CodeExpired, Reach: Unanswered, Err: errors.New("the token source returned an expired token")}
 	}
 	return r, nil
 }
@@ -92,7 +103,7 @@ func errorFromTokenSource(err error) *Error {
 		parsed := parseErrorResponse(resp.Header, refusal.Body)
 		e := errorFromResponse(resp, &parsed, new(url.URL))
 		e.rule = matchHintRule(e, &parsed, new(url.URL))
-		e.Err = &scrubbedError{text: "the TokenSource got no token", cause: &err}
+		e.Err = &scrubbedError{text: "the token source got no token", cause: &err}
 		return e
 	}
 	if _, ok := errors.AsType[*url.Error](err); !ok {

@@ -97,3 +97,19 @@ func TestFromTokenSource_SurvivesASourceThatHangsOrPanics(t *testing.T) {
 		}
 	})
 }
+
+func TestFromTokenFunc_GetsAContextWithTheTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fetcher := FromTokenFunc(func(ctx context.Context) (*oauth2.Token, error) {
+			<-ctx.Done()
+			return nil, errors.New("a library's text for any failure")
+		})
+		for range 3 * maxTokenSourceCalls { // The bubble would not end if a call hung.
+			began := time.Now()
+			_, err := fetcher.Fetch(context.Background())
+			if e, ok := errors.AsType[*Error](err); !ok || e.Code != CodeTimeout || time.Since(began) != DefaultTimeout {
+				t.Errorf("got %v after %v", err, time.Since(began))
+			}
+		}
+	})
+}
