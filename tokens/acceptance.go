@@ -20,6 +20,10 @@ const (
 	// The server's clock may be a few seconds behind the provider's, or it may fetch the signing
 	// keys late. If the rejection shows how far the server's clock is behind, that time is added.
 	fallbackWindow = 10 * time.Second
+	// strayRejectionWindow is how long a single rejection of a repeated token counts as a failure. It is
+	// shorter than the minute after which the alerts fire, because on a quiet site no request would show
+	// that the rejection was a stray one.
+	strayRejectionWindow = 30 * time.Second
 )
 
 // acceptanceState records how a server has responded to one token, and what this process is doing
@@ -49,6 +53,7 @@ func (r *responseRecord) shouldBlameToken() bool {
 // the token, and cleared when the token is accepted or replaced.
 type rejectionMark struct {
 	active         atomic.Bool
+	setAt          time.Duration
 	acceptedBefore bool // the server accepted a token just before the mark was set
 	saw401         bool // at least one rejection was a 401, and so certainly about the token
 }
@@ -155,6 +160,7 @@ func (s *Source) markRejectedLocked(rejected *grantedToken, ambiguous bool) (rep
 	}
 	if !a.mark.active.Swap(true) {
 		a.mark.acceptedBefore, a.mark.saw401, a.cooldown.errUntil = s.lastAccepted, false, 0
+		a.mark.setAt = s.manager.now()
 		s.manager.log.Info("archive rejected the token", "event", "token_refused", "server", s.name, "key", shortKey(rejected.cred.key))
 	}
 	a.mark.saw401 = a.mark.saw401 || !ambiguous

@@ -3,6 +3,7 @@ package tokens
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"net/http"
 	"testing"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"golang.org/x/oauth2"
 
 	"orthanc-oauth/backend"
+	"orthanc-oauth/tokens/provider"
 )
 
 // newBenchSource is like newTestProcess, for benchmarks.
@@ -174,5 +176,36 @@ func TestHotPath_AllocatesNothing(t *testing.T) {
 		if got := testing.AllocsPerRun(100, f); got != 0 {
 			t.Errorf("%s: %v allocations", name, got)
 		}
+	}
+}
+
+// BenchmarkReplace removes a quarter of the tenants, each of which has had an error. The time for each
+// removed tenant must at most double among ten times as many.
+func BenchmarkReplace(b *testing.B) {
+	for _, count := range []int{1000, 10_000} {
+		b.Run(fmt.Sprint(count), func(b *testing.B) {
+			m, err := Open(Config{Backend: backend.NewMemory(nil)}, tenantServers(count, refusingAccount{})...)
+			if err != nil {
+				b.Fatal(err)
+			}
+			defer m.Close(context.Background())
+			all := m.Sources()
+			removed := count / 4
+			for b.Loop() {
+				b.StopTimer()
+				if err := m.Replace(all); err != nil {
+					b.Fatal(err)
+				}
+				for _, s := range all {
+					_, _ = s.Token(b.Context())
+					m.metrics.countFailure(s.name, provider.CodeCredentials) // The backoff allows no further token request.
+				}
+				b.StartTimer()
+				if err := m.Replace(all[removed:]); err != nil {
+					b.Fatal(err)
+				}
+			}
+			b.ReportMetric(float64(b.Elapsed())/float64(b.N*removed), "ns/tenant")
+		})
 	}
 }

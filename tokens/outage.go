@@ -2,6 +2,7 @@ package tokens
 
 import (
 	"slices"
+	"time"
 
 	"orthanc-oauth/tokens/provider"
 )
@@ -39,4 +40,16 @@ func (s *Source) forgetFailedReplacementLocked() {
 	if s.outage == tokenRejected && s.isReplacementNeedlessLocked(s.lastErr.Code) {
 		s.endOutageLocked()
 	}
+}
+
+// isRejectedAndRepeated reports whether the server rejects g, which may be nil, and the provider returns g
+// in place of a new token. No token request fails then, but the server's requests do until g expires. The
+// caller holds Source.mu.
+func (g *grantedToken) isRejectedAndRepeated(now time.Duration) bool {
+	if g == nil || !g.repeated || now >= g.usableUntil {
+		return false
+	}
+	a := g.acceptance
+	wasStray := a.responses.rejections.Load() <= 1 && now-a.mark.setAt >= strayRejectionWindow
+	return a.mark.active.Load() && !wasStray
 }
