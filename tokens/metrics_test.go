@@ -162,7 +162,8 @@ func TestMetrics_ARejectedTokenThatTheProviderRepeats(t *testing.T) {
 
 // The second member gets no replacement of its own, because the first has started the cooldown.
 func TestMetrics_EachMemberReportsARepeatedTokenThatItsServerRejects(t *testing.T) {
-	withEachBackend(t, func(t *testing.T, _ string, join func() backend.Backend) {
+	synctest.Test(t, func(t *testing.T) {
+		join := newGossipFleet(t)
 		for member := range 2 {
 			registry := prometheus.NewRegistry()
 			m := mustOpen(t, Config{Backend: join(), Registerer: registry}, accountServer("archive", "revoked"))

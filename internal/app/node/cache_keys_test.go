@@ -12,6 +12,10 @@ import (
 func TestCacheKeys_AreThoseOfThePreviousRelease(t *testing.T) {
 	// The addresses are part of some keys, so they are fixed. The node is never started, and calls none.
 	const idp = "https://127.0.0.1:1"
+	t.Setenv("IDENTITY_ENDPOINT", "http://127.0.0.1:1/msi/token")
+	t.Setenv("IDENTITY_HEADER", "canary")
+	t.Setenv("GCE_METADATA_HOST", "127.0.0.1:1")
+	t.Setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", "http://127.0.0.1:1")
 	const role = "arn:aws:iam::123456789012:role/orthanc"
 	_, privateKeys := signingClient(t, 1)
 	workload := secretFile(t, "a.b.c")
