@@ -26,7 +26,7 @@ func (n *Node) retryAfterOutages(ctx context.Context) {
 func (s *serverState) retryAfterOutage(ctx context.Context) {
 	proxy, name := s.node.proxy, s.conf.Name
 	record := proxy.Record(name)
-	needsProbe := record.HasQueryOutage
+	needsProbe := record.MayRecover
 	status := s.tokenStatus(record)
 	if p := cmp.Or(problem.FromTokenStatus(status), record.NoToken); p != nil && transfers.IsOutage(p) {
 		if status.RetryIn > 0 {

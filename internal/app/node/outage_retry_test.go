@@ -318,3 +318,37 @@ func TestOutageRetry_OfTenIdleInstancesStaysWithinTheFleetsBackoff(t *testing.T)
 		})
 	}
 }
+
+// A provider that returns its cached token, as Azure's managed identity does, leaves no new token for a second attempt.
+func TestOutageRetry_OfARejectionAtAProviderThatRepeatsItsToken(t *testing.T) {
+	reject := func(s *quietSite, queries int) *Node {
+		n := s.start(backend.NewMemory(nil))
+		s.idp.Always(idptest.Response{Repeat: true})
+		s.query(n)
+		time.Sleep(time.Minute + time.Second)
+		s.archiveStatus.Store(http.StatusUnauthorized)
+		for range queries {
+			s.query(n)
+		}
+		s.wantHealthy(n, false)
+		return n
+	}
+	atQuietSite(t, "ends the alarm of a stray 401", func(s *quietSite) {
+		n := reject(s, 1)
+		s.archiveStatus.Store(http.StatusOK)
+		s.idle(time.Minute, 0, 1)
+		s.wantHealthy(n, true)
+		s.idle(time.Hour, 0, 0)
+	})
+	atQuietSite(t, "asks only once", func(s *quietSite) {
+		n := reject(s, 1)
+		time.Sleep(time.Minute + 30*time.Second)
+		s.idle(time.Hour, 0, 0)
+		s.wantHealthy(n, false)
+	})
+	atQuietSite(t, "does not doubt two rejections", func(s *quietSite) {
+		n := reject(s, 2)
+		s.idle(time.Hour, 0, 0)
+		s.wantHealthy(n, false)
+	})
+}

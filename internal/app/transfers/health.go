@@ -96,6 +96,15 @@ func (s *failureStreak) add(f *problem.Problem, upload bool) {
 	}
 }
 
+// mayRecover reports whether a query could show that the failures are over. A single 401 can be a stray one, which got no
+// second attempt because the provider has returned the same token.
+func (s *failureStreak) mayRecover() bool {
+	if s.last == nil || s.hasUpload {
+		return false
+	}
+	return IsOutage(s.last) || s.count == 1 && s.last.RemoteStatus == http.StatusUnauthorized
+}
+
 // affectsUploads reports whether the streak shows that uploads fail. An archive may reject queries,
 // or be too slow for them, and still store images.
 func (s *failureStreak) affectsUploads() bool {

@@ -19,7 +19,7 @@ type Tracker struct {
 type Record struct {
 	Archive          ArchiveStatus
 	NoToken          *problem.Problem // set if the last request failed for lack of a usable token
-	HasQueryOutage   bool             // the archive was unavailable for the last requests, of which none was an upload
+	MayRecover       bool             // the last requests, of which none was an upload, have met an outage or a single 401
 	LastSuccessAt    time.Time        // when a transfer last succeeded; zero if none has
 	LastUploadAt     time.Time        // when an upload last succeeded; zero if none has
 	LastFailureAt    time.Time        // when a request, which may be a probe, last failed; zero if none has
@@ -106,7 +106,7 @@ func (t *Tracker) Record() Record {
 	r := Record{Archive: h.statusLocked(), NoToken: h.noToken, LastSuccessAt: h.lastSuccessAt, LastUploadAt: h.lastUploadAt, Uploads: *f.uploads.advanceTo(time.Now())}
 	r.Archive.GetsEmptyUploads = f.failedUploads.hasRepeatedEmptyUploads()
 	r.LastFailureAt = h.lastFailureAt
-	r.HasQueryOutage = h.requestStreak.last != nil && !h.requestStreak.hasUpload && IsOutage(h.requestStreak.last)
+	r.MayRecover = h.requestStreak.mayRecover()
 	r.LastFailure = copyOf(f.last)
 	if last := f.failedUploads.newest(); last != nil && !last.Time.Before(t.urlChangedAt) {
 		r.LastFailedUpload = copyOf(last)
