@@ -16,6 +16,7 @@ import (
 	"orthanc-oauth/internal/app/resend/upload"
 	"orthanc-oauth/internal/app/transfers"
 	"orthanc-oauth/internal/util/hint"
+	"orthanc-oauth/tokens/provider"
 )
 
 // site is what the parts of an instance know about its server "pacs". At first, it has Forward, and its
@@ -440,6 +441,22 @@ func TestAssess_RestoresTheStateOfAnOutage(t *testing.T) {
 	}
 	wantEqual(t, "archive", describe(restartedWithArchiveDown), describe(withArchiveDown))
 	wantEqual(t, "token", describe(restartedWithoutToken), describe(withoutToken))
+}
+
+// A terminal adds the instance's address only to the commands that a notice lists as mentioned. An outage does not store them.
+func TestAssess_MentionsTheCommandsInTheAdviceOfARestoredOutage(t *testing.T) {
+	for code, want := range map[provider.Code]string{
+		provider.CodeAcquisition: "orthanc-oauth doctor",
+		provider.CodeCredentials: "",
+	} {
+		advice := (&problem.Problem{Code: string(code)}).Remedy().Advice
+		restarted := afterRestart(upload.Origin{Side: problem.SideToken, Code: string(code)}, "it has failed", advice)
+		notice := newSite(restarted, listed(30, 5)).assess().Notices[0]
+		if !strings.Contains(notice.Advice, advice) || !strings.Contains(advice, want) {
+			t.Fatalf("%s: the advice %q has become %q; both must name %q", code, advice, notice.Advice, want)
+		}
+		wantEqual(t, "the commands for "+string(code), hint.Join(notice.Mentions, ", "), want)
+	}
 }
 
 func TestAssess_AdvisesOnTheCauseOfAnOverdueQueue(t *testing.T) {
