@@ -98,7 +98,7 @@ func mergeFiles(files []File, opts Options) (parsedJSON, error) {
 		return readJSON(files[0].Text, opts)
 	}
 	whole, from := map[string]any{}, map[string]string{}
-	var rejected, tolerated []string
+	var rejected, tolerated, comments []string
 	for _, f := range files {
 		part, err := readJSON(f.Text, opts)
 		if err != nil {
@@ -108,12 +108,9 @@ func mergeFiles(files []File, opts Options) (parsedJSON, error) {
 		if !ok {
 			return parsedJSON{}, fmt.Errorf("file %q does not contain a JSON object; it must start with {", f.Name)
 		}
-		for _, text := range part.rejectedByNewerOrthanc {
-			rejected = append(rejected, fmt.Sprintf("file %q: %s", f.Name, text))
-		}
-		for _, text := range part.tolerated {
-			tolerated = append(tolerated, fmt.Sprintf("file %q: %s", f.Name, text))
-		}
+		rejected = appendWithFileName(rejected, f.Name, part.rejectedByNewerOrthanc)
+		tolerated = appendWithFileName(tolerated, f.Name, part.tolerated)
+		comments = appendWithFileName(comments, f.Name, part.misplacedComments)
 		for _, key := range slices.Sorted(maps.Keys(object)) {
 			if other, twice := from[key]; twice {
 				return parsedJSON{}, fmt.Errorf("key %q appears in both %q and %q, but Orthanc allows it in only one file; merge the two", key, other, f.Name)
@@ -121,7 +118,14 @@ func mergeFiles(files []File, opts Options) (parsedJSON, error) {
 			whole[key], from[key] = object[key], f.Name
 		}
 	}
-	return parsedJSON{tree: whole, rejectedByNewerOrthanc: rejected, toleratedInParts: tolerated}, nil
+	return parsedJSON{tree: whole, rejectedByNewerOrthanc: rejected, toleratedInParts: tolerated, misplacedComments: comments}, nil
+}
+
+func appendWithFileName(list []string, name string, messages []string) []string {
+	for _, message := range messages {
+		list = append(list, fmt.Sprintf("file %q: %s", name, message))
+	}
+	return list
 }
 
 // SetsNothing reports whether a file is readable and has no keys, such as a packaged example that

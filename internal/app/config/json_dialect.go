@@ -50,6 +50,52 @@ func (t *sourceText) toStrictJSON() {
 	t.apply(&out)
 }
 
+// noteMisplacedComments records the comments that Orthanc's parser refuses. It must run before
+// toStrictJSON, which removes them.
+func (t *sourceText) noteMisplacedComments() {
+	var previous byte // the first byte of the previous token
+	commentAt := -1   // the offset of the first comment after that token
+	depth := 0
+	for token := (orthancjson.Token{}); token.End < len(t.current); {
+		token = tokenOrUnsetVariableAt(t.current, token.End)
+		if token.Kind == orthancjson.Comment && commentAt < 0 {
+			commentAt = token.Start
+		}
+		if token.Kind == orthancjson.Comment || token.Kind == orthancjson.Space {
+			continue
+		}
+		first := t.current[token.Start]
+		if problem := describeCommentBetween(previous, first); commentAt >= 0 && problem != "" {
+			t.addMessageAt(&t.misplacedComments, commentAt, "Orthanc does not start with %s", problem)
+		}
+		switch first {
+		case '[', '{':
+			depth++
+		case ']', '}':
+			depth--
+		}
+		if depth == 0 {
+			return // Orthanc ignores the text after the top-level value.
+		}
+		previous = first
+		commentAt = -1
+	}
+}
+
+// describeCommentBetween describes a comment between two tokens, which are given by their first bytes, and
+// says how to correct it. It returns "" if Orthanc accepts a comment there.
+func describeCommentBetween(previous, next byte) string {
+	switch {
+	case previous == ',' && next == ']':
+		return "a comment between a comma and ]; remove the comma after the list's last entry, or delete the comment"
+	case previous == '[' && next == ']':
+		return "a list that contains only comments; move them out of the list, or delete them"
+	case next == ':':
+		return "a comment between a key and its colon; move the comment before the key"
+	}
+	return ""
+}
+
 // tokenOrUnsetVariableAt returns the token that begins at start. The name of an unset variable is
 // one token, together with its markers.
 func tokenOrUnsetVariableAt(text []byte, start int) orthancjson.Token {

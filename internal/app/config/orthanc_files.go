@@ -14,6 +14,9 @@ func (c *checker) addOrthancFiles(root map[string]any) {
 			c.warn(keyPath{}, "Orthanc's settings in %q, such as HttpProxy, were not used: %v", name, err)
 			continue
 		}
+		for _, message := range appendWithFileName(nil, name, part.misplacedComments) {
+			c.warn(keyPath{}, "%s", message)
+		}
 		for key, value := range objectAt(part.tree) {
 			if _, isSet := root[key]; !isSet {
 				root[key] = value

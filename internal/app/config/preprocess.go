@@ -19,6 +19,7 @@ type sourceText struct {
 	current                []byte
 	offsetMaps             [][]offsetMapping // one list for each call of apply that changed the text
 	problems               messageList       // errors, such as variables that leave the JSON invalid
+	misplacedComments      messageList       // comments that every Orthanc refuses
 	rejectedByNewerOrthanc []string          // mistakes that newer versions of Orthanc refuse
 }
 

@@ -73,8 +73,7 @@ func scan(text []byte) (kind Kind, length int) {
 	case startsNumber(first):
 		return Number, numberLength(text)
 	case bytes.HasPrefix(text, []byte("//")):
-		_, length = scanDelimited(text, Comment, "\n") // The end of the text also ends the line.
-		return Comment, length
+		return Comment, lineLength(text)
 	case bytes.HasPrefix(text, []byte("/*")):
 		return scanDelimited(text, Comment, "*/")
 	case bytes.HasPrefix(text, []byte("${")):
@@ -92,6 +91,15 @@ func scanDelimited(text []byte, kind Kind, closing string) (Kind, int) {
 		return kind, opening + i + len(closing)
 	}
 	return Unclosed, len(text)
+}
+
+// lineLength returns the length of the first line, including the character that ends it. As in
+// Orthanc, a carriage return ends a line even without a line feed.
+func lineLength(text []byte) int {
+	if i := bytes.IndexAny(text, "\r\n"); i >= 0 {
+		return i + 1
+	}
+	return len(text)
 }
 
 func scanString(text []byte) (Kind, int) {

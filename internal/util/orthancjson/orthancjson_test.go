@@ -9,6 +9,7 @@ func TestTokenAt_FindsTheFirstToken(t *testing.T) {
 	}{
 		{"\ufeff", "{}", Space},
 		{"// a \"comment\"\n", "1", Comment},
+		{"// a carriage return\r", "1\n", Comment},
 		{"// the last line", "", Comment},
 		{"/*/ } */", "*/", Comment},
 		{`"a \" // ${b} \\"`, `"`, String},
