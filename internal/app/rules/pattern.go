@@ -131,6 +131,11 @@ func parsePattern(text string, isExclusion bool) (Pattern, error) {
 	if len(p.alternatives) == 0 {
 		return Pattern{}, fmt.Errorf("the pattern is missing; write %s=PATTERN", p.tag.name)
 	}
+	if isExclusion && p.tag.isFreeText {
+		if err := p.checkExclusionSyntax(); err != nil {
+			return Pattern{}, err
+		}
+	}
 	return p, nil
 }
 

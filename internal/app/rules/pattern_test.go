@@ -19,9 +19,9 @@ func TestParseExclusion_MatchesAsUsersWriteIt(t *testing.T) {
 		"modalitiesinstudy=sr":         true, "ModalitiesInStudy=MR,CT": true, `ModalitiesInStudy=MR\CT`: true,
 		"ModalitiesInStudy=MR, US": false, "ModalitiesInStudy=C": false,
 		"PatientID=RES-*": true, " patientid = res-?? ": true, "PatientID=RES-?": false, "PatientID=RES": false, `PatientID=X\RES-12`: true,
-		"AccessionNumber=a1.5": true, "AccessionNumber=A.*": false,
+		"AccessionNumber=a1.5": true, "AccessionNumber=*A.*": false,
 		"StudyDescription=SCHÄDEL, NATIV*": true, "StudyDescription=*(trial ?)": true, "StudyDescription=Trial": false,
-		"StudyDescription=*del, nativ*": true, "StudyDescription=*50% dose*": false, "StudyDescription=%*": false, "StudyDescription=*a|b*": false,
+		"StudyDescription=*del, nativ*": true, "StudyDescription=*50% dose*": false, "StudyDescription=%*": false,
 		"PatientName=doe^jane": true, "PatientName=*JANE^^^": true, "PatientName=doe": false,
 	} {
 		if p, err := ParseExclusion(text); err != nil || judge(t, Set{Exclude: []Pattern{p}}, example).IsLeftOut() != want {

@@ -1,0 +1,68 @@
+package rules
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+)
+
+// This file refuses exclusions that are more likely written in another syntax than a study's text. Such an
+// exclusion would match nothing, so its studies would be sent. A Match may have these shapes, because its
+// mistake sends nothing, and ? in place of a character would make it send more.
+//
+// A refusal keeps Orthanc from starting, so a shape that is as likely a study's text passes, as HEAD,NECK does.
+
+const adviceOnRegexp = "a regular expression; the only wildcards are * and ?, so write TEST* instead of TEST.* or ^TEST"
+
+// foreignSyntaxes has the shapes of one value of a pattern. The table is read-only.
+var foreignSyntaxes = []struct {
+	shape  *regexp.Regexp
+	advice string
+}{
+	{anyOf(
+		`\|`,                         // PHANTOM|TEST
+		`.\*\s*[,;]|[,;]\s*\*.`,      // QA*,DEMO* and *QA;*DEMO, but neither *, MD nor DOE,*
+		`(?i:.\*\s+or\s|\sor\s+\*.)`, // QA* OR DEMO*, but not *with or without*
+		`\{.*,.*\}`,                  // {QA,DEMO}*
+	), "a list; give each value a TAG=PATTERN of its own"},
+	{anyOf(
+		`^%[^*\s]|[^*]%$`, // %TRIAL and TRIAL%
+		`^[^*]*\pL%\pL`,   // QA%DAILY
+	), "SQL; the only wildcards are * and ?, so write TRIAL* instead of TRIAL%"},
+	{anyOf(
+		`^([^*]*[^*\d.][^*]*)?\.\*`,           // TEST.*, but neither *Abd.* nor 1.2.840.*
+		`\.\+$`,                               // TEST.+, but not Abd.+Pelvis
+		`^\^[\pL\d(\[]|[^*\s]\*?\$$`,          // ^TEST and TEST$
+		`\[\^?(\w-\w)+\]|\[[A-Z][a-z]\][a-z]`, // QA[0-9] and [Tt]est, but not [QA]*
+		`\{\d+\}|^\(\?i\)|^/.+/i?$`,           // X{3}, (?i)test and /test/i
+	), adviceOnRegexp},
+}
+
+var (
+	// ordinaryText matches titles and percentages, whose period or percent sign belongs to no syntax.
+	ordinaryText = anyOf(`(?i:\b(dr|prof|mrs?|ms|st)\.)`, `(?P<before>^|[\s*(<>])(\d+[-.,])?\d{1,3} ?%`)
+	// regexpEscape matches RES\d+ and TEST\b, but not the list c*\d*. It needs the whole pattern, because a backslash
+	// also separates values.
+	regexpEscape = regexp.MustCompile(`(^|[^*\s])\\[dwsb]([+*{\\]|$)`)
+)
+
+func anyOf(expressions ...string) *regexp.Regexp {
+	return regexp.MustCompile(strings.Join(expressions, "|"))
+}
+
+// checkExclusionSyntax returns an error if an exclusion seems to be a list, SQL or a regular expression.
+func (p Pattern) checkExclusionSyntax() error {
+	const format = "the pattern looks like %s; if the study's value really has such a character, write ? in its place"
+	if regexpEscape.MatchString(p.text) {
+		return fmt.Errorf(format, adviceOnRegexp)
+	}
+	for _, a := range p.alternatives {
+		text := ordinaryText.ReplaceAllString(a.text, "${before}word")
+		for _, syntax := range foreignSyntaxes {
+			if syntax.shape.MatchString(text) {
+				return fmt.Errorf(format, syntax.advice)
+			}
+		}
+	}
+	return nil
+}
