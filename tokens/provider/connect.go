@@ -204,13 +204,22 @@ func (c *endpointConnector) roundTripCustom(req *http.Request) (*http.Response, 
 	return nil, transportError(err, reachOfFailure(written.Load(), err))
 }
 
-// proxyPassword returns the password that is sent to the HTTP proxy, or "".
-func (c *endpointConnector) proxyPassword() string {
+// proxy returns the proxy through which the endpoint is reached, or nil.
+func (c *endpointConnector) proxy() *url.URL {
 	if c.transport == nil || c.transport.Proxy == nil {
-		return ""
+		return nil
 	}
 	proxy, err := c.transport.Proxy(new(http.Request))
-	if err != nil || proxy == nil {
+	if err != nil {
+		return nil
+	}
+	return proxy
+}
+
+// proxyPassword returns the password that is sent to the HTTP proxy, or "".
+func (c *endpointConnector) proxyPassword() string {
+	proxy := c.proxy()
+	if proxy == nil {
 		return ""
 	}
 	password, _ := proxy.User.Password()

@@ -116,7 +116,7 @@ func (d *Discovery) pollOnce(ctx context.Context) bool {
 		if pollErr.RetryAfter == 0 && (pollErr.Status == 0 || pollErr.Status >= http.StatusInternalServerError) {
 			downAt = time.Now()
 		}
-		pollErr = d.toDiscoveryError(pollErr)
+		pollErr = d.toDiscoveryError(pollErr, endpoint)
 	}
 	d.logChange(metadata, pollErr) // needs no lock, because only this goroutine writes the fields that it reads
 	d.mu.Lock()
@@ -178,7 +178,7 @@ func (d *Discovery) fetchMetadata(ctx context.Context, endpoint *Endpoint) (meta
 // while no endpoint is known. Its Reach is Unreachable, because no token request was sent and
 // another node may know the endpoint. Its hint is about the discovery setting, because
 // TokenEndpoint is not set.
-func (d *Discovery) toDiscoveryError(e *Error) *Error {
+func (d *Discovery) toDiscoveryError(e *Error, endpoint *Endpoint) *Error {
 	where := "discovery from " + d.source.url.String()
 	if e.Err != nil {
 		e.Err = fmt.Errorf("%s: %w", where, e.Err)
@@ -195,6 +195,7 @@ func (d *Discovery) toDiscoveryError(e *Error) *Error {
 		e.setHint(hint.New("there is no discovery document at this address", "check the path of "+d.source.setting+", or replace that setting with TokenEndpoint"))
 	case isRefused && !e.rule.specific: // No credentials were sent, so they cannot be wrong.
 		e.setHint(hint.New("a firewall or gateway has probably refused the request for the discovery document", "ask the identity provider's operator to allow it without credentials or an API key, or replace "+d.source.setting+" with TokenEndpoint"))
+		endpoint.adviseOnProxy(e, new(errorResponse))
 	default:
 		e.setHint(e.hint.With(hint.Endpoint, d.source.setting))
 	}

@@ -56,3 +56,31 @@ func TestParse_ProviderOverPlainHTTP(t *testing.T) {
 		}
 	}
 }
+
+func TestParse_NamesTheProxyThatCanReadTheCredentials(t *testing.T) {
+	const proxy = "http://user:hunter2@proxy.example:3128"
+	for name, tt := range map[string]struct {
+		orthanc string
+		env     []string
+		isNamed bool
+	}{
+		"http_proxy":        {"", []string{"http_proxy", proxy}, true},
+		"all_proxy":         {"", []string{"all_proxy", "socks5://proxy.example:3128"}, true},
+		"HttpProxy":         {`"HttpProxy": "` + proxy + `", `, nil, true},
+		"no_proxy":          {"", []string{"http_proxy", proxy, "no_proxy", "keycloak"}, false},
+		"only for https":    {"", []string{"https_proxy", proxy}, false},
+		"ignored, capitals": {"", []string{"HTTP_PROXY", proxy}, false},
+	} {
+		text := `{` + tt.orthanc + `"DicomWebOAuth": {"AllowInsecure": true, "Servers": {"a": {"Url": "https://archive/", "ClientId": "c", "ClientSecret": "s",
+			"TokenEndpoint": "http://keycloak:8080/token"}}}}`
+		cfg, err := Parse([]byte(text), Options{Getenv: fakeEnv(tt.env...)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		risks := toleratedRisks(t, cfg)
+		isNamed := strings.Contains(risks, "proxy.example:3128") && strings.Contains(risks, "no_proxy")
+		if isNamed != tt.isNamed || strings.Count(risks, "the URL uses http") != 1 || strings.Contains(risks, "hunter2") {
+			t.Errorf("%s: got warnings %q", name, risks)
+		}
+	}
+}

@@ -9,10 +9,6 @@ import (
 // warnProxyVariables warns once about each host for which the proxy environment variables are
 // ambiguous.
 func warnProxyVariables(c *checker, cfg *Config) {
-	getenv := func(name string) string {
-		value, _ := c.opts.Getenv(name)
-		return value
-	}
 	warned := map[string]bool{}
 	for _, server := range cfg.Servers {
 		for _, address := range []string{server.URL, server.TokenEndpoint} {
@@ -20,7 +16,7 @@ func warnProxyVariables(c *checker, cfg *Config) {
 			if err != nil || target.Host == "" {
 				continue
 			}
-			ambiguity := netutil.FindProxyAmbiguity(target, cfg.Orthanc.HTTPProxy.Reveal(), getenv)
+			ambiguity := netutil.FindProxyAmbiguity(target, cfg.Orthanc.HTTPProxy.Reveal(), c.getenv)
 			if ambiguity != nil && !warned[ambiguity.String()] {
 				warned[ambiguity.String()] = true
 				c.warn(keyPath{}, "%s", ambiguity)

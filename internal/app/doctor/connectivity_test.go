@@ -49,6 +49,28 @@ func TestCheckConnection_ExplainsTheRefusalOfAProxy(t *testing.T) {
 	}
 }
 
+// Without a tunnel, the proxy's own error looks like a response of the host behind it.
+func TestCheckConnection_DoesNotTakeTheProxysErrorForAResponse(t *testing.T) {
+	for status, want := range map[int]State{
+		http.StatusNotFound: StateOK, http.StatusProxyAuthRequired: StateFailed, http.StatusInternalServerError: StateNote, http.StatusGatewayTimeout: StateNote,
+	} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))
+		t.Cleanup(server.Close)
+		check := func(target string, proxy *url.URL) []Finding {
+			return Target{Role: "provider", URL: target, Transport: &http.Transport{Proxy: http.ProxyURL(proxy)}}.CheckConnection(t.Context()).Findings
+		}
+		got := check("http://keycloak.invalid:8080/token", &url.URL{Scheme: "http", Host: server.Listener.Addr().String()})
+		isReached := want == StateOK
+		hasClock := len(got) > 1
+		if got[0].State != want || strings.Contains(got[0].Observed, "responds") != isReached || strings.Contains(got[0].Fix, "no_proxy") == isReached || hasClock != isReached {
+			t.Errorf("status %d through a proxy: got %+v", status, got)
+		}
+		if got := check(server.URL, nil); got[0].State != StateOK {
+			t.Errorf("status %d without a proxy: got %+v", status, got)
+		}
+	}
+}
+
 func TestExplainFailure_AsksForAClientCertificate(t *testing.T) {
 	server := httptest.NewUnstartedServer(http.NotFoundHandler())
 	server.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert}

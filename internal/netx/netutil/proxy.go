@@ -39,6 +39,11 @@ func ProxyFor(u *url.URL, configured string) (*url.URL, error) {
 	return r.proxy, r.err
 }
 
+// ProxyIn is like ProxyFor with the given environment. It returns nil for an invalid address, which no request uses.
+func ProxyIn(getenv func(string) string, u *url.URL, configured string) *url.URL {
+	return curlRoute(u, configured, getenv).proxy
+}
+
 // curlRoute applies the rules of ProxyFor.
 func curlRoute(u *url.URL, configured string, getenv func(string) string) proxyRoute {
 	name, text := "HttpProxy", configured

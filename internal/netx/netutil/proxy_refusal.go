@@ -1,6 +1,21 @@
 package netutil
 
-import "net/http"
+import (
+	"net/http"
+	"net/url"
+	"strings"
+)
+
+// MayProxyRespond reports whether the response to a request for target may be the proxy's own. That is so
+// if the request needs no tunnel. The proxy may be nil.
+func MayProxyRespond(proxy, target *url.URL) bool {
+	return proxy != nil && target.Scheme == "http" && !strings.HasPrefix(proxy.Scheme, "socks")
+}
+
+// AdviseBypass says how to reach target without the proxy.
+func AdviseBypass(proxy, target *url.URL) string {
+	return "if " + target.Hostname() + " does not need the proxy " + proxy.Host + ", add it to the environment variable no_proxy"
+}
 
 // ProxyRefusalHint explains why an HTTP proxy responded to CONNECT with a status other than 200, and
 // what to do. remoteName is what the texts call the host behind the proxy, such as "archive", and
