@@ -28,9 +28,12 @@ func isAboutForwarding(notice Notice, servers []ServerStatus) bool {
 
 // ForwardFindings reports the queue of each server with Forward, and where Forward is off.
 func ForwardFindings(assessment Assessment) (findings []doctor.Finding) {
+	isOffForAll := len(assessment.serversWithoutForward()) == len(assessment.Servers)
 	for _, notice := range assessment.Notices {
 		if isAboutStudies(notice) && isAboutForwarding(notice, assessment.Servers) {
-			findings = append(findings, findingOf(FindingForward, notice))
+			finding := findingOf(FindingForward, notice)
+			finding.IsOff = notice.Kind == NoticeForwardOff && isOffForAll
+			findings = append(findings, finding)
 		}
 	}
 	for _, notice := range assessment.CompareForwarding() {
@@ -100,7 +103,6 @@ func findingOf(name string, notice Notice) doctor.Finding {
 		finding.State = doctor.StateFailed
 	case notice.Level == LevelOK:
 		finding.State = doctor.StateOK
-		finding.IsOff = notice.Kind == NoticeForwardOff
 	default:
 		finding.NeedsAttention = notice.HasDelayedStudies()
 	}
