@@ -130,7 +130,7 @@ func TestLibrarySituation_TheAdviceForACorruptImageWorks(t *testing.T) {
 	l.start()
 	corrupt := l.importInstances("patient", 16, "1.1")
 	l.awaitText("status", "is held")
-	l.awaitText("failures", "delete it in Orthanc, and then send a corrected copy")
+	l.awaitText("failures", "--since 7d --json; delete the rejected image in Orthanc, and then send a corrected copy")
 	l.respond(l.storeAll)
 	l.mustCall(t, http.MethodDelete, "/instances/"+corrupt.ID, "")
 	l.importInstances("patient", 32, "1.1")

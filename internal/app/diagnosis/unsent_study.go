@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/app/transfers"
 	"orthanc-oauth/internal/util/hint"
 )
 
@@ -59,7 +60,6 @@ func needsVerify(e resend.Entry) bool {
 
 // adviceByHold explains the decision that a held study needs. The table is read-only.
 var adviceByHold = map[resend.Hold]string{
-	resend.HoldRefused:       "the archive rejected these images; fix the cause and resend the study, or drop it",
 	resend.HoldOwnHeaders:    "repeat the original request with its HttpHeaders; or resend the study if the archive does not need those headers; or drop it",
 	resend.HoldPaused:        "the job was paused; resend the study if it should still be sent, otherwise drop it",
 	resend.HoldCancelled:     "a job that may have been cancelled on purpose is not repeated automatically; resend the study if it should still be sent, otherwise drop it",
@@ -93,6 +93,9 @@ func adviceFor(e resend.Entry) hint.Remedy {
 		return hint.Do(adviceOnSharedUID)
 	case e.State == resend.StateHeld && e.Cause.Kind.AdviceIfHeld() != "":
 		return hint.Do(e.Cause.Kind.AdviceIfHeld())
+	case e.Hold == resend.HoldRefused:
+		return hint.Do(transfers.AdviceToFindImages+"; fix the cause and resend the study, or drop it",
+			append(verifyCommand(e.Server, e.Since), "--json"))
 	case e.Hold == resend.HoldFailover:
 		return hint.Do("check with {command} whether the archive has the study; resend it if it should still be sent and was not withheld on purpose, otherwise drop it", verifyCommand(e.Server, e.Since))
 	case e.State == resend.StateHeld:

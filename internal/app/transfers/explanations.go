@@ -36,7 +36,7 @@ const hintMayBeDown = "if this Url has worked before, the archive may be down be
 var problemsByStatus = map[int]*problem.Problem{
 	http.StatusAccepted: studyProblem(
 		"the archive stored only some of the images, or modified them",
-		"see the archive's log for the affected images and the reason",
+		"see the archive's log for the reason",
 	),
 	http.StatusBadRequest: studyProblem(
 		"the archive rejects the request or the images as invalid",
@@ -107,11 +107,11 @@ var problemsByStatus = map[int]*problem.Problem{
 const hintDuplicate = "no action is needed if the archive already has the same image; a corrected image needs a new UID, or the old image must be deleted from the archive first"
 
 const (
-	hintRejection = "see the archive's log, and ask its operator whether the image is needed; if not, drop the study"
+	hintRejection = "ask the archive's operator whether the image is needed; if not, drop the study"
 	hintPatient   = "correct the patient in Orthanc or in the archive, then send the study again"
 
 	// Orthanc ignores an image that it already has, unless OverwriteInstances is set.
-	hintReplaceImage = "find the image in the archive's log, delete it in Orthanc, and then send a corrected copy from the modality; Orthanc ignores the copy as long as it has the old image"
+	hintReplaceImage = "delete the rejected image in Orthanc, and then send a corrected copy from the modality; Orthanc ignores the copy as long as it has the old image"
 )
 
 // These failure reasons concern one image or study, but pass by themselves.

@@ -9,10 +9,12 @@ import (
 	"orthanc-oauth/internal/app/cause"
 	"orthanc-oauth/internal/app/dicomweb"
 	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/util/hint"
 )
 
 // Response describes an archive's response that needs an explanation.
 type Response struct {
+	Server      string // the name of the server, for the commands in the advice
 	Status      int
 	Text        *ErrorText            // may be nil
 	StoreResult *dicomweb.StoreResult // nil unless it is a readable response to a STOW request
@@ -29,12 +31,28 @@ func (r Response) Explain(operation string) *problem.Problem {
 	if r.Status == http.StatusNotAcceptable && operation == dicomweb.OpQuery { // The usual advice is about retrievals.
 		f.Hints = []string{"the archive must answer queries in the format that the caller accepts, usually application/dicom+json; enable that format in the archive or its gateway"}
 	}
+	if r.hasRejectedImages(f) {
+		f = f.WithRemedy(hint.Do(AdviceToFindImages+"; "+f.Remedy().Advice, hint.Command{"verify", hint.ServerArgument(r.Server), "--since", "7d", "--json"}))
+	}
 	f.Cause += fmt.Sprintf(" (%s returned HTTP %d", operation, r.Status)
 	if r.StoreResult != nil && r.StoreResult.Reason != 0 {
 		f.Cause += fmt.Sprintf(", reason %04X", r.StoreResult.Reason)
 	}
 	f.Cause += ")"
 	return f
+}
+
+// AdviceToFindImages introduces verify --json. It mentions the unsent images, because Orthanc's job stops
+// at a rejected image, and nobody must delete the good images after it.
+const AdviceToFindImages = "to list the rejected images and any that were not sent yet, run {command}"
+
+// hasRejectedImages reports whether the response, whose explanation is f, blames images that an operator has to find.
+func (r Response) hasRejectedImages(f *problem.Problem) bool {
+	result := r.StoreResult
+	if result == nil {
+		return false
+	}
+	return result.Failed > 0 && f.StudySpecific && !f.AlreadyPresent && ReasonIsAboutInstance(result.Reason)
 }
 
 // ExplainProbe decides what the response to a probe query means for uploads. Not every error is a
