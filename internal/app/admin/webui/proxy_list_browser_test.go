@@ -68,6 +68,33 @@ func TestUnsent_OffersResendOnlyForTheStudiesOfForward(t *testing.T) {
 	b.wantNoErrors(origin)
 }
 
+func TestUnsent_SeparatesTheStudiesOfForwardFromThoseThatNeedTheCommand(t *testing.T) {
+	b, s := openTab(t), proxyListScene(false)
+	for _, digit := range []string{"0", "1"} {
+		forwarded := s.backlog.entries[0] // Both kinds have failed for the same cause.
+		forwarded.Study = strings.Repeat(digit, 8) + waitingStudy[8:]
+		forwarded.NextAttemptAt = time.Now().Add(time.Minute)
+		s.backlog.entries = append(s.backlog.entries, forwarded)
+		s.backlog.forwarded = append(s.backlog.forwarded, forwarded.Study)
+	}
+	origin, at := serveScene(t, s)
+	b.loadPage(at, desktop)
+	b.awaitStudyRows(3)
+	const groups = "#unsent .group :is([data-is=count], [data-is=sender])"
+	if got := b.visible(groups); got != "2 studies|Sent automatically when the archive works.|1 study|Not sent automatically. Run orthanc-oauth resend azure." {
+		t.Errorf("the groups are %s", got)
+	}
+
+	b.click("#unsent header [data-act=resend]")
+	b.awaitStudyRows(1)
+	b.awaitAction()
+	b.wantText("#unsent-result", "The resend of 2 of 3 waiting studies for azure has begun. This does not cover the failed uploads of users and scripts.")
+	if got := b.visible(groups); got != "1 study" { // The panel has the command.
+		t.Errorf("without the studies of Forward, the groups are %s", got)
+	}
+	b.wantNoErrors(origin)
+}
+
 func TestUnsent_DoesNotAdviseToResendADeletedStudy(t *testing.T) {
 	b, s := openTab(t), proxyListScene(false)
 	s.orthanc.statusOf = map[string]int{waitingStudy: http.StatusNotFound}

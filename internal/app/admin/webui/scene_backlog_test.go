@@ -25,7 +25,8 @@ type sceneBacklog struct {
 	changeAzure func(*resend.ServerSummary) // It adds the facts about that server that no entry shows.
 
 	queuedFor     []string
-	isSlow        bool // a resend leaves waitingStudy in the list, as being sent
+	forwarded     []string // the studies whose upload by Forward has failed
+	isSlow        bool     // a resend leaves waitingStudy in the list, as being sent
 	jobsBeingRead int
 	isManual      bool // the setting Resend is off
 	hasProxyList  bool // the DICOMweb plugin is that of Debian 12, or this is a sidecar
@@ -46,11 +47,16 @@ func (b *sceneBacklog) List(context.Context) []resend.Entry {
 	defer b.mu.Unlock()
 	entries := slices.Clone(b.entries)
 	for i, e := range entries {
-		if b.hasProxyList && e.State != resend.StateLost && !e.IsQueued { // Only the studies of Forward are the engine's.
+		if b.isInProxyList(e) {
 			entries[i].ID = e.Server + "/" + e.Study
 		}
 	}
 	return entries
+}
+
+// isInProxyList reports whether only the command can resend an entry. Only the studies of Forward are the engine's.
+func (b *sceneBacklog) isInProxyList(e resend.Entry) bool {
+	return b.hasProxyList && e.State != resend.StateLost && !e.IsQueued && !slices.Contains(b.forwarded, e.Study)
 }
 
 func (b *sceneBacklog) Summary() (summary resend.Summary) {
@@ -131,11 +137,16 @@ func (b *sceneBacklog) apply(action string, s resend.Selection) (resend.Selected
 	}
 	b.actions = append(b.actions, description)
 	var names, uploading []resend.StudyName
+	var leftToCommand int
 	b.entries = slices.DeleteFunc(b.entries, func(e resend.Entry) bool {
 		isCounted := s.Counted == nil || s.Counted[e.Fingerprint()]
 		isOfServer := (s.Server == "" || s.Server == e.Server) && (s.State == "" || s.State == e.State) && isCounted || slices.Contains(s.AlsoFor, e.Server)
 		matches := isOfServer && (s.Study == "" || s.Study == cmp.Or(e.Study, resend.Unknown)) &&
 			(e.State == resend.StateLost || e.State == resend.StateUnchecked) == (action == "acknowledge")
+		if matches && action == "resend" && b.isInProxyList(e) {
+			leftToCommand++
+			return false
+		}
 		if matches {
 			names = append(names, resend.StudyName{Server: e.Server, Study: e.Study})
 		}
@@ -147,7 +158,7 @@ func (b *sceneBacklog) apply(action string, s resend.Selection) (resend.Selected
 	if len(names) == 0 && s.Study != "" {
 		return resend.Selected{}, resend.ErrNoMatch
 	}
-	return resend.Selected{Studies: len(names), Instances: len(names), Names: names, Uploading: uploading}, nil
+	return resend.Selected{Studies: len(names), Instances: len(names), Names: names, Uploading: uploading, LeftToCommand: leftToCommand}, nil
 }
 
 func (b *sceneBacklog) changeEntry(study string, change func(*resend.Entry)) {

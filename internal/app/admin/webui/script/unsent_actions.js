@@ -93,14 +93,20 @@ async function followResend() {
 
 const adviceIfTooLate = 'Studies that have left the list have probably been sent. Check the archive.';
 
+// describeBegunResend says how many of the studies with the given name a resend has begun to send.
+function describeBegunResend({studies, progress, left_held: leftHeld, left_to_command: leftToCommand}, name) {
+  const isPartial = leftHeld || leftToCommand;
+  if (studies > 0) return 'the resend of ' + (isPartial ? formatCount(studies) + ' of ' : '') + name + ' has begun';
+  if (leftHeld || !isResendRunning(progress)) return 'no study to resend';
+  return 'the resend of ' + (leftToCommand ? 'the queue of Forward' : name) + ' has begun';
+}
+
 // describeUnsentResult describes the result of an action on the studies with the given name. The notes of
 // a drop come first, because they say which images can still be sent.
-function describeUnsentResult({status, summary, outcome, studies, progress, left_held: leftHeld, left_queued: leftQueued, notes = [], notes_do: advice = []}, name) {
+function describeUnsentResult(result, name) {
+  const {status, summary, outcome, studies, left_queued: leftQueued, notes = [], notes_do: advice = []} = result;
   if (status === 'acknowledged') return summary;
-  if (status === 'resent') {
-    const hasBegun = studies > 0 || !leftHeld && isResendRunning(progress);
-    return [hasBegun ? 'the resend of ' + (leftHeld ? formatCount(studies) + ' of ' : '') + name + ' has begun' : 'no study to resend', ...notes].map(asSentence).join(' ');
-  }
+  if (status === 'resent') return [describeBegunResend(result, name), ...notes].map(asSentence).join(' ');
   const text = [...notes.flatMap((note, i) => [note, advice[i]]), outcome].map(asSentence).join(' ');
   if (studies === 0 && !leftQueued) throw new RouteError(text + ' ' + adviceIfTooLate);
   return text;
