@@ -31,7 +31,7 @@ func TestDrop_NamesTheServersThatStillListADroppedStudy(t *testing.T) {
 		w := serveRequest(t, h, http.MethodPost, routePrefix+"unsent/drop", `{"server": "pacs", "state": "waiting"}`, "Content-Type", "application/json")
 		must(t, json.Unmarshal(w.Body.Bytes(), &response))
 		result := response.Data
-		wantEqual(t, "the notes", strings.Join(result.Notes[1:], "|"), want)
+		wantEqual(t, "the notes", strings.Join(result.Notes[:len(result.Notes)-1], "|"), want)
 		wantEqual(t, "the advice", len(result.NoteAdvice), len(result.Notes))
 		wantEqual(t, "the summary has the note", strings.Contains(result.Summary, want), true)
 		wantEqual(t, "the outcome", result.Outcome, "dropped 2 studies (2 images): a, b")

@@ -77,7 +77,8 @@ func TestUnsent_ActsOnSingleStudies(t *testing.T) {
 	b.click(panel(2, "li [data-act=drop]"))
 	b.answerDialog("Drop study 8a8cf898-ca27c490 for research?", "#confirmed")
 	b.awaitStudyRows(1)
-	b.wantText("#unsent-result", "Dropped 1 study (1 image): "+heldStudy+".")
+	b.wantText("#unsent-result", "This drop withholds no study from research, so later images are still sent unless the study was withheld before, "+
+		"and what has arrived stays in the archive. To withhold a study, run orthanc-oauth unsent drop --study "+heldStudy+" --withhold. Dropped 1 study (1 image): "+heldStudy+".")
 	b.click("#unsent li [data-act=acknowledge]")
 	b.answerDialog("Acknowledge study b9c08539-26f93bde for azure?", "#confirmed")
 	wantActions(t, s, "drop server=research study="+heldStudy+" state=held", "acknowledge server=azure study="+lostStudy+" state=lost")
@@ -109,7 +110,7 @@ func TestUnsent_DropCoversTheOtherServersUnlessTheyAreDeselected(t *testing.T) {
 		b.answerDialog(question, button)
 	}
 	wantActions(t, s, "drop server=research study="+heldStudy+" state=held also_for=[offsite]")
-	if got := b.visible("#unsent-result"); !strings.HasPrefix(got, "1 dropped study is still unsent for <b>cloud</b>, and can be sent there.") {
+	if got := b.visible("#unsent-result"); !strings.HasPrefix(got, "A dropped study is still unsent or queued for <b>cloud</b>, and can be sent there.") {
 		t.Errorf("the result is %q", got)
 	}
 	b.click(`#unsent li [aria-label$="for azure"][data-act=drop]:not([hidden])`)
@@ -133,7 +134,7 @@ func TestUnsent_ShowsTheNotesOfADropFirstAndUncut(t *testing.T) {
 	b.click(panel(1, "footer [data-act=drop]"))
 	b.answerDialog("Drop 20 held studies for research?", "#confirmed")
 	got := b.visible("#unsent-result")
-	if !strings.HasPrefix(got, "20 dropped studies are still unsent for "+strings.Join(servers, ", ")) || !strings.HasSuffix(got, heldStudy[8:]+".") {
+	if !strings.HasPrefix(got, "A dropped study is still unsent or queued for "+strings.Join(servers, ", ")) || !strings.HasSuffix(got, heldStudy[8:]+".") {
 		t.Errorf("the result is %q", got)
 	}
 	b.wantNoOverflow()
