@@ -74,3 +74,12 @@ func TestAssume_CountsOnlyForItsServer(t *testing.T) {
 		t.Errorf("the record is %v", r)
 	}
 }
+
+func TestDrop_ThatDoesNotWithholdLeavesADamagedRecord(t *testing.T) {
+	study := &fakeStudy{}
+	study.store("{damaged")
+	mustAdd(t, study, "archive", first)
+	if study.text != "{damaged" {
+		t.Errorf("the record is %s", study.text)
+	}
+}

@@ -131,7 +131,7 @@ func (f *follower) recall(s *study, own mark, studyOf map[string]string) error {
 		return err
 	}
 	dropped, err := droprecord.Read(f.client, s.id)
-	if err != nil {
+	if err != nil && !errors.Is(err, droprecord.ErrDamaged) { // The engine lists such a study.
 		return err
 	}
 	isQueued := map[string]bool{}

@@ -67,13 +67,14 @@ func TestPlugin_ShowsTheImagesThatForwardIsNotGoingToSend(t *testing.T) {
 	})
 }
 
-// Locating the dropped images can take long, and Forward must not send the study meanwhile.
+// Locating the dropped images can take long, and Forward must not send the study meanwhile. This Orthanc
+// does not report the end of its log, so Forward holds all images of a withheld study, and skips those of the other one.
 func TestPlugin_KeepsADroppedStudyFromForwardBeforeItLocatesTheImages(t *testing.T) {
 	for name, c := range map[string]struct {
 		failure          attempt
 		withholds, skips bool
 	}{
-		"a waiting study": {attempt{}, true, true},
+		"a waiting study": {attempt{}, true, false},
 		"own headers":     {attempt{headers: "tenant"}, false, true},
 		"a rejection":     {attempt{outcome: upload.OutcomeRefused}, false, false},
 	} {
@@ -87,7 +88,7 @@ func TestPlugin_KeepsADroppedStudyFromForwardBeforeItLocatesTheImages(t *testing
 				go s.Drop(t.Context(), resend.Selection{Study: "real-a"})
 				time.Sleep(storeTimeout / 2)
 				record, err := droprecord.Read(orthanc.Client{Transport: d}, "real-a")
-				if err != nil || record.Withholds("pacs") != c.withholds || record.SkipsChange("pacs", "a.2", 0) != c.skips {
+				if err != nil || record.Withholds("pacs") != c.withholds || record.SkipsChange("pacs", "a.2", 7) != c.skips {
 					t.Errorf("the record is %v, %v", record, err)
 				}
 				d.failsBelow.Store("")

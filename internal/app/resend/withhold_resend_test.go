@@ -124,7 +124,7 @@ func TestBulkResend_ThatStaysOpenLeavesADroppedStudy(t *testing.T) {
 	})
 }
 
-func TestResend_ByNameEndsTheEffectOfADrop(t *testing.T) {
+func TestResend_ByNameSendsTheHeldImagesOfADroppedStudy(t *testing.T) {
 	withOrthanc(t, orthancOptions{manual: true}, func(m *member) {
 		m.dropBeforeAJobFails(nil)
 		release := m.occupyWorkers(2)

@@ -13,7 +13,8 @@ type resultKind int
 
 const (
 	resultArrived resultKind = iota
-	resultHeld               // The study was held before the resend, was dropped, or the rules leave it out.
+	resultHeld               // The study was held before the resend, or the rules leave it out.
+	resultDropped            // The resend has held the study after a drop.
 	resultNowHeld
 	resultUnanswered
 	resultDeclined
@@ -32,7 +33,7 @@ const (
 var whyUnsent = map[resultKind]string{
 	resultNowHeld:     "held, because you have not confirmed it; use unsent resend --study or unsent drop --study",
 	resultUnanswered:  "not confirmed by you; run the command at a terminal, where it asks, or see its help",
-	resultDeclined:    "you have declined; repeat this command, or withhold a study with unsent drop --study",
+	resultDeclined:    "you have declined; repeat this command, or drop a study with unsent drop --study, and add --withhold if it must never arrive",
 	resultCancelled:   "a job was cancelled when the upload failed; drop the study, or select it with unsent resend --study",
 	resultDeleted:     "Orthanc no longer has all of the images; if another Orthanc has sent them, give its address with --orthanc; otherwise send them again from their source, or drop the study",
 	resultStopped:     "not sent yet; repeat this command",

@@ -42,7 +42,7 @@ function explainDrop(selection, studies) {
     studies.some((entry) => entry.sending) && 'Some of these images are being sent now, and may still arrive. ',
     'No further upload of the missing images will begin, and this list will no longer show them. ',
     studies.some((entry) => entry.hold === 'refused') && 'Rejected images are only given up, so the other images of their study can still be sent. ',
-    selection.study && selection.state === 'waiting' ? 'This withholds the whole study from that server, and later images are held. ' : 'This withholds no study, so later images are still sent. ',
+    selection.study && selection.state === 'waiting' ? 'This withholds the whole study from that server, including later images. ' : 'This withholds no study from that server, so later images are still sent. ',
     'A drop cannot stop an upload that has begun. Nothing is deleted from Orthanc.',
   ];
 }
@@ -59,7 +59,7 @@ function confirmUnsentAction(action, selection, list) {
   }[action];
   const details = action === 'drop' ? {
     caution: describeOtherArchives(selection, list.snapshot),
-    title: 'The study is unsent for other servers too. Also drop it for:',
+    title: 'The study is unsent for other servers too, and a drop withholds it where it is waiting. Also drop it for:',
     choices: selection.study ? Object.keys(list.snapshot.also_unsent || {}).sort() : [],
   } : {caution: action === 'resend' && describeLeftOut(selection, list.snapshot)};
   return askToConfirm(capitalize(action) + ' ' + describeSelection(selection, list) + '?', explanation, capitalize(action), details);
