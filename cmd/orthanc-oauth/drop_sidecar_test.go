@@ -76,24 +76,26 @@ func TestDrop_AtASidecarKeepsTheScriptFromSendingDroppedImages(t *testing.T) {
 	}
 	l.awaitJobs("Failure", 3)
 	l.restart(func(page string) string { return page })
-	withheld, givenUp, droppedTwice := failed[0].ParentStudy, failed[1].ParentStudy, failed[2].ParentStudy
+	dropped, givenUp, withheld := failed[0].ParentStudy, failed[1].ParentStudy, failed[2].ParentStudy
 	l.failJob(resources(failed[0].ID))
 	l.failWith(rejectImages)
 	if l.orthanc.Post(t.Context(), "/dicom-web/servers/cloud/stow", resources(failed[1].ID, failed[2].ID), nil) == nil {
 		t.Fatal("the job has succeeded")
 	}
 	l.failWith(nil)
-	l.wantList(withheld+" 1", givenUp+" 1 refused", droppedTwice+" 1 refused")
-	l.run("unsent drop --all", exitOK, 0, "dropped 3 studies: ", "6 other images of the same studies", "unsent drop --server pacs --study STUDY")
-	l.run("unsent drop --server pacs --study "+droppedTwice, exitOK, 0, "withheld the whole study (4 images) from cloud")
+	l.wantList(dropped+" 1", givenUp+" 1 refused", withheld+" 1 refused")
+	l.run("unsent drop --all", exitOK, 0, "dropped 3 studies: ", "later images are still sent", "unsent drop --study STUDY --withhold")
+	l.run("unsent drop --server pacs --study "+givenUp, exitFailed, 0, "no unsent study matches")
+	l.run("unsent drop --server pacs --withhold --study "+withheld, exitOK, 0, "withheld study "+withheld+" from pacs")
 
-	l.expectImages("the script", 3+3, func() {
+	l.expectImages("the script", 1+4, func() {
 		for number := 1; number <= 3; number++ {
 			l.store(l.orthanc, proctest.SyntheticStudy(number, 5)[4:])
 		}
-		l.awaitJobs("Success", 3)
+		l.awaitJobs("Success", 2)
+		l.awaitSkip(withheld, "it is withheld")
 	})
-	l.expect("cloud --dropped", exitOK, givenUp+" dropped 0 of 5, and 1 dropped", withheld+" dropped 0 of 5, and 4 dropped")
+	l.expect("cloud --dropped", exitOK, givenUp+" dropped 0 of 5, and 1 dropped", dropped+" dropped 0 of 5, and 4 dropped", withheld+" dropped 0 of 5, and 5 dropped")
 }
 
 func TestDrop_AtASidecarLetsTheScriptSendACorrectedImage(t *testing.T) {
@@ -126,8 +128,8 @@ func TestDrop_AtASidecarLetsTheScriptSendACorrectedImage(t *testing.T) {
 	l.failWith(nil)
 	l.run("resend --yes", exitOK, 1, "1 study has arrived")
 
-	l.run("unsent drop --study "+study, exitOK, 0, "withheld the whole study")
-	l.expectImages("the script after the study was withheld", 1, func() {
+	l.run("unsent drop --study "+study, exitFailed, 0, "no unsent study matches")
+	l.expectImages("the script after a repeated drop", 2, func() {
 		l.store(l.orthanc, images[2:])
 		l.awaitJobs("Success", 3)
 	})
@@ -137,13 +139,18 @@ func TestDrop_OfAPartlyReadRejectionLeavesTheRestToBeSentOrWithheld(t *testing.T
 	t.Parallel()
 	l := startUncheckedLab(t)
 	sent, withheld := l.store(l.orthanc, studyOfSize(1, 20)), l.store(l.orthanc, studyOfSize(2, 20))
-	l.failPartlyWith(http.StatusBadRequest, resources(sent))
-	l.failPartlyWith(http.StatusBadRequest, resources(withheld))
+	cleared := l.store(l.orthanc, studyOfSize(3, 20))
+	for _, study := range []string{sent, withheld, cleared} {
+		l.failPartlyWith(http.StatusBadRequest, resources(study))
+	}
 	var list struct{ Data admin.UnsentList }
 	l.must(l.sidecar.Get(t.Context(), "/dicomweb-oauth/unsent?study="+sent, &list))
 	l.run("unsent drop --all", exitOK, 0, "only the rejected images were given up")
-	l.wantList("0", sent+" 0", withheld+" 0")
-	l.run("unsent drop --study "+withheld, exitOK, 0, "dropped 1 study")
+	l.run("unsent drop --all", exitOK, 0, "nothing to do", "add --state waiting")
+	l.run("unsent drop --study "+sent, exitFailed, 0, "add --state waiting")
+	l.wantList("0", sent+" 0", withheld+" 0", cleared+" 0")
+	l.run("unsent drop --withhold --study "+withheld, exitOK, 0, "withheld study")
+	l.run("unsent drop --state waiting --study "+cleared, exitOK, 0, "dropped 1 study")
 	l.run("resend --yes", exitOK, 20-list.Data.Studies[0].Instances, "1 study has arrived")
 	l.wantList()
 }
@@ -155,7 +162,7 @@ func TestDrop_AtASidecarLetsResendSendOnlyTheLaterImages(t *testing.T) {
 		images := studyOfSize(1, 24)
 		study := l.store(l.orthanc, images[:12])
 		l.failPartly(resources(study))
-		l.run("unsent drop --study "+study, exitOK, 0, "dropped 1 study")
+		l.run("unsent drop --all", exitOK, 0, "dropped 1 study")
 		later, err := l.orthanc.ImportInstances(t.Context(), images[12:])
 		l.must(err)
 		var ids []string

@@ -15,7 +15,7 @@ func rejectImages(w http.ResponseWriter, r *http.Request) {
 }
 
 // Depending on the DICOMweb plugin, either the engine or the proxy's list has the rejected image.
-func TestDrop_GivesUpARejectedImageAndWithholdsTheStudyOnlyTheSecondTime(t *testing.T) {
+func TestDrop_GivesUpARejectedImageAndWithholdsTheStudyOnlyWithTheFlag(t *testing.T) {
 	t.Parallel()
 	l := startSendLab(t, true)
 	l.setIntercept(func(w http.ResponseWriter, r *http.Request, _ string) bool {
@@ -36,19 +36,19 @@ func TestDrop_GivesUpARejectedImageAndWithholdsTheStudyOnlyTheSecondTime(t *test
 	givenUp := rejectFirstImage(1, 4)
 	// Two Orthancs on one database get the first drop at the same time.
 	sameOrthanc := strings.Replace(l.orthanc.Base, "127.0.0.1", "localhost", 1)
-	if got := l.operate("unsent drop --study " + givenUp + " " + sameOrthanc); strings.Contains(got.out, "withheld the") {
+	if got := l.operate("unsent drop --study " + givenUp + " " + sameOrthanc); strings.Contains(got.out, "is withheld") {
 		t.Errorf("the first drop says:\n%s", got.out)
 	}
 	wantTexts(t, l.operate("unsent drop --state held --study "+givenUp), exitFailed, "no unsent study matches")
 	wantTexts(t, l.operate("unsent drop --server other --study "+givenUp), exitFailed)
+	wantTexts(t, l.operate("unsent drop --study "+givenUp), exitFailed, "no unsent study matches", "unsent drop --study "+givenUp+" --withhold")
 	withheld := rejectFirstImage(2, 3)
-	wantTexts(t, l.operate("unsent drop --all"), exitOK, "2 other images of the study can still be sent", "unsent drop --server archive --study "+withheld)
-	wantTexts(t, l.operate("unsent drop --server archive --study "+withheld), exitOK, "withheld the whole study (3 images) from archive")
+	dropped := l.operate("unsent drop --all")
+	wantTexts(t, dropped, exitOK, "the other and later images are still sent")
+	wantTexts(t, pasteWithholdCommand(t, dropped), exitOK, "withheld study "+withheld+" from every server")
 	wantTexts(t, l.operate("unsent drop --study "+withheld), exitFailed, "no unsent study matches")
 	rejectFirstImage(3, 1)
-	if got := l.operate("unsent drop --all"); got.code != exitOK || strings.Contains(got.out, "other image") {
-		t.Errorf("the drop of a study without other images says:\n%s", got.out)
-	}
+	wantTexts(t, l.operate("unsent drop --all"), exitOK, "dropped 1 study")
 
 	l.intercept.Store(nil)
 	l.expect("archive --all", exitFailed, givenUp+" missing 3 of 4, and 1 dropped", "2 dropped")

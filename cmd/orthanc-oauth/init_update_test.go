@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -27,10 +28,8 @@ func (e *initEnv) writtenSection() writtenSection {
 func wantTexts(t *testing.T, got commandResult, code int, texts ...string) {
 	t.Helper()
 	output := strings.Join(strings.Fields(got.out+got.errOut), " ")
-	for _, text := range texts {
-		if got.code != code || !strings.Contains(output, text) {
-			t.Errorf("want code %d and %q, got %d: %s", code, text, got.code, output)
-		}
+	if got.code != code || slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(output, text) }) {
+		t.Errorf("want code %d and %q, got %d: %s", code, texts, got.code, output)
 	}
 }
 

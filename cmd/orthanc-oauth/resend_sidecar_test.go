@@ -135,7 +135,7 @@ func (l *sidecarLab) commandLine(line string) []string {
 // run runs a command, and checks its exit code and how many images it has sent.
 func (l *sidecarLab) run(line string, code, images int, texts ...string) {
 	l.t.Helper()
-	l.expectImages(line, images, func() { wantTexts(l.t, runCommand(l.t, "", l.commandLine(line)...), code, append(texts, "")...) })
+	l.expectImages(line, images, func() { wantTexts(l.t, runCommand(l.t, "", l.commandLine(line)...), code, texts...) })
 }
 
 // expectImages checks how many images the archive gets during a step.
@@ -236,7 +236,8 @@ func TestResend_WithASidecarSendsExactlyTheListedImages(t *testing.T) {
 		t.Errorf("verify offers %s, which must not include the dropped study", ids)
 	}
 	l.failJob(resources(withheld))
-	l.run("resend pacs --yes", exitFailed, 0, "dropped earlier")
+	l.run("resend pacs --yes", exitFailed, 0, "1 held study was not sent")
+	l.wantList(deleted+" 1", withheld+" 2 cancelled")
 	l.run("unsent resend --study "+withheld, exitOK, 2)
 }
 

@@ -126,7 +126,7 @@ func (l *sidecarLab) answer(typed string, code, images int, texts ...string) {
 	var out strings.Builder
 	l.expectImages("resend at a terminal", images, func() {
 		got := run(l.commandLine("resend"), terminal, &out, &out)
-		wantTexts(l.t, commandResult{code: got, out: out.String()}, code, append(texts, "")...)
+		wantTexts(l.t, commandResult{code: got, out: out.String()}, code, texts...)
 	})
 }
 
@@ -235,15 +235,17 @@ func TestResend_OfOneStudySendsNothingOfItsDroppedJob(t *testing.T) {
 	l.failPartly(resources(ids[:20]...))
 	l.run("unsent drop --study "+study, exitOK, 0)
 	l.failJob(resources(ids[20]))
+	l.run("unsent resend --study "+study, exitOK, 0, "1 held study was not sent")
 	l.run("unsent resend --study "+study, exitOK, 1)
 
 	l.failPartly(resources(ids[21:]...))
+	l.run("unsent resend --study "+study, exitOK, 0, "1 held study was not sent")
 	if l.jobsNameImages() {
 		l.run("unsent resend --study "+study, exitOK, 20)
 		l.run("resend --yes", exitOK, 0)
 		l.wantList()
 	} else {
-		l.run("unsent resend --study "+study, exitFailed, 0, "its job may have had only a part")
+		l.run("unsent resend --yes --study "+study, exitOK, l.countListedImages(study))
 	}
 }
 
@@ -481,7 +483,7 @@ func TestResend_AsksAboutTheRestOfAJobWhoseDroppedStudyHasFailedAgain(t *testing
 	dropped, _, _ := l.failJobOfThreeStudies()
 	l.run("unsent drop --all", exitOK, 0)
 	l.failPartly(resources(dropped))
-	l.run("resend", exitFailed, 0, "dropped earlier")
+	l.run("resend", exitFailed, 0, "1 held study was not sent")
 }
 
 func TestResend_AsksNothingAboutAJobWithoutADroppedStudy(t *testing.T) {
@@ -508,8 +510,10 @@ func TestDrop_WithholdsAStudyThatOnlyAFailedJobNames(t *testing.T) {
 	if !l.jobsNameImages() {
 		return
 	}
-	wantTexts(t, runCommand(t, "", "unsent", "drop", "--study", second, "--sidecar="+l.fleet.Dir()+"/sidecar.json", "--orthanc", l.orthanc.Base), exitFailed, "nothing was dropped", "requires a login")
-	l.run("unsent drop --study "+second, exitOK, 0, "dropped 1 study")
+	wantTexts(t, runCommand(t, "", "unsent", "drop", "--withhold", "--study", second, "--sidecar="+l.fleet.Dir()+"/sidecar.json", "--orthanc", l.orthanc.Base), exitFailed, "was not withheld", "requires a login")
+	unlisted := runCommand(t, "", l.commandLine("unsent drop --study "+second)...)
+	wantTexts(t, unlisted, exitFailed, "is not in the list")
+	wantTexts(t, pasteWithholdCommand(t, unlisted), exitOK, "withheld study "+second)
 	l.must(l.orthanc.Post(t.Context(), "/dicom-web/servers/cloud/stow", resources(third), nil))
 	l.run("unsent drop --study "+third, exitFailed, 0, "is not in the list")
 	l.run("resend", exitOK, 20, "1 study has arrived")

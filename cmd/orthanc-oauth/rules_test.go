@@ -21,15 +21,21 @@ import (
 // setRules changes the settings of the plugin's server, and reloads.
 func (l *sendLab) setRules(settings map[string]any) {
 	l.t.Helper()
-	text, err := os.ReadFile(l.configFile)
-	l.must(err)
-	var file map[string]any
-	l.must(json.Unmarshal(text, &file))
-	maps.Copy(file["DicomWebOAuth"].(map[string]any)["Servers"].(map[string]any)["archive"].(map[string]any), settings)
-	text, err = json.Marshal(file)
-	l.must(err)
-	l.must(os.WriteFile(l.configFile, text, 0o600))
+	editServers(l.t, l.configFile, func(servers map[string]any) { maps.Copy(servers["archive"].(map[string]any), settings) })
 	wantTexts(l.t, l.operate("reload"), exitOK)
+}
+
+// editServers changes the Servers in the file of a plugin or a sidecar.
+func editServers(t *testing.T, path string, edit func(servers map[string]any)) {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	must(t, err)
+	var file map[string]any
+	must(t, json.Unmarshal(text, &file))
+	edit(file["DicomWebOAuth"].(map[string]any)["Servers"].(map[string]any))
+	text, err = json.Marshal(file)
+	must(t, err)
+	must(t, os.WriteFile(path, text, 0o600))
 }
 
 func (l *sendLab) operate(args string) commandResult {

@@ -231,7 +231,7 @@ func TestSend_LeavesOutStudiesThatMustNotBeSent(t *testing.T) {
 		renamed[i].Raw = renamed[i].Encode(16)
 	}
 	l.store(l.archive, renamed)
-	l.expectSend("--all --yes", exitInconclusive, 3, "1 study, with images that were dropped", dropped[0].ParentStudy, "other UIDs", ids[1], "1 arrived", "2 left out")
+	l.expectSend("--all --yes", exitInconclusive, 3, "1 study, withheld, or with images that were dropped", dropped[0].ParentStudy, "other UIDs", ids[1], "1 arrived", "2 left out")
 	l.expectSend(l.writeList(ids[1]), exitInconclusive, 0)
 	l.expectSend(l.writeList(dropped[0].ParentStudy), exitOK, 0, "were dropped")
 

@@ -117,6 +117,13 @@ func TestUnsent_ActionsSendExactlyTheSelection(t *testing.T) {
 		"drop --server=typo":                            {exitFailed, ""},
 		"drop":                                          {exitUsage, ""},
 		"drop --server=pacs --study=":                   {exitUsage, ""},
+		"drop --withhold":                               {exitUsage, ""},
+		"drop --withhold --all":                         {exitUsage, ""},
+		"drop --withhold --server=pacs":                 {exitUsage, ""},
+		"drop --withhold --study=":                      {exitUsage, ""},
+		"drop --withhold --study=s --state=waiting":     {exitUsage, ""},
+		"resend --withhold --study=s":                   {exitUsage, ""},
+		"drop --withhold --study=unknown":               {exitFailed, ""},
 		"drop --state=gone":                             {exitUsage, ""},
 	} {
 		backlog := new(scriptedBacklog)
