@@ -1,7 +1,6 @@
 package proxyresend
 
 import (
-	"maps"
 	"slices"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
@@ -123,9 +122,7 @@ func (s *study) countDeleted() int {
 
 // hasUnlistedImages reports whether images are missing of which neither the list nor a job says that they were to be sent.
 func (s *study) hasUnlistedImages() bool {
-	return slices.ContainsFunc(slices.Collect(maps.Keys(s.isMissing)), func(id string) bool {
-		return !s.record.Images.Has(keyOf(s.images[id])) && !s.delivery.jobImages[s.id][id]
-	})
+	return len(s.keysOf(func(id string) bool { return s.isMissing[id] && !s.wasInJob(s.images[id]) })) > 0
 }
 
 // hasOnlyFailedImages reports whether the upload of each missing image is known to have failed.
