@@ -46,3 +46,18 @@ func TestUnsentActions_DoNotCallAStudySentBesideAnUncheckedEntry(t *testing.T) {
 		}
 	}
 }
+
+func TestDrop_ThatFindsNothingEndsWithTheCommandThatWithholds(t *testing.T) {
+	const study = "27f7126f-4f66fb14-03f4081b-f9341db2-53925988"
+	for _, noMatch := range []error{resend.ErrNoMatch, resend.ErrOnlyQueued, resend.ErrListIncomplete} {
+		for action, want := range map[string]bool{"drop": true, "resend": false} {
+			h := newTestHandler(t, func(config *Config) {
+				config.Backlog = &fakeBacklog{act: func(resend.Selection) (resend.Selected, error) { return resend.Selected{}, noMatch }}
+			})
+			w := serveRequest(t, h, http.MethodPost, routePrefix+"unsent/"+action, `{"study": "`+study+`"}`, "Content-Type", "application/json")
+			if body := w.Body.String(); w.Code != http.StatusNotFound || strings.Contains(body, "unsent drop --study "+study+` --withhold"`) != want {
+				t.Errorf("%s after %q: %d %s", action, noMatch, w.Code, body)
+			}
+		}
+	}
+}

@@ -24,7 +24,7 @@ func TestResults_KeepEachCauseAndLeaveOutWhatIsNoFailure(t *testing.T) {
 }
 
 func TestResults_CountEveryOtherKindAsUnsent(t *testing.T) {
-	for kind := resultHeld + 1; kind <= resultNotCleared; kind++ {
+	for kind := resultDropped + 1; kind <= resultNotCleared; kind++ {
 		r := results{}
 		r.add(kind, "")
 		if len(r.describeUnsent()) != 1 {
