@@ -14,7 +14,7 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/ops/admin"
 )
 
 const adminRoot = "/dicomweb-oauth/"

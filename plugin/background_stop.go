@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/delivery/resend"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/delivery/resend"
 )
 
 func backgroundStopWith(c resend.Capabilities) *backgroundStop {

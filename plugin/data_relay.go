@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/datapath/problem"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 

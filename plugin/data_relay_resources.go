@@ -12,8 +12,8 @@ import (
 	"net/http"
 	"strings"
 
-	"orthanc-oauth/internal/app/orthanc"
-	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/datapath/problem"
+	"orthanc-oauth/internal/domain/orthanc"
 )
 
 // maxResourceList limits the size of a JSON list of resources to send. It allows over 300,000 ids.

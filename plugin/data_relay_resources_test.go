@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"testing"
 
-	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/domain/orthanc"
 )
 
 // oneSeriesOrthanc has the series "5e" with one instance. A request for failingURI fails as after an exception.

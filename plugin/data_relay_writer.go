@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 
 	"orthanc-oauth/internal/app/node"
-	"orthanc-oauth/internal/app/problem"
-	"orthanc-oauth/internal/app/reply"
+	"orthanc-oauth/internal/datapath/problem"
+	"orthanc-oauth/internal/datapath/reply"
 )
 
 // streamThreshold is how much of a response is buffered before streaming begins. A response that is

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/domain/orthanc"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/domain/orthanc"
 )
 
 // resubmitCounter is an Orthanc that counts the requests to resubmit a job.

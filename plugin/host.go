@@ -5,7 +5,7 @@ import (
 	"errors"
 	"log/slog"
 
-	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/domain/orthanc"
 )
 
 // errDetached is returned by calls into Orthanc after Finalize, when the plugin context pointer is

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync"
 
-	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/domain/orthanc"
 )
 
 // fakeOrthanc imitates the observed behaviour of Orthanc with its DICOMweb plugin: servers are

@@ -15,8 +15,8 @@ import (
 
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/node"
-	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/app/resend/upload"
+	"orthanc-oauth/internal/delivery/resend"
+	"orthanc-oauth/internal/domain/upload"
 	"orthanc-oauth/internal/testkit/waitfor"
 )
 

@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/droprecord"
-	"orthanc-oauth/internal/app/proxylist"
+	"orthanc-oauth/internal/delivery/droprecord"
+	"orthanc-oauth/internal/delivery/proxylist"
+	"orthanc-oauth/internal/ops/admin"
+	"orthanc-oauth/internal/ops/diagnosis"
 )
 
 // Every DICOMweb plugin must pass this test. Before version 1.18, the proxy keeps the list.

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/forward"
-	"orthanc-oauth/internal/app/proxylist"
-	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/app/resend/upload"
+	"orthanc-oauth/internal/delivery/forward"
+	"orthanc-oauth/internal/delivery/proxylist"
+	"orthanc-oauth/internal/delivery/resend"
+	"orthanc-oauth/internal/domain/upload"
 )
 
 // These are Orthanc's defaults.

@@ -10,9 +10,9 @@ import (
 	"sync"
 	"testing"
 
-	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/dicomweb"
-	"orthanc-oauth/internal/app/droprecord"
+	"orthanc-oauth/internal/delivery/droprecord"
+	"orthanc-oauth/internal/domain/dicomweb"
+	"orthanc-oauth/internal/ops/admin"
 )
 
 // keepFirstVersions makes the archive report each image that it has seen before as a duplicate, as Azure does.

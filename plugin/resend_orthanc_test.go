@@ -16,7 +16,7 @@ import (
 	"sync"
 	"testing"
 
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/ops/admin"
 )
 
 // The states of Orthanc's jobs.

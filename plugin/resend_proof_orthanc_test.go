@@ -16,9 +16,9 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/dicomweb"
+	"orthanc-oauth/internal/domain/dicomweb"
+	"orthanc-oauth/internal/ops/admin"
+	"orthanc-oauth/internal/ops/diagnosis"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/proctest"
 )

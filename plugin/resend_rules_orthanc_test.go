@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/datapath/transfers"
+	"orthanc-oauth/internal/ops/admin"
 	"orthanc-oauth/internal/testkit/idptest"
 )
 

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"slices"
 
-	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/cause"
-	"orthanc-oauth/internal/app/orthanc"
-	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/delivery/resend"
+	"orthanc-oauth/internal/domain/cause"
+	"orthanc-oauth/internal/domain/orthanc"
+	"orthanc-oauth/internal/ops/admin"
 )
 
 // setRules applies the rules of the node's servers. It precedes the other effects of a reload, so that a server

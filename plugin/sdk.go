@@ -19,7 +19,7 @@ import (
 	"time"
 	"unsafe"
 
-	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/domain/orthanc"
 )
 
 // detachTimeout bounds how long Finalize waits for running calls into Orthanc. By then the plugin

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"maps"
 
-	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/domain/orthanc"
 )
 
 // These are numbers of global properties in Orthanc's database.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/ops/diagnosis"
 )
 
 // This file tests what the status says about a server with Forward.

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/datapath/proxy"
 )
 
 const (

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/ops/admin"
+	"orthanc-oauth/internal/ops/diagnosis"
 )
 
 // This file holds the cases of routeCases for the routes below unsent.

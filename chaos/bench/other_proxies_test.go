@@ -21,7 +21,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/datapath/proxy"
 	"orthanc-oauth/internal/testkit/proctest"
 	"orthanc-oauth/internal/util/gctune"
 )

@@ -16,8 +16,8 @@ import (
 
 	"orthanc-oauth/chaos/stow"
 	"orthanc-oauth/chaos/testsite"
-	"orthanc-oauth/internal/app/droprecord"
-	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/delivery/droprecord"
+	"orthanc-oauth/internal/domain/orthanc"
 	"orthanc-oauth/internal/testkit/compattest"
 	"orthanc-oauth/internal/testkit/proctest"
 )

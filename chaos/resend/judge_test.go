@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"orthanc-oauth/chaos/stow"
-	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/ops/diagnosis"
 )
 
 // study is the test's record of a study.

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/ops/admin"
 	"orthanc-oauth/internal/testkit/proctest"
 )
 

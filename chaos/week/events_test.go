@@ -10,7 +10,7 @@ import (
 
 	"orthanc-oauth/chaos/stow"
 	"orthanc-oauth/chaos/testsite"
-	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/ops/diagnosis"
 	"orthanc-oauth/internal/testkit/idptest"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"orthanc-oauth/chaos/stow"
 	"orthanc-oauth/chaos/testsite"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/ops/admin"
 )
 
 const (

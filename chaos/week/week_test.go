@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/chaos/testsite"
-	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/ops/diagnosis"
 	"orthanc-oauth/internal/testkit/compattest"
 	"orthanc-oauth/internal/testkit/testenv"
 )

@@ -15,7 +15,7 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/atomicfile"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/report"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
-	"orthanc-oauth/internal/app/bundle"
+	"orthanc-oauth/internal/ops/bundle"
 	"orthanc-oauth/internal/util/sanitize"
 )
 

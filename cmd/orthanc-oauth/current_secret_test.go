@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/datapath/proxy"
+	"orthanc-oauth/internal/ops/admin"
+	"orthanc-oauth/internal/ops/diagnosis"
 )
 
 // No command below waits for the instance to notice a file, just as a script would not.

@@ -17,8 +17,8 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/report"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/doctor"
 	"orthanc-oauth/internal/app/node"
+	"orthanc-oauth/internal/ops/doctor"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 

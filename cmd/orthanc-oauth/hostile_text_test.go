@@ -17,9 +17,9 @@ import (
 	"unicode/utf8"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/machine"
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/reply"
 	"orthanc-oauth/internal/app/setup"
+	"orthanc-oauth/internal/datapath/reply"
+	"orthanc-oauth/internal/ops/diagnosis"
 	"orthanc-oauth/internal/testkit/logtest"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/machine"
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/ops/admin"
 )
 
 // commandResult is the exit code and output of one command line.

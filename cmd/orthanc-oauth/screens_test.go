@@ -15,12 +15,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
-	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/cause"
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/doctor"
-	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/datapath/transfers"
+	"orthanc-oauth/internal/delivery/resend"
+	"orthanc-oauth/internal/domain/cause"
+	"orthanc-oauth/internal/ops/admin"
+	"orthanc-oauth/internal/ops/diagnosis"
+	"orthanc-oauth/internal/ops/doctor"
 )
 
 // runAtWidth runs a command line whose standard output is a terminal, or a pipe if width is 0.

@@ -8,7 +8,7 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/report"
-	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/ops/diagnosis"
 )
 
 func newServersCommand() *cobra.Command {

@@ -7,12 +7,12 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/cause"
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/forward"
-	"orthanc-oauth/internal/app/proxy"
-	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/datapath/proxy"
+	"orthanc-oauth/internal/delivery/forward"
+	"orthanc-oauth/internal/delivery/resend"
+	"orthanc-oauth/internal/domain/cause"
+	"orthanc-oauth/internal/ops/admin"
+	"orthanc-oauth/internal/ops/diagnosis"
 )
 
 // startForwardingInstance starts the admin routes of an instance whose server "pacs" has Forward and one

@@ -16,8 +16,8 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/report"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/wizard"
-	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/node"
+	"orthanc-oauth/internal/ops/admin"
 	"orthanc-oauth/internal/util/sanitize"
 )
 

@@ -15,9 +15,9 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/report"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
-	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/delivery/resend"
 	"orthanc-oauth/internal/netx/netutil"
+	"orthanc-oauth/internal/ops/admin"
 )
 
 func newUnsentCommand() *cobra.Command {

@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/cause"
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/delivery/resend"
+	"orthanc-oauth/internal/domain/cause"
+	"orthanc-oauth/internal/ops/admin"
+	"orthanc-oauth/internal/ops/diagnosis"
 )
 
 // scriptedBacklog reports fixed entries and a sequence of progress, and records the actions.

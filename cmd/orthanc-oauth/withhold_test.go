@@ -16,8 +16,8 @@ import (
 	"testing"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/action"
-	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/droprecord"
+	"orthanc-oauth/internal/delivery/droprecord"
+	"orthanc-oauth/internal/ops/admin"
 	"orthanc-oauth/internal/testkit/compattest"
 	"orthanc-oauth/internal/testkit/fleettest"
 	"orthanc-oauth/internal/testkit/proctest"

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/resend/schedule"
+	"orthanc-oauth/internal/delivery/resend/schedule"
 )
 
 func TestRecommendWorkers_AsksForTwoJobsToEachArchive(t *testing.T) {

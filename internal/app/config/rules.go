@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"orthanc-oauth/internal/app/rules"
+	"orthanc-oauth/internal/domain/rules"
 )
 
 // readRules reads the settings Match and Exclude of a server.

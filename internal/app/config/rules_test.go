@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/app/rules"
+	"orthanc-oauth/internal/domain/rules"
 )
 
 func TestRules_AreAChangeOfTheServerAndOfTheFingerprint(t *testing.T) {

@@ -17,10 +17,10 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/audit"
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/netx/httpauth"
+	"orthanc-oauth/internal/ops/admin"
+	"orthanc-oauth/internal/ops/audit"
 	"orthanc-oauth/internal/util/safefile"
 )
 

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"net/http"
 
-	"orthanc-oauth/internal/app/doctor"
-	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/datapath/problem"
+	"orthanc-oauth/internal/ops/doctor"
 	"orthanc-oauth/tokens/provider/aws"
 )
 

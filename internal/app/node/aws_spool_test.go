@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/doctor"
-	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/datapath/problem"
+	"orthanc-oauth/internal/ops/diagnosis"
+	"orthanc-oauth/internal/ops/doctor"
 )
 
 // spoolFinding runs the doctor and returns its finding about the temporary folder, or the zero value.

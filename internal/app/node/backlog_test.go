@@ -14,12 +14,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
-	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/doctor"
-	"orthanc-oauth/internal/app/orthanc"
-	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/app/resend/upload"
+	"orthanc-oauth/internal/delivery/resend"
+	"orthanc-oauth/internal/domain/orthanc"
+	"orthanc-oauth/internal/domain/upload"
+	"orthanc-oauth/internal/ops/admin"
+	"orthanc-oauth/internal/ops/diagnosis"
+	"orthanc-oauth/internal/ops/doctor"
 )
 
 func TestBacklog_DegradesOnlyIfAnOperatorIsNeeded(t *testing.T) {

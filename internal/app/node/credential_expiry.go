@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/ops/diagnosis"
+	"orthanc-oauth/internal/ops/doctor"
 	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/ops/diagnosis"
+	"orthanc-oauth/internal/ops/doctor"
 )
 
 func TestCredentialExpiry_IsReportedButNeverChangesTheHealth(t *testing.T) {

@@ -10,9 +10,9 @@ import (
 	"strings"
 
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/doctor"
-	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/datapath/problem"
+	"orthanc-oauth/internal/ops/diagnosis"
+	"orthanc-oauth/internal/ops/doctor"
 	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )

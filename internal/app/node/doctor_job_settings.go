@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/ops/diagnosis"
+	"orthanc-oauth/internal/ops/doctor"
 )
 
 // jobSettingChecks returns the check of Orthanc's settings for jobs, if this Orthanc forwards. Its

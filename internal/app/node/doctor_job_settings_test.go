@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/ops/doctor"
 )
 
 func TestDoctor_RecommendsJobSettingsOnlyForForwarding(t *testing.T) {

@@ -3,7 +3,7 @@ package node
 import (
 	"testing"
 
-	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/ops/doctor"
 )
 
 func TestDoctor_ChecksOnlyWhatConcernsItsHostOnThisMachine(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"orthanc-oauth/cluster"
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/ops/diagnosis"
+	"orthanc-oauth/internal/ops/doctor"
 	"orthanc-oauth/internal/testkit/redistest"
 )
 

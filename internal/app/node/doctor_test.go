@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/ops/doctor"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/redistest"
 	"orthanc-oauth/internal/testkit/testenv"

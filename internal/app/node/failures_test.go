@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/app/admin"
+	"orthanc-oauth/internal/ops/admin"
 	"orthanc-oauth/internal/testkit/idptest"
 )
 

@@ -2,7 +2,7 @@ package node
 
 import (
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/ops/diagnosis"
 )
 
 // fleet returns what this instance knows about the others, without asking them.

@@ -4,9 +4,9 @@ import (
 	"context"
 
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/doctor"
-	"orthanc-oauth/internal/app/forward"
+	"orthanc-oauth/internal/delivery/forward"
+	"orthanc-oauth/internal/ops/diagnosis"
+	"orthanc-oauth/internal/ops/doctor"
 	"orthanc-oauth/internal/util/hint"
 )
 

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/doctor"
-	"orthanc-oauth/internal/app/forward"
-	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/delivery/forward"
+	"orthanc-oauth/internal/delivery/resend"
+	"orthanc-oauth/internal/ops/diagnosis"
+	"orthanc-oauth/internal/ops/doctor"
 )
 
 func TestForwarding_DegradesOnlyIfAnImageIsOverdue(t *testing.T) {

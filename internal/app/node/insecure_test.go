@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/ops/diagnosis"
 )
 
 // The HTTP proxy stands in for the host name, which the test cannot resolve.

@@ -7,8 +7,8 @@ import (
 	"os"
 	"slices"
 
-	"orthanc-oauth/internal/app/audit"
 	"orthanc-oauth/internal/app/config"
+	"orthanc-oauth/internal/ops/audit"
 )
 
 // newAuditLog returns the node's security log. A standalone node logs inline, so that it does not

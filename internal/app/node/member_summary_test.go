@@ -12,7 +12,7 @@ import (
 	"orthanc-oauth/backend/gossip"
 	"orthanc-oauth/cluster"
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/ops/diagnosis"
 	"orthanc-oauth/internal/testkit/memnet"
 )
 

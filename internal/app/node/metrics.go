@@ -7,9 +7,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/resend"
 	"orthanc-oauth/internal/cachemetrics"
+	"orthanc-oauth/internal/delivery/resend"
+	"orthanc-oauth/internal/ops/diagnosis"
 )
 
 // statusCollector computes gauges from the node's status at scrape time. It adds no work to the

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"orthanc-oauth/cluster"
-	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/ops/diagnosis"
 )
 
 // offlineMembers returns the instances that have left the fleet in the past day and have not

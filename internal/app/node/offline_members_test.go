@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"orthanc-oauth/cluster"
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/ops/diagnosis"
+	"orthanc-oauth/internal/ops/doctor"
 )
 
 func TestOfflineMembers_NamesAPeerThatHasStopped(t *testing.T) {

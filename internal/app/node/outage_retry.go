@@ -5,8 +5,8 @@ import (
 	"context"
 	"time"
 
-	"orthanc-oauth/internal/app/problem"
-	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/datapath/problem"
+	"orthanc-oauth/internal/datapath/transfers"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 

@@ -17,7 +17,7 @@ import (
 	"orthanc-oauth/backend"
 	"orthanc-oauth/backend/gossip"
 	"orthanc-oauth/cluster"
-	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/ops/diagnosis"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/memnet"
 	"orthanc-oauth/internal/testkit/testenv"

@@ -5,10 +5,10 @@ import (
 	"maps"
 	"sync"
 
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/problem"
-	"orthanc-oauth/internal/app/proxy"
-	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/datapath/problem"
+	"orthanc-oauth/internal/datapath/proxy"
+	"orthanc-oauth/internal/datapath/transfers"
+	"orthanc-oauth/internal/ops/diagnosis"
 	"orthanc-oauth/tokens"
 )
 

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/ops/diagnosis"
 )
 
 func TestDoctor_LeavesNoAlarmAfterAnOutage(t *testing.T) {

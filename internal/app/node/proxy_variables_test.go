@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/ops/doctor"
 	"orthanc-oauth/internal/testkit/freeport"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"orthanc-oauth/backend/redis"
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/ops/diagnosis"
+	"orthanc-oauth/internal/ops/doctor"
 )
 
 // redisBackend adapts the Redis backend to tokenBackend.

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strings"
 
-	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/audit"
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/problem"
+	"orthanc-oauth/internal/datapath/problem"
+	"orthanc-oauth/internal/ops/admin"
+	"orthanc-oauth/internal/ops/audit"
 	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/requestid"
 )

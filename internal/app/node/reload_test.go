@@ -17,7 +17,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/ops/diagnosis"
 	"orthanc-oauth/internal/testkit/logtest"
 	"orthanc-oauth/internal/testkit/testenv"
 	"orthanc-oauth/internal/util/safefile"

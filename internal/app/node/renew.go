@@ -3,7 +3,7 @@ package node
 import (
 	"context"
 
-	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/ops/diagnosis"
 )
 
 // renewToken obtains a new token for a server. If that fails, the current token stays in use.

@@ -1,9 +1,9 @@
 package node
 
 import (
-	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/proxy"
-	"orthanc-oauth/internal/app/resend/upload"
+	"orthanc-oauth/internal/datapath/proxy"
+	"orthanc-oauth/internal/domain/upload"
+	"orthanc-oauth/internal/ops/admin"
 )
 
 // RecordJobFailure adds one of Orthanc's jobs to the failure log.

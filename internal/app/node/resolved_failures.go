@@ -1,9 +1,9 @@
 package node
 
 import (
-	"orthanc-oauth/internal/app/dicomweb"
-	"orthanc-oauth/internal/app/resend/upload"
-	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/datapath/transfers"
+	"orthanc-oauth/internal/domain/dicomweb"
+	"orthanc-oauth/internal/domain/upload"
 )
 
 // markResolved says of each failure what has become of it.

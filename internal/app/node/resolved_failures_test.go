@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/datapath/transfers"
 )
 
 func TestIsResolved_NeedsALaterSuccessAndNoUnsentStudy(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"orthanc-oauth/internal/app/audit"
+	"orthanc-oauth/internal/ops/audit"
 	"orthanc-oauth/internal/util/safefile"
 	"orthanc-oauth/internal/util/taskgroup"
 )

@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/datapath/proxy"
 	"orthanc-oauth/internal/netx/netutil"
 	"orthanc-oauth/tokens"
 	"orthanc-oauth/tokens/provider"

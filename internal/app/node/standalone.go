@@ -8,7 +8,7 @@ import (
 
 	"orthanc-oauth/backend"
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/ops/doctor"
 	"orthanc-oauth/tokens"
 )
 

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/ops/doctor"
 	"orthanc-oauth/internal/testkit/redistest"
 )
 

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/ops/diagnosis"
 )
 
 const otherProvidersSecret = "the-secret-of-the-other-provider"

@@ -11,7 +11,8 @@ import (
 // packagesInOrthanc are the packages that run inside Orthanc, where a panic in any goroutine would
 // crash the imaging server.
 var packagesInOrthanc = []string{
-	"./plugin/...", "./internal/app/...", "./internal/netx/...", "./internal/util/...", "./internal/secret",
+	"./plugin/...", "./internal/app/...", "./internal/ops/...", "./internal/datapath/...", "./internal/delivery/...",
+	"./internal/domain/...", "./internal/netx/...", "./internal/util/...", "./internal/secret",
 	"./tokens/...", "./backend", "./backend/gossip/...", "./backend/redis", "./cluster",
 }
 

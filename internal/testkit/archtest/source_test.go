@@ -72,13 +72,13 @@ var sourceRules = []sourceRule{
 		description:    "no package-level Once: it would hold for the first life of the plugin only",
 		findViolations: findPackageVars("sync", "Once"),
 		planted:        "package proxy\nimport \"sync\"\nvar once sync.Once",
-		plantedIn:      "./internal/app/proxy",
+		plantedIn:      "./internal/datapath/proxy",
 	},
 	{
 		description:    "metrics are built on a Registerer that is passed in",
 		findViolations: findUses("github.com/prometheus/client_golang/prometheus", "DefaultRegisterer", "DefaultGatherer", "Register", "MustRegister"),
 		planted:        "package proxy\nimport p \"github.com/prometheus/client_golang/prometheus\"\nfunc f() { p.MustRegister(nil) }",
-		plantedIn:      "./internal/app/proxy",
+		plantedIn:      "./internal/datapath/proxy",
 	},
 	{
 		description:    "the logger is passed in",

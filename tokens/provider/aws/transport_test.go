@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"orthanc-oauth/backend"
-	"orthanc-oauth/internal/app/proxy"
+	"orthanc-oauth/internal/datapath/proxy"
 	"orthanc-oauth/internal/testkit/awstest"
 	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/tokens"

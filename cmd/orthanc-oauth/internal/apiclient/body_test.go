@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/datapath/transfers"
 )
 
 func TestResponseLimit_CoversTheFailuresOfAThousandServers(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/machine"
-	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/ops/diagnosis"
 	"orthanc-oauth/internal/util/safefile"
 	"orthanc-oauth/internal/util/wording"
 )

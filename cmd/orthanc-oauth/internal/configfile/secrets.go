@@ -8,10 +8,10 @@ import (
 	"os"
 	"strings"
 
-	"orthanc-oauth/internal/app/admin"
 	"orthanc-oauth/internal/app/config"
 	"orthanc-oauth/internal/app/setup"
 	"orthanc-oauth/internal/netx/httpauth"
+	"orthanc-oauth/internal/ops/admin"
 	"orthanc-oauth/internal/util/textfile"
 )
 

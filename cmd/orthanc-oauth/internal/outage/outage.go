@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
-	"orthanc-oauth/internal/app/resend/upload"
+	"orthanc-oauth/internal/domain/upload"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 

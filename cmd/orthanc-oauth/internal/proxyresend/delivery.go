@@ -5,8 +5,8 @@ import (
 	"slices"
 	"sync"
 
-	"orthanc-oauth/internal/app/proxylist"
-	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/delivery/proxylist"
+	"orthanc-oauth/internal/delivery/resend"
 )
 
 // delivery is what one resend knows about one of the instance's servers.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
-	"orthanc-oauth/internal/app/droprecord"
+	"orthanc-oauth/internal/delivery/droprecord"
 )
 
 func TestNamesToWithholdFrom_HaveEachNameOfTheServerAndNoOther(t *testing.T) {

@@ -13,10 +13,10 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/proxylist"
-	"orthanc-oauth/internal/app/reply"
-	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/datapath/reply"
+	"orthanc-oauth/internal/delivery/proxylist"
+	"orthanc-oauth/internal/delivery/resend"
+	"orthanc-oauth/internal/ops/diagnosis"
 )
 
 const archiveURL = "https://archive.example/"

@@ -9,10 +9,10 @@ import (
 	"slices"
 	"time"
 
-	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/proxylist"
-	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/app/resend/journal"
+	"orthanc-oauth/internal/delivery/proxylist"
+	"orthanc-oauth/internal/delivery/resend"
+	"orthanc-oauth/internal/delivery/resend/journal"
+	"orthanc-oauth/internal/ops/admin"
 )
 
 // This file finds failed jobs in Orthanc's history. They name the images that the proxy has not seen.

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/app/proxylist"
+	"orthanc-oauth/internal/delivery/proxylist"
 )
 
 // at returns a time in a test, in seconds from its beginning.

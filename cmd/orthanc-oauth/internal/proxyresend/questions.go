@@ -11,7 +11,7 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
-	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/delivery/resend"
 	"orthanc-oauth/internal/util/wording"
 )
 

@@ -9,8 +9,8 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
-	"orthanc-oauth/internal/app/proxylist"
-	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/delivery/proxylist"
+	"orthanc-oauth/internal/delivery/resend"
 )
 
 func operatorSays(isYes bool) fact {

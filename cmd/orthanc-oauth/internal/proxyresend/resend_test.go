@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
-	"orthanc-oauth/internal/app/resend"
-	"orthanc-oauth/internal/app/resend/backlog"
+	"orthanc-oauth/internal/delivery/resend"
+	"orthanc-oauth/internal/delivery/resend/backlog"
 )
 
 func heldAsDropped(r *Resend, s *study) {

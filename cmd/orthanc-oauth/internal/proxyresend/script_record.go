@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
-	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/domain/orthanc"
 )
 
 // deliveryMetadata is Orthanc's number for the metadata through which a resend tells forward.lua that a study has

@@ -19,10 +19,10 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/report"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
-	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/proxylist"
-	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/delivery/proxylist"
+	"orthanc-oauth/internal/delivery/resend"
+	"orthanc-oauth/internal/ops/admin"
+	"orthanc-oauth/internal/ops/diagnosis"
 )
 
 // site is an instance together with its Orthanc.

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
-	"orthanc-oauth/internal/app/proxylist"
+	"orthanc-oauth/internal/delivery/proxylist"
 )
 
 // study is an entry that is being resent, or a further study of a failed job.

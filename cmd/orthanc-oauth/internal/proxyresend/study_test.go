@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
-	"orthanc-oauth/internal/app/proxylist"
+	"orthanc-oauth/internal/delivery/proxylist"
 )
 
 func TestSelect_TakesOnlyImagesThatAJobHadOrMayHaveHad(t *testing.T) {

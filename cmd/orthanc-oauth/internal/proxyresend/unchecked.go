@@ -13,9 +13,9 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/send"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/orthanc"
-	"orthanc-oauth/internal/app/proxylist"
+	"orthanc-oauth/internal/delivery/proxylist"
+	"orthanc-oauth/internal/domain/orthanc"
+	"orthanc-oauth/internal/ops/diagnosis"
 	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )

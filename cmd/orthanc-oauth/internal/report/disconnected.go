@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"orthanc-oauth/internal/app/config"
-	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/ops/doctor"
 )
 
 // Members call an instance offline once it has left their gossip. It may still be running, with another backend

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/ops/diagnosis"
+	"orthanc-oauth/internal/ops/doctor"
 )
 
 func TestReports_NeverCallARespondingInstanceOffline(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/ops/doctor"
 )
 
 // screenfulOfNotes leaves no room for any advice.

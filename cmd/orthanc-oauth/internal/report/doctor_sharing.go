@@ -3,7 +3,7 @@ package report
 import (
 	"slices"
 
-	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/ops/doctor"
 	"orthanc-oauth/internal/util/wording"
 )
 

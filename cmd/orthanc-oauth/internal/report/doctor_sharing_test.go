@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/ops/doctor"
 )
 
 // resultsWithTokens returns a passed report for each word of tokens. A word is KEY:TOKEN, "old" for

@@ -8,8 +8,8 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
-	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/transfers"
+	"orthanc-oauth/internal/datapath/transfers"
+	"orthanc-oauth/internal/ops/admin"
 	"orthanc-oauth/internal/util/wording"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
-	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/ops/diagnosis"
 )
 
 func TestPrintKeys_AlwaysIdentifiesTheLeader(t *testing.T) {

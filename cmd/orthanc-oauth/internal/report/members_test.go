@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
-	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/ops/diagnosis"
 )
 
 func TestWatch_CountsNoMembersWithRedisAtATerminal(t *testing.T) {

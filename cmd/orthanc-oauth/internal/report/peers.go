@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/ops/diagnosis"
+	"orthanc-oauth/internal/ops/doctor"
 )
 
 // Instances report on each other. A report about several of them shows each problem once, and prefers

@@ -3,7 +3,7 @@ package report
 import (
 	"testing"
 
-	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/ops/diagnosis"
 )
 
 func TestStatus_ReportsNoSharingForAnIsolatedInstance(t *testing.T) {

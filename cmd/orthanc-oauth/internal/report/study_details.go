@@ -9,8 +9,8 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
-	"orthanc-oauth/internal/app/orthanc"
-	"orthanc-oauth/internal/app/proxylist"
+	"orthanc-oauth/internal/delivery/proxylist"
+	"orthanc-oauth/internal/domain/orthanc"
 )
 
 // studyDetails identifies an examination to the staff of a hospital.

@@ -12,9 +12,9 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/apiclient"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/doctor"
+	"orthanc-oauth/internal/ops/diagnosis"
 	"orthanc-oauth/internal/util/hint"
+	"orthanc-oauth/internal/util/jwt"
 	"orthanc-oauth/internal/util/sanitize"
 )
 
@@ -27,7 +27,7 @@ type TokenResult struct {
 	Source     string                   `json:"source,omitempty"`
 	Key        string                   `json:"key,omitempty"` // first 8 digits only
 	Generation uint64                   `json:"generation,omitempty"`
-	Claims     *doctor.Claims           `json:"claims,omitempty"`  // absent if the token is not a JWT
+	Claims     *jwt.Claims              `json:"claims,omitempty"`  // absent if the token is not a JWT
 	Trouble    *diagnosis.ServerProblem `json:"trouble,omitempty"` // why no token can be acquired
 
 	state string

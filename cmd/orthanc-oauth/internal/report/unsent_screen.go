@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/delivery/resend"
+	"orthanc-oauth/internal/ops/diagnosis"
 	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )

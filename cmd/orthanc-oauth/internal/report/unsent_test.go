@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/delivery/resend"
+	"orthanc-oauth/internal/ops/diagnosis"
 	"orthanc-oauth/internal/util/hint"
 )
 

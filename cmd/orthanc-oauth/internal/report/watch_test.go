@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/app/diagnosis"
+	"orthanc-oauth/internal/ops/diagnosis"
 )
 
 func TestMembersAndWatch_DescribeTheSendingStateInWords(t *testing.T) {

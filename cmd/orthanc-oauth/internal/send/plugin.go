@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
-	"orthanc-oauth/internal/app/admin"
-	"orthanc-oauth/internal/app/diagnosis"
-	"orthanc-oauth/internal/app/orthanc"
-	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/delivery/resend"
+	"orthanc-oauth/internal/domain/orthanc"
+	"orthanc-oauth/internal/ops/admin"
+	"orthanc-oauth/internal/ops/diagnosis"
 	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/taskgroup"
 )

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/verify"
-	"orthanc-oauth/internal/app/proxylist"
+	"orthanc-oauth/internal/delivery/proxylist"
 )
 
 // State is what has become of a selected study.

@@ -13,7 +13,7 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/configfile"
 	"orthanc-oauth/internal/app/node"
-	"orthanc-oauth/internal/app/resend"
+	"orthanc-oauth/internal/delivery/resend"
 )
 
 // closeListTimeout bounds the last write of the list of unsent studies.

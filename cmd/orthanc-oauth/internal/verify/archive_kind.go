@@ -8,7 +8,7 @@ import (
 	"math"
 	"slices"
 
-	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/domain/orthanc"
 )
 
 // This file keeps identified studies from being offered to an archive that gets only anonymized copies.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/domain/orthanc"
 )
 
 // This file reads many studies with a few requests. On SQLite, a request for a single study costs Orthanc 1.12 more

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"orthanc-oauth/internal/app/droprecord"
-	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/delivery/droprecord"
+	"orthanc-oauth/internal/domain/orthanc"
 	"orthanc-oauth/internal/testkit/idptest"
 	"orthanc-oauth/internal/testkit/proctest"
 )

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
-	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/domain/orthanc"
 )
 
 func TestCircuitBreaker_LeavesTimeoutsToARetrier(t *testing.T) {

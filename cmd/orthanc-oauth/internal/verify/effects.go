@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
-	"orthanc-oauth/internal/app/rules"
+	"orthanc-oauth/internal/domain/rules"
 	"orthanc-oauth/internal/util/wording"
 )
 

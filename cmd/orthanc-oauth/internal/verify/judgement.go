@@ -6,7 +6,7 @@ import (
 	"errors"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
-	"orthanc-oauth/internal/app/rules"
+	"orthanc-oauth/internal/domain/rules"
 	"orthanc-oauth/internal/util/taskgroup"
 )
 

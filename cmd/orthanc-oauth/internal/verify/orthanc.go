@@ -10,9 +10,9 @@ import (
 	"strings"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
-	"orthanc-oauth/internal/app/droprecord"
-	"orthanc-oauth/internal/app/orthanc"
-	"orthanc-oauth/internal/app/rules"
+	"orthanc-oauth/internal/delivery/droprecord"
+	"orthanc-oauth/internal/domain/orthanc"
+	"orthanc-oauth/internal/domain/rules"
 )
 
 const (

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"slices"
 
-	"orthanc-oauth/internal/app/dicomweb"
+	"orthanc-oauth/internal/domain/dicomweb"
 )
 
 var errFormerPatient = errors.New("the archive lists the study only under the patient ID that it had before it was corrected in Orthanc; " +

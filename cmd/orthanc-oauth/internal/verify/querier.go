@@ -9,7 +9,7 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/outage"
-	"orthanc-oauth/internal/app/dicomweb"
+	"orthanc-oauth/internal/domain/dicomweb"
 )
 
 var (

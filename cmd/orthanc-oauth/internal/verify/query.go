@@ -13,7 +13,7 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/terminal"
-	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/domain/orthanc"
 	"orthanc-oauth/internal/util/hint"
 )
 

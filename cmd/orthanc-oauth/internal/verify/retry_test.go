@@ -15,7 +15,7 @@ import (
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
 	"orthanc-oauth/cmd/orthanc-oauth/internal/outage"
-	"orthanc-oauth/internal/app/resend/upload"
+	"orthanc-oauth/internal/domain/upload"
 )
 
 const hangs = -1

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"slices"
 
-	"orthanc-oauth/internal/app/orthanc"
-	"orthanc-oauth/internal/app/rules"
+	"orthanc-oauth/internal/domain/orthanc"
+	"orthanc-oauth/internal/domain/rules"
 	"orthanc-oauth/internal/util/wording"
 )
 

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
-	"orthanc-oauth/internal/app/droprecord"
+	"orthanc-oauth/internal/delivery/droprecord"
 	"orthanc-oauth/internal/testkit/waitfor"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/orthancrest"
-	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/domain/orthanc"
 )
 
 // This file finds the accession numbers that Orthanc's index lacks. The index has the tags of a study's first file,

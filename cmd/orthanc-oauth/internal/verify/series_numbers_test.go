@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"orthanc-oauth/internal/app/rules"
+	"orthanc-oauth/internal/domain/rules"
 	"orthanc-oauth/internal/testkit/proctest"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/domain/orthanc"
 )
 
 // Since is the start of the period in which a study must have changed to be checked. The zero

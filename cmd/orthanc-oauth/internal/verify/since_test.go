@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"orthanc-oauth/internal/app/orthanc"
+	"orthanc-oauth/internal/domain/orthanc"
 )
 
 func TestParseSince(t *testing.T) {
