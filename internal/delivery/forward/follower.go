@@ -107,7 +107,12 @@ func (f *follower) readLog(ctx context.Context) error {
 type studyFacts struct {
 	isAnonymized bool
 	mark         mark
-	metadata     map[string]string
+	drops        []droprecord.Record // The record may be under any name; see orthanc.MayBeUnderName.
+}
+
+// skips reports whether a drop has covered a change.
+func (facts studyFacts) skips(server string, c *change) bool {
+	return slices.ContainsFunc(facts.drops, func(record droprecord.Record) bool { return record.SkipsChange(server, c.image, c.seq) })
 }
 
 // enqueue adds the changes that still need something, or none of them if it fails.
@@ -137,6 +142,12 @@ func (f *follower) enqueue(changes []*change) error {
 		if facts[id].isAnonymized || own.removes(c) && !mayRecall {
 			continue
 		}
+		if facts[id].skips(f.server.Name, c) {
+			if s := f.queue.studies[id]; s != nil {
+				s.inspectAt = time.Now() // The status must not go on saying that the study will be forwarded.
+			}
+			continue
+		}
 		if s := f.queue.studies[id]; s == nil || s.seemsLeftOut || len(f.currentRules().Exclude) > 0 { // A later series can change either verdict.
 			needsPreview[id] = true
 		}
@@ -149,29 +160,29 @@ func (f *follower) enqueue(changes []*change) error {
 	return nil
 }
 
-func (f *follower) readFacts(study string) (studyFacts, error) {
+func (f *follower) readFacts(study string) (_ studyFacts, err error) {
 	var metadata map[string]string
 	if err := f.client.Get(orthanc.StudyURI(study)+"/metadata?expand", &metadata); err != nil && !errors.Is(err, orthanc.ErrNotFound) {
 		return studyFacts{}, err
 	}
-	_, isAnonymized := metadata["AnonymizedFrom"]
-	mayHaveMark := slices.ContainsFunc(slices.Collect(maps.Values(metadata)), func(text string) bool { return strings.Contains(text, f.marks.hash) })
-	if mayHaveMark && orthanc.MayBeUnderName(metadata, marksMetadata) {
-		own, err := f.marks.read(study)
-		return studyFacts{isAnonymized, own, metadata}, err
+	facts := studyFacts{mark: f.marks.parse([]byte(metadata[marksMetadata]))}
+	_, facts.isAnonymized = metadata["AnonymizedFrom"]
+	mayHaveMark := false
+	for _, text := range metadata {
+		mayHaveMark = mayHaveMark || strings.Contains(text, f.marks.hash)
+		if record, err := droprecord.Parse(text); err == nil { // The engine keeps back a study whose record is damaged.
+			facts.drops = append(facts.drops, record)
+		}
 	}
-	return studyFacts{isAnonymized, f.marks.parse([]byte(metadata[marksMetadata])), metadata}, nil
+	if mayHaveMark && orthanc.MayBeUnderName(metadata, marksMetadata) {
+		facts.mark, err = f.marks.read(study)
+	}
+	return facts, err
 }
 
-// markWithheld marks the changes that a drop has withheld before they were ordered, and returns the resulting mark.
+// markWithheld marks the changes that a drop has covered before they were ordered, and returns the resulting mark.
 func (f *follower) markWithheld(s *study, facts studyFacts) (mark, error) {
-	var withheld []seqRange
-	for _, text := range facts.metadata { // The record may be under any name; see orthanc.MayBeUnderName.
-		record, _ := droprecord.Parse(text) // The engine keeps back a study whose record is damaged.
-		withheld = append(withheld, f.dispatcher.rangesOf(s, func(c *change) bool {
-			return c.order == nil && record.SkipsChange(f.server.Name, c.image, c.seq)
-		})...)
-	}
+	withheld := f.dispatcher.rangesOf(s, func(c *change) bool { return c.order == nil && facts.skips(f.server.Name, c) })
 	if len(withheld) == 0 {
 		return facts.mark, nil
 	}

@@ -218,3 +218,17 @@ func TestUnreadableRecord_KeepsOnlyItsStudyWaiting(t *testing.T) {
 		})
 	}
 }
+
+func TestWithheldStudy_DoesNotCountAsArriving(t *testing.T) {
+	withForwarder(t, orthancOptions{}, func(m *member) {
+		m.wait(time.Second)
+		m.receive("a.1")
+		m.wait(stableAge / 4)
+		m.withhold("a")
+		m.receive("a.2", "b.1")
+		m.wait(stableAge / 2)
+		if images := m.forwarder.QueuedImages("pacs"); images != 1 {
+			m.Errorf("%d images are queued, want only that of the other study", images)
+		}
+	})
+}
