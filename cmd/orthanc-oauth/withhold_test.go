@@ -335,3 +335,14 @@ func TestPromise_WithholdFailsAtAnOlderInstance(t *testing.T) {
 		})
 	})
 }
+
+func TestDrop_WithholdsAStudyFromTheScriptWhileTheSidecarIsDown(t *testing.T) {
+	t.Parallel()
+	l := startSidecarLab(t)
+	study := l.store(l.orthanc, proctest.SyntheticStudy(1, 2))
+	l.sidecar.Stop()
+	l.run("unsent drop --withhold --study "+study, exitFailed, 0, "is marked in Orthanc")
+	l.restart(func(page string) string { return page })
+	l.must(l.orthanc.AwaitStable(t.Context(), study))
+	l.expect("cloud", exitOK, "1 dropped")
+}
