@@ -2,6 +2,7 @@ package report
 
 import (
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -61,7 +62,8 @@ func TestHeadline_AgreesWithTheTables(t *testing.T) {
 		headline += fmt.Sprintf("| [%s](#%s) | %s |\n", name, anchor, result)
 	}
 	addRow("Queries per second through Orthanc, to an https archive on the same machine", "query-an-archive-through-orthanc",
-		formatRange("%.0f", orthanc.ratios(rate, "Orthanc without the plugin"))+" times as many as without the plugin, because it reuses connections")
+		fmt.Sprintf("at least %.1f times as many as without the plugin, because it reuses connections. The ratio depends on what a TLS connection costs on the machine",
+			math.Floor(10*slices.Min(orthanc.ratios(rate, "Orthanc without the plugin")))/10))
 	addRow("Throughput of a sidecar for large studies, within one machine", "transfer-large-studies-through-a-proxy",
 		formatRange("%.2f", transfers.ratios(throughput, nginx))+" times that of nginx with large buffers")
 	addRow("Small queries per second through a sidecar, with 8 and 64 connections", "send-small-queries-through-a-proxy",
