@@ -39,8 +39,8 @@ var foreignSyntaxes = []struct {
 }
 
 var (
-	// ordinaryText matches titles and percentages, whose period or percent sign belongs to no syntax.
-	ordinaryText = anyOf(`(?i:\b(dr|prof|mrs?|ms|st)\.)`, `(?P<before>^|[\s*(<>])(\d+[-.,])?\d{1,3} ?%`)
+	// percentage matches a percent sign that belongs to no syntax.
+	percentage = regexp.MustCompile(`(?P<before>^|[\s*(<>])(\d+[-.,])?\d{1,3} ?%`)
 	// regexpEscape matches RES\d+ and TEST\b, but not the list c*\d*. It needs the whole pattern, because a backslash
 	// also separates values.
 	regexpEscape = regexp.MustCompile(`(^|[^*\s])\\[dwsb]([+*{\\]|$)`)
@@ -57,7 +57,7 @@ func (p Pattern) checkExclusionSyntax() error {
 		return fmt.Errorf(format, adviceOnRegexp)
 	}
 	for _, a := range p.alternatives {
-		text := ordinaryText.ReplaceAllString(a.text, "${before}word")
+		text := percentage.ReplaceAllString(a.text, "${before}word")
 		for _, syntax := range foreignSyntaxes {
 			if syntax.shape.MatchString(text) {
 				return fmt.Errorf(format, syntax.advice)

@@ -14,7 +14,7 @@ func TestParseExclusion_RefusesAnotherSyntaxAndSaysWhatToWrite(t *testing.T) {
 		"TRIAL* instead of TRIAL%": {"TRIAL%", "%TRIAL", "TRIAL %", "TRIAL_%", "TRIAL7%", "RES-1%", "2024%", "QA%DAILY", "*TRIAL%", "ÉTUDE%", `CT\ TRIAL% \MR`},
 		"TEST* instead of TEST.*": {
 			"TEST.*", "Test.*", "RES-.*", "RES-1.*", "QA .*", "QA.*DAILY", "TEST.+", "^TEST", "^TEST*", "^Étude", "TEST$", "QA[0-9]*", "QA[A-Za-z]", "[Tt]est*", "X{3}",
-			"(?i)test", "/test/i", `RES\d+`, `RES\d*`, `RES-\d\d`, `\d{4}`, `\bTEST\b`, `QA\s+DAILY`, `DOE\^JANE`, "Dr. Test.*",
+			"(?i)test", "/test/i", `RES\d+`, `RES\d*`, `RES-\d\d`, `\d{4}`, `\bTEST\b`, `QA\s+DAILY`, `DOE\^JANE`, "Dr. Test.*", "MR.*", "Dr.*",
 		},
 	} {
 		for _, value := range values {
@@ -45,7 +45,7 @@ func TestParseExclusion_AcceptsOrdinaryTextWithTheSameCharacters(t *testing.T) {
 			"CT, head; without contrast*", "*with or without*", "OR *", "St. Mary*", "*Abd.*", "CT*Abd.*", "Abd.+Pelvis*", "[QA]*", "*(trial ?)", "Head^Routine (Adult)",
 			"*w/o*", "C+", "T1+C*", "$$*", `c*\d*`, `QA*\DEMO*`, "QA?DEMO", "TEST?*",
 		},
-		"PatientName":     {"*Dr.*", "Dr.*", "DOE^PROF.*", "DOE^*", "*^JANE", "^*", "DOE,*", "DOE, J*", "*, MD", "O'BRIEN*"},
+		"PatientName":     {"*Dr.*", "DOE^*", "*^JANE", "^*", "DOE,*", "DOE, J*", "*, MD", "O'BRIEN*"},
 		"PatientID":       {"1.2.840.*", `RES-*\1.2.840.*`, "*.*", "RES_*", "RES.1*"},
 		"AccessionNumber": {"2025.*", "A1.5"},
 	} {
