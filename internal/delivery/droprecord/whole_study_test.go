@@ -1,6 +1,7 @@
 package droprecord
 
 import (
+	"errors"
 	"testing"
 
 	"orthanc-oauth/internal/domain/orthanc"
@@ -75,11 +76,12 @@ func TestAssume_CountsOnlyForItsServer(t *testing.T) {
 	}
 }
 
-func TestDrop_ThatDoesNotWithholdLeavesADamagedRecord(t *testing.T) {
-	study := &fakeStudy{}
-	study.store("{damaged")
-	mustAdd(t, study, "archive", first)
-	if study.text != "{damaged" {
-		t.Errorf("the record is %s", study.text)
+func TestDrop_ForOneServerLeavesADamagedRecord(t *testing.T) {
+	for _, drop := range []Drop{{Images: []string{first}}, {Withholds: true}} {
+		study := &fakeStudy{}
+		study.store("{damaged")
+		if err := drop.Write(orthanc.Client{Transport: study}, "study", "archive"); !errors.Is(err, ErrDamaged) || study.text != "{damaged" {
+			t.Errorf("after %+v, the record is %s, and the error %v", drop, study.text, err)
+		}
 	}
 }
