@@ -99,7 +99,7 @@ func (r *reader) withhold(study string) (isKept bool) {
 		"orthanc-oauth unsent drop": func() {
 			output = r.run(strings.ReplaceAll(readCommands(r.site.T, "forwarding.md", heading), "STUDY", study))
 		},
-		"stop the study's sender": func() {}, // The test sends further images only if the study stays.
+		"Stop the study's sender": func() {}, // The test sends further images only if the study stays.
 		"reports unfinished upload jobs": func() {
 			if strings.Contains(output, "unfinished upload job") {
 				r.deleteStudy(study)
