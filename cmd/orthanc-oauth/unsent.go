@@ -26,7 +26,7 @@ func newUnsentCommand() *cobra.Command {
 	var withDetails bool
 	cmd := opts.ConfigureCommand(&cobra.Command{
 		Use:   "unsent [URL...]",
-		Short: "List studies that have not arrived; resend or drop single ones",
+		Short: "List studies that have not arrived; resend, drop or withhold single ones",
 		Long: `Unsent lists the studies that Orthanc was asked to send and that the archive has not
 confirmed, oldest first.
 

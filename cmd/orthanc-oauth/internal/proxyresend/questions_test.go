@@ -49,7 +49,7 @@ func TestFindJobsWithDrops_KnowsADropFromTheListOrFromOrthanc(t *testing.T) {
 	} {
 		_, s := newResend(test.facts...)
 		shared := new(job)
-		for _, id := range strings.Fields("study a b c d e f g") { // No other study of the job may hide the drop, in any order.
+		for id := range strings.FieldsSeq("study a b c d e f g") { // No other study of the job may hide the drop, in any order.
 			s.delivery.jobsOf[id] = []*job{shared}
 		}
 		if got := s.delivery.findJobsWithDrops()[shared]; got != test.want {
