@@ -17,6 +17,7 @@ import (
 // It has at most one element for each group that was in the backlog.
 type dropRecorder struct {
 	rt      *runloop.Runtime
+	servers *archives.Registry
 	pending map[studyKey]*pendingDrop
 }
 
@@ -26,8 +27,8 @@ type pendingDrop struct {
 	droprecord.Drop
 }
 
-func newDropRecorder(rt *runloop.Runtime) *dropRecorder {
-	return &dropRecorder{rt: rt, pending: map[studyKey]*pendingDrop{}}
+func newDropRecorder(rt *runloop.Runtime, servers *archives.Registry) *dropRecorder {
+	return &dropRecorder{rt: rt, servers: servers, pending: map[studyKey]*pendingDrop{}}
 }
 
 // addLocked queues dropped images. A record names its server, so there is none for an unknown one.
@@ -86,7 +87,7 @@ func (d *dropRecorder) writeRecords(ctx context.Context) (lastErr error) {
 		if ctx.Err() != nil {
 			break
 		}
-		if err := drop.Write(d.rt.Client, key.ID, drop.To.Server); err != nil {
+		if err := d.write(key.ID, drop); err != nil {
 			lastErr = err
 			continue
 		}
@@ -98,6 +99,16 @@ func (d *dropRecorder) writeRecords(ctx context.Context) (lastErr error) {
 		})
 	}
 	return lastErr
+}
+
+// write records a drop under the server's aliases too, because forward.lua looks only under the name that it sends to.
+func (d *dropRecorder) write(study string, drop *pendingDrop) error {
+	for _, name := range d.rt.WithLockValue(func() []string { return d.servers.NamesOf(drop.To) }) {
+		if err := drop.Write(d.rt.Client, study, name); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func pendingDropKey(key studyKey) string {

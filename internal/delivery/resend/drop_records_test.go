@@ -48,6 +48,7 @@ func TestDrop_RecordsExactlyTheDroppedImagesBeforeItReturns(t *testing.T) {
 		m.send("b.2")
 		m.mustDrop(Selection{})
 		m.wantRecorded("pacs", "a.1", "a.2", "b.1")
+		m.wantRecorded("alias", "a.1", "a.2", "b.1") // forward.lua may know the server by this name.
 		m.wantRecorded("other")
 	})
 }

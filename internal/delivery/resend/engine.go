@@ -98,7 +98,7 @@ func New(cfg Config) *Engine {
 	e.jobs = jobs.NewTable(rt, e.uploads)
 	s.backlog = backlog.New(rt.Journal, rt.Log, s.servers, e.backlogHooks())
 	e.tracker = jobs.NewTracker(rt, s.servers, e.jobs, e.uploads)
-	s.drops = newDropRecorder(rt)
+	s.drops = newDropRecorder(rt, s.servers)
 	e.restorer = &restorer{state: s, jobs: e.jobs, legacy: &legacyList{state: s}}
 	leases := labels.NewLeases(rt, s.backlog)
 	e.labels = labels.NewSync(rt, s.backlog, leases, e.jobs.EndedCount)

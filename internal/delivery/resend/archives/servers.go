@@ -117,6 +117,17 @@ func (r *Registry) IsNameOf(name string, to Destination) bool {
 	return name == "" || name == to.Server || isConfigured && alias.Server == to.Server
 }
 
+// NamesOf returns the name of a destination's server, followed by its aliases.
+func (r *Registry) NamesOf(to Destination) []string {
+	names := []string{to.Server}
+	for name, configured := range r.byName {
+		if configured.Server == to.Server && name != to.Server {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
 // SuccessorOf returns the configured server that has the name of a destination. A server with
 // another name is never chosen: even at the same Url, it may stand for another tenant.
 func (r *Registry) SuccessorOf(old Destination) (Destination, bool) {
