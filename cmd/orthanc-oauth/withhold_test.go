@@ -336,7 +336,7 @@ func TestPromise_WithholdFailsAtAnOlderInstance(t *testing.T) {
 	})
 }
 
-func TestDrop_WithholdsAStudyFromTheScriptWhileTheSidecarIsDown(t *testing.T) {
+func TestDrop_RecordsAWithheldStudyWhileTheSidecarIsDown(t *testing.T) {
 	t.Parallel()
 	l := startSidecarLab(t)
 	study := l.store(l.orthanc, proctest.SyntheticStudy(1, 2))

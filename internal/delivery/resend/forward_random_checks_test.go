@@ -6,10 +6,9 @@ import (
 	"strings"
 	"time"
 
+	"orthanc-oauth/internal/delivery/droprecord"
 	"orthanc-oauth/internal/delivery/resend/schedule"
 	"orthanc-oauth/internal/domain/upload"
-
-	"orthanc-oauth/internal/delivery/droprecord"
 )
 
 // This file has what the random test of forwarding requires.

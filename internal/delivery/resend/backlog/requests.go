@@ -44,9 +44,8 @@ func (s Selection) DropOf(state State, hold Hold) droprecord.Drop {
 func (s Selection) IncludesHeld() bool { return s.Study != "" || s.Job != "" || s.State == StateHeld }
 
 // MayOverrideRules reports whether a person has chosen both a study and its archive, which also overrides a drop.
-// With several servers, naming only
-// the study may be meant to hurry it to another archive. A selection with Counted comes from a button, which is pressed
-// too easily.
+// With several servers, naming only the study may be meant to hurry it to another archive. A selection with Counted
+// comes from a button, which is pressed too easily.
 func (s Selection) MayOverrideRules(servers int) bool {
 	return s.Study != "" && s.Counted == nil && (s.Server != "" || servers == 1)
 }
