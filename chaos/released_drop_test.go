@@ -23,7 +23,7 @@ import (
 	"orthanc-oauth/internal/testkit/testenv"
 )
 
-// stallingArchive rejects all uploads. While its mutex is held, it delays that response.
+// stallingArchive fails all uploads. While its mutex is held, it delays that response.
 type stallingArchive struct {
 	sync.Mutex
 	uploads atomic.Int64
@@ -36,7 +36,7 @@ func (a *stallingArchive) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		a.Lock()
 		defer a.Unlock()
 	}
-	w.WriteHeader(http.StatusBadRequest)
+	w.WriteHeader(http.StatusBadGateway) // A drop of rejected images would only give them up.
 }
 
 // Only its stored cause marks a study that is held again after a drop. A build that does not recognize that
@@ -75,7 +75,7 @@ func TestReleased_ADroppedStudyStaysHeldAfterUpgradeAndRollback(t *testing.T) {
 	}
 }
 
-// dropDuringUpload drops a listed study while a second job sends it, lets that job fail, and returns the study's id.
+// dropDuringUpload drops a waiting study while a second job sends it, lets that job fail, and returns the study's id.
 func dropDuringUpload(t *testing.T, o *proctest.Orthanc, remote *stallingArchive) string {
 	t.Helper()
 	var dicomWeb struct{ Version string }
@@ -89,7 +89,7 @@ func dropDuringUpload(t *testing.T, o *proctest.Orthanc, remote *stallingArchive
 		must(t, o.Post(t.Context(), "/dicom-web/servers/"+archive+"/stow", map[string]any{"Resources": []string{study}, "Synchronous": false}, nil))
 	}
 	submit()
-	waitForHold(t, o, "refused")
+	waitForHold(t, o, "")
 	func() {
 		remote.Lock()
 		defer remote.Unlock()
