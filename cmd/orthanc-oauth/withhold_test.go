@@ -309,6 +309,17 @@ func TestResend_OfAWithheldStudySendsOnlyTheImagesThatItsJobIsKnownToHaveHad(t *
 	}
 }
 
+func TestDrop_WithholdsAStudyByItsUIDAlthoughAnotherInstanceIsDown(t *testing.T) {
+	t.Parallel()
+	const stopped = "http://127.0.0.1:1"
+	l := startSendLabWith(t, true, nil)
+	images := proctest.SyntheticStudy(1, 2)
+	study := l.store(l.orthanc, images)
+	wantTexts(t, l.operate("unsent drop --study "+images[0].Study+" "+stopped), exitFailed, "nothing was changed")
+	wantTexts(t, l.operate("unsent drop --withhold --study 1.2.9 "+stopped), exitFailed, "cannot be looked up")
+	wantTexts(t, l.operate("unsent drop --withhold --study "+images[0].Study+" "+stopped), exitFailed, "withheld study "+study, "was not withheld")
+}
+
 func TestPromise_WithholdFailsAtAnOlderInstance(t *testing.T) {
 	const releaseBeforeWithhold = "73f4925a"
 	t.Parallel()
