@@ -39,5 +39,5 @@ func (a *adminHandler) adviseOnNoMatch(r *http.Request, s resend.Selection) hint
 	if isUnchecked {
 		return hint.Do("study " + s.Study + " is not in the list, but the list has an unchecked entry, so a failed job may have had the study; check the archive, and read what resend and send offer before you consent")
 	}
-	return hint.Do("if study " + s.Study + " was unsent, it has probably been sent in the meantime, unless somebody has dropped it; check the archive")
+	return hint.Do("if study " + s.Study + " was unsent, it has probably been sent in the meantime, unless somebody has dropped or withheld it; check the archive")
 }
