@@ -124,7 +124,7 @@ func (w *withholding) withholdStudy(isCancel bool) {
 	w.awaitIdle()
 }
 
-// listImage has the first image of a study fail, because only a listed study can be dropped. It returns the study's id.
+// listImage has the first image of a study fail, because a plain drop needs a listed study. It returns the study's id.
 func (w *withholding) listImage(image idptest.Instance) string {
 	w.archive.SetMode(w.T, stow.BadGateway)
 	defer w.archive.SetMode(w.T, stow.Healthy)

@@ -87,7 +87,7 @@ const exampleStudy = "27f7126f-4f66fb14-03f4081b-f9341db2-53925988"
 func rejectServerNames(urls []string) error {
 	for _, arg := range urls {
 		if !strings.Contains(arg, ":") && net.ParseIP(arg) == nil && !netutil.IsLoopback(arg) {
-			return fmt.Errorf("%q is not the address of an instance; to select a study, use --study; to select an archive, use --server %s; for an Orthanc with this host name, write http://%s:8042", arg, terminal.ShellArg(arg, "name"), terminal.ShellArg(arg, "host"))
+			return fmt.Errorf("%q is not the address of an instance; to resend or drop a study, use --study; to select an archive, use --server %s; for an Orthanc with this host name, write http://%s:8042", arg, terminal.ShellArg(arg, "name"), terminal.ShellArg(arg, "host"))
 		}
 	}
 	return nil

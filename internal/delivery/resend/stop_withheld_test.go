@@ -23,7 +23,7 @@ func TestStop_AWithheldStudyIsNotSentAfterTheRestart(t *testing.T) {
 			for _, readTime := range []time.Duration{0, time.Second} {
 				t.Run(fmt.Sprintf("%s, stop after %v, reads take %v", name, pause, readTime), func(t *testing.T) {
 					withForwarder(t, orthancOptions{workers: 4}, func(m *member) {
-						if c.cancels == 0 { // Only a listed study can be dropped.
+						if c.cancels == 0 { // A plain drop needs a listed study.
 							m.respond(func([]string) *upload.Result { return &upload.Result{Failed: true} })
 							m.receive("a.first")
 							m.wait(dueTime)
