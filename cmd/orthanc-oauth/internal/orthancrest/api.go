@@ -26,10 +26,8 @@ var (
 	ErrTimeout        = errors.New("timeout")
 	errConnectionLost = errors.New("the connection to Orthanc was lost; if Orthanc is restarting, wait until it is running")
 	// ErrDenied means that Orthanc accepts the login, but not for this route.
-	ErrDenied = errors.New("verify needs GET on /system, /tools/now, /plugins/dicom-web, /studies and the routes below it, /dicom-web/servers and /dicomweb-oauth/servers, below /instances for patterns and accession numbers, and POST on /dicom-web/servers/NAME/get, " +
-		"which only queries; send also needs GET on /jobs, /jobs/ID and below /dicomweb-oauth, and POST on /dicom-web/servers/NAME/stow and /jobs/ID/cancel; resend may also need GET below /patients and /instances, POST on /tools/find, and PUT on a study's metadata; " +
-		"allow these for the user in Orthanc's Lua filter, or in ExtraPermissions of its authorization plugin; " +
-		"that plugin may also need a token or an API key, so check --token-file and --token-header, or --orthanc-token-file for a sidecar's resend (see " + apiclient.LoginPage + ")")
+	ErrDenied = errors.New("allow the routes of the commands for this user in Orthanc's Lua filter, or in ExtraPermissions of its authorization plugin; " +
+		"that plugin may also need a token or an API key, so check --token-file and --token-header, or --orthanc-token-file with a sidecar; the routes are listed in " + apiclient.LoginPage)
 )
 
 // StatusError is a response with a status other than 200.
