@@ -23,7 +23,8 @@ const selectionHelp = `--from reads a text file with one study on each line, or 
 CSV, which may have a title and a heading. With several columns, add --column;
 every row is then selected. An accession number selects all studies that have
 it, which must be those of one patient. A bad line stops the command, except
-that verify goes on if Orthanc only lacks a study.
+that verify goes on if Orthanc only lacks a study. --study is the same as a
+file with one line.
 
 The server's settings Match and Exclude always apply; flags only narrow them.
 
@@ -51,7 +52,7 @@ URL is the HTTP address of Orthanc, even if it uses a sidecar. The default is
 var connectionFlags = []string{"user", "password-file", "token-file", "token-header", "ca-file"}
 
 // selectingFlags are those of selectionFlags that a printed command needs to select the same studies, except --since.
-var selectingFlags = []string{"all", "from", "column", "label", "match", "exclude", "anonymized", "series"}
+var selectingFlags = []string{"all", "from", "study", "column", "label", "match", "exclude", "anonymized", "series"}
 
 // selectionFlags holds the part of the command line that verify and send share, so that both mean the
 // same studies by it.
@@ -61,18 +62,20 @@ type selectionFlags struct {
 	since      string
 	all        bool
 	files      []string
+	studies    []string
 	column     string
 	labels     []string
 	match      []string
 	exclude    []string
 }
 
-// add adds the flags to cmd. Without a default period, one of --since, --all and --from is required.
+// add adds the flags to cmd. Without a default period, one of --since, --all, --from and --study is required.
 func (s *selectionFlags) add(cmd *cobra.Command, defaultPeriod string, timeout time.Duration) {
 	f := cmd.Flags()
 	f.StringVar(&s.since, "since", defaultPeriod, "select studies that changed in this period (72h, 7d) or since this date (2027-01-31)")
 	f.BoolVar(&s.all, "all", false, "select studies of any age")
 	f.StringArrayVar(&s.files, "from", nil, "select the studies in `FILE`, a list or CSV file of UIDs, accession numbers or Orthanc IDs")
+	f.StringArrayVar(&s.studies, "study", nil, "select one `STUDY` by its UID, accession number or Orthanc ID")
 	f.StringVar(&s.column, "column", "", "the `heading` of the column with the studies, if the file has several columns")
 	f.StringArrayVar(&s.labels, "label", nil, "select only studies with this `label`")
 	f.StringArrayVar(&s.match, "match", nil, "select only studies that match `TAG=PATTERN`; can be repeated")
@@ -81,9 +84,12 @@ func (s *selectionFlags) add(cmd *cobra.Command, defaultPeriod string, timeout t
 	f.BoolVar(&s.config.BySeries, "series", false, "always query by series; without it, the command finds out whether the archive needs that")
 	f.DurationVar(&s.config.Orthanc.Timeout, "timeout", timeout, "how long to wait for each request")
 	s.connection.AddOrthancFlags(cmd)
-	terminal.MarkFlagsExcludeEachOther(cmd, "since", "all")
-	terminal.MarkFlagsExcludeEachOther(cmd, "since", "from")
-	terminal.MarkFlagsExcludeEachOther(cmd, "all", "from")
+	sources := []string{"since", "all", "from", "study"}
+	for i, first := range sources {
+		for _, second := range sources[i+1:] {
+			terminal.MarkFlagsExcludeEachOther(cmd, first, second)
+		}
+	}
 }
 
 // parse completes s.config from the command line. Its errors are usage errors.
@@ -122,13 +128,17 @@ func (s *selectionFlags) parsePeriodOrFile(cmd *cobra.Command) (err error) {
 		return errors.New("--from takes one file; join the files, or run the command for each")
 	case cmd.Flags().Changed("column") && !cmd.Flags().Changed("from"):
 		return errors.New("--column requires --from")
+	case len(s.studies) > 1, len(s.studies) == 1 && strings.TrimSpace(s.studies[0]) == "":
+		return errors.New("--study needs exactly one study; write several into a file, and use --from")
+	case len(s.studies) == 1:
+		s.config.List = verify.ListOf(strings.TrimSpace(s.studies[0]))
 	case cmd.Flags().Changed("from"):
 		if s.config.List, err = verify.ReadStudyList(s.files[0], s.column); err != nil {
 			return errors.New("--from: " + sanitize.Line(err.Error()))
 		}
 	case s.all:
 	case s.since == "" && !cmd.Flags().Changed("since"):
-		return errors.New("say which studies are meant, with --since PERIOD, --all or --from FILE")
+		return errors.New("say which studies are meant, with --since PERIOD, --all, --from FILE or --study STUDY")
 	default:
 		s.config.Since, err = verify.ParseSince(s.since, time.Now())
 	}

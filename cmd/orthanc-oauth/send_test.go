@@ -29,8 +29,13 @@ import (
 func TestSend_RejectsAWrongCommandLine(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{
-		"archive --yes":                                   "--since PERIOD, --all or --from FILE",
-		"archive --yes --all=false":                       "--since PERIOD, --all or --from FILE",
+		"archive --yes":                                   "--since PERIOD, --all, --from FILE or --study STUDY",
+		"archive --yes --all=false":                       "--since PERIOD, --all, --from FILE or --study STUDY",
+		"archive --yes --study=":                          "exactly one study",
+		"archive --yes --study a --study b":               "exactly one study",
+		"archive --yes --study a --all":                   "cannot be used together",
+		"archive --yes --study a --from b":                "cannot be used together",
+		"archive --yes --study a --since 1h":              "cannot be used together",
 		"archive --yes --since=":                          "--since needs",
 		"archive --yes --from=":                           "--from",
 		"archive --yes --from a --from b":                 "takes one file",

@@ -39,7 +39,7 @@ func (b *circuitBreaker) record(state State, err error) error {
 	case errors.Is(err, orthancrest.ErrDenied):
 		return errStoppedByDenial
 	case state == Listed, state == Missing, state == Incomplete, state == Dropped, errors.Is(err, ErrOtherUIDs), errors.Is(err, errFormerPatient),
-		errors.Is(err, droprecord.ErrDamaged):
+		errors.Is(err, droprecord.ErrDamaged), errors.Is(err, errUndecided):
 		b.failuresInARow = 0
 	case err != nil && !errors.Is(err, errUnusableUID):
 		b.failuresInARow++

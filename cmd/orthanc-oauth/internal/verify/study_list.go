@@ -36,7 +36,7 @@ const (
 // StudyList has the studies that a file names, by Orthanc's ID, Study Instance UID or accession number. A nil list
 // names every study.
 type StudyList struct {
-	path        string
+	path        string // It is empty for ListOf.
 	kind        columnKind
 	headingLine int // The lines above it must name no study.
 	rowCount    int // It counts the rows below the heading.
@@ -61,6 +61,13 @@ type listEntry struct {
 
 // omission is an entry or a study of the list that is not selected, and still gets a row in the report.
 type omission struct{ uid, accessionNumber, date, state string }
+
+// ListOf returns the list of a file with only this line.
+func ListOf(name string) *StudyList {
+	l := &StudyList{byName: map[string]*listEntry{}, patients: map[string]bool{}}
+	l.add(name, 1)
+	return l
+}
 
 func (l *StudyList) add(name string, line int) {
 	if orthancIDPattern.MatchString(name) {
@@ -188,6 +195,14 @@ func (l *StudyList) checkFound(isForSending bool) (canGoOn bool, err error) {
 	for _, line := range slices.Sorted(maps.Keys(faults)) {
 		linesByFault[faults[line]] = append(linesByFault[faults[line]], line)
 	}
+	canGoOn = !isForSending && len(linesByFault[faultUnknown])+len(linesByFault[faultUnknownLetters]) == len(faults)
+	switch fault := faults[1]; {
+	case l.path != "":
+	case fault == faultUnknown, fault == faultUnknownLetters:
+		return canGoOn, errors.New("--study: no study of this Orthanc has that ID, UID or accession number; an Orthanc ID must be complete")
+	default:
+		return canGoOn, errors.New("--study: " + fault)
+	}
 	var errs []error
 	for _, fault := range slices.Sorted(maps.Keys(linesByFault)) {
 		errs = append(errs, fmt.Errorf("%s of %s: %s", formatLines(linesByFault[fault]), l.path, fault))
@@ -196,7 +211,6 @@ func (l *StudyList) checkFound(isForSending bool) (canGoOn bool, err error) {
 	if len(faults) == 1 && faults[l.lastLine] != "" && !namesStudy && l.rowCount > 1 {
 		errs = append(errs, errors.New("only the last row is bad, so it may be a total; if it is, delete it"))
 	}
-	canGoOn = !isForSending && len(linesByFault[faultUnknown])+len(linesByFault[faultUnknownLetters]) == len(faults)
 	outcome := "so no study was compared or sent; correct the file"
 	if canGoOn {
 		outcome = "which could not be checked; send refuses the file until it is corrected"
