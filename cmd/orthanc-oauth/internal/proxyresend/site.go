@@ -84,6 +84,12 @@ func (s *site) readRecord(ctx context.Context, id string) (record proxylist.Reco
 	return record, nil
 }
 
+// hasLeftList returns false after an error.
+func (s *site) hasLeftList(ctx context.Context, id string) bool {
+	record, err := s.readRecord(ctx, id)
+	return err == nil && record.Uploads == 0
+}
+
 // connect makes sure that Orthanc can be reached, and reads its servers.
 func (s *site) connect(ctx context.Context) (err error) {
 	if s.orthanc, err = orthancrest.Of(s.client, s.instance, s.isSidecar); err != nil {
