@@ -33,6 +33,11 @@ func pasteWithholdCommand(t *testing.T, drop commandResult) commandResult {
 	if line == "" {
 		t.Fatalf("the drop prints no command with --withhold:\n%s", drop.out)
 	}
+	return runInShell(t, line)
+}
+
+func runInShell(t *testing.T, line string) commandResult {
+	t.Helper()
 	binary, _ := fleettest.RequireProduct(t)
 	folder := t.TempDir()
 	must(t, os.Symlink(binary, filepath.Join(folder, "orthanc-oauth")))
@@ -74,9 +79,9 @@ func (l *verifyLab) awaitSkip(study, reason string) {
 	})
 }
 
-func (l *verifyLab) changeDropRecord(method, study, text string) {
+func (l *verifyLab) writeDropRecord(study, text string) {
 	l.t.Helper()
-	_, err := l.orthanc.Do(l.t.Context(), method, "/studies/"+study+"/metadata/"+droprecord.Metadata, "", strings.NewReader(text))
+	_, err := l.orthanc.Do(l.t.Context(), http.MethodPut, "/studies/"+study+"/metadata/"+droprecord.Metadata, "", strings.NewReader(text))
 	l.must(err)
 }
 
@@ -105,7 +110,7 @@ func (l *sidecarLab) countListedImages(study string) int {
 	return list.Data.Studies[0].Instances
 }
 
-func TestDrop_WithholdKeepsAStudyFromForwardUntilItsRecordIsDeleted(t *testing.T) {
+func TestDrop_WithholdKeepsAStudyFromForwardUntilItIsUndone(t *testing.T) {
 	t.Parallel()
 	l := startSendLab(t, true)
 	l.setRules(map[string]any{"Forward": true})
@@ -132,7 +137,7 @@ func TestDrop_WithholdKeepsAStudyFromForwardUntilItsRecordIsDeleted(t *testing.T
 	l.expect("archive --all --dropped", exitOK, "3 dropped", partial+" dropped 0 of 3, and 1 dropped")
 	l.expectSend(l.writeList(partial, listed, arriving), exitOK, 0, "3 studies, withheld")
 
-	l.changeDropRecord(http.MethodDelete, listed, "")
+	wantTexts(t, l.operate("unsent drop --undo --study "+listed), exitOK)
 	l.expectSend("--all --yes", exitOK, 3)
 	l.awaitArchive(map[string]int{partial: 2, wanted: 3, listed: 3})
 }
@@ -207,7 +212,7 @@ func TestResend_SendsAUsersJobWithAWithheldStudyOnlyByItsNameAndServer(t *testin
 	l.awaitArchive(map[string]int{study: 1})
 }
 
-func TestDrop_WithholdKeepsAStudyFromTheScriptUntilItsRecordIsDeleted(t *testing.T) {
+func TestDrop_WithholdKeepsAStudyFromTheScriptUntilItIsUndone(t *testing.T) {
 	t.Parallel()
 	l := startSidecarLabWith(t, map[string]any{"LuaScripts": []string{writeScriptFor(t, "cloud")}})
 	partial := l.store(l.orthanc, proctest.SyntheticStudy(1, 2))
@@ -231,7 +236,7 @@ func TestDrop_WithholdKeepsAStudyFromTheScriptUntilItsRecordIsDeleted(t *testing
 	if strings.Contains(got.out, "still unsent") || strings.Contains(got.out, "upload job") {
 		t.Errorf("the drop warns although no other server or job has the study:\n%s", got.out)
 	}
-	l.changeDropRecord(http.MethodPut, damaged, "{")
+	l.writeDropRecord(damaged, "{")
 	l.wantList(wanted + " 2")
 	l.run("resend", exitOK, 2)
 	for number := 1; number <= 5; number++ {
@@ -251,7 +256,7 @@ func TestDrop_WithholdKeepsAStudyFromTheScriptUntilItsRecordIsDeleted(t *testing
 	l.must(err)
 	l.expect("later --all", exitFailed, named+" missing 3 of 3", "1 unchecked", "2 dropped", "record of drops is damaged")
 
-	l.changeDropRecord(http.MethodDelete, listed, "")
+	l.run("unsent drop --undo --study "+listed, exitOK, 0)
 	got = runCommand(t, "", "send", "cloud", "--all", "--yes", l.orthanc.Base, "--user", "alice", "--password-file", l.passwordFile)
 	wantTexts(t, got, exitInconclusive, "1 arrived", "2 studies, withheld", "1 study, not checked", "record of drops is damaged")
 	l.awaitArchive(map[string]int{partial: 2, damaged: 2, wanted: 3, listed: 3})
@@ -285,9 +290,9 @@ func TestDrop_WithholdAtASidecarCountsAnUnfinishedJobWhoseFailureIsThenHeld(t *t
 	l.run("resend --yes", exitOK, 0, "1 held study was not sent")
 	l.run("unsent resend --yes --state held", exitOK, 0, "1 held study was not sent")
 
-	l.changeDropRecord(http.MethodPut, study, "{")
+	l.writeDropRecord(study, "{")
 	l.run("unsent resend --yes --study "+study, exitFailed, 0, "record of drops is damaged")
-	l.changeDropRecord(http.MethodPut, study, `{"/last_change": ["0"]}`)
+	l.writeDropRecord(study, `{"/last_change": ["0"]}`)
 	l.run("unsent resend --study "+study, exitOK, 1, "1 study has arrived")
 	l.wantList()
 }

@@ -62,6 +62,8 @@ func Connect(cmd *cobra.Command, args []string) {
 // NoteSidecar says that the instances of a command are sidecars, which an address does not show.
 func NoteSidecar(out io.Writer) {
 	if c := connectionOf(out); c != nil {
+		c.mu.Lock()
+		defer c.mu.Unlock()
 		c.isSidecar = true
 	}
 }
