@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"orthanc-oauth/internal/delivery/resend"
+	"orthanc-oauth/internal/domain/cause"
 	"orthanc-oauth/internal/util/hint"
 	"orthanc-oauth/internal/util/wording"
 )
@@ -28,6 +29,9 @@ func (f serverFacts) describeHeld() *Notice {
 		n.Advice = "resend or drop each study in the list of unsent studies"
 	}
 	n.Advice = cmp.Or(f.unsent.HeldCause.Kind.AdviceIfHeld(), n.Advice)
+	if f.unsent.HeldCause.Is(cause.Dropped) {
+		n.Remedy = hint.Do("decide on each study in the list of unsent studies; to undo a mistaken drop, run {command}", UndoCommand("STUDY", f.server.Name))
+	}
 	return n
 }
 
