@@ -84,7 +84,7 @@ func TestDrop_AtASidecarKeepsTheScriptFromSendingDroppedImages(t *testing.T) {
 	}
 	l.failWith(nil)
 	l.wantList(dropped+" 1", givenUp+" 1 refused", withheld+" 1 refused")
-	l.run("unsent drop --all", exitOK, 0, "dropped 3 studies: ", "later images are still sent", "unsent drop --study STUDY --withhold")
+	l.run("unsent drop --all", exitOK, 0, "dropped 3 studies: ", "later images are sent unless", "unsent drop --study STUDY --withhold")
 	l.run("unsent drop --server pacs --study "+givenUp, exitFailed, 0, "no unsent study matches")
 	l.run("unsent drop --server pacs --withhold --study "+withheld, exitOK, 0, "withheld study "+withheld+" from pacs")
 

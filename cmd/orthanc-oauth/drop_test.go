@@ -44,7 +44,7 @@ func TestDrop_GivesUpARejectedImageAndWithholdsTheStudyOnlyWithTheFlag(t *testin
 	wantTexts(t, l.operate("unsent drop --study "+givenUp), exitFailed, "no unsent study matches", "unsent drop --study "+givenUp+" --withhold")
 	withheld := rejectFirstImage(2, 3)
 	dropped := l.operate("unsent drop --all")
-	wantTexts(t, dropped, exitOK, "the other and later images are still sent")
+	wantTexts(t, dropped, exitOK, "the other and later images are sent unless")
 	wantTexts(t, pasteWithholdCommand(t, dropped), exitOK, "withheld study "+withheld+" from every server")
 	wantTexts(t, l.operate("unsent drop --study "+withheld), exitFailed, "no unsent study matches")
 	rejectFirstImage(3, 1)

@@ -66,7 +66,6 @@ func (l *List) Drop(ctx context.Context, selection resend.Selection) (resend.Sel
 	if own.Studies == 0 {
 		return selected, err
 	}
-	own.LogDrop(l.cfg.Log)
 	selected = combine(selected, own)
 	if selection.Study != "" && !selection.IsWithheld {
 		l.withholdFromForward(ctx, dropped, &selected)

@@ -143,7 +143,7 @@ func TestDrop_ByServerTakesAStudyThatFailsWhileOthersArrive(t *testing.T) {
 		m.receive("good.1")
 		m.wait(2 * retryDelay)
 		selected, _ := m.engine.Drop(m.Context(), Selection{Server: "pacs"})
-		if !slices.Equal(selected.Names, []StudyName{{"pacs", "500-1"}}) || m.logged("study_ids=500-1") != 1 {
+		if !slices.Equal(selected.Names, []StudyName{{"pacs", "500-1"}}) {
 			m.Errorf("dropped %+v", selected)
 		}
 	})

@@ -282,7 +282,7 @@ func (a *adminHandler) resendStudies(ctx context.Context, selection resend.Selec
 	}
 	if selected.LeftDropped > 0 {
 		result.addNote(wording.Count(selected.LeftDropped, "held study was not sent, because it was", "held studies were not sent, because they were")+" dropped earlier",
-			"if one belongs in the archive, run {command}", hint.Command{"unsent", "resend", "--server", "SERVER", "--study", "STUDY"})
+			"if one belongs in the archive, run {command}", diagnosis.UndoCommand(studyArgument(resend.StudyName{Study: selection.Study}), selection.Server))
 	}
 	assessment := a.assess(ctx)
 	if selection.Study != "" && assessment.IsAnyFailing(selected.Names) {
@@ -342,6 +342,7 @@ func (r *UnsentResult) addWarning(w hint.Warning) {
 
 func (a *adminHandler) dropStudies(ctx context.Context, selection resend.Selection) (UnsentResult, error) {
 	selected, err := a.discardStudies(ctx, selection, upload.FateDropped)
+	a.logDrop(selection, selected)
 	described := selected
 	if a.cfg.Backlog.Capabilities().UsesProxyList() && len(selected.GivenUp) < selected.Studies {
 		described.Instances = 0 // The list knows only the images that have failed, but the drop covers all.
@@ -363,6 +364,7 @@ func (a *adminHandler) dropStudies(ctx context.Context, selection resend.Selecti
 	}
 	result.Outcome = result.Summary
 	result.GivenUp = len(selected.GivenUp)
+	result.noteMissedServers(selection, selected)
 	result.noteWhatGetsThrough(selected)
 	result.noteOtherServers(ctx, a.cfg.Backlog, selection, selected)
 	result.noteFurtherImages(selection, selected)

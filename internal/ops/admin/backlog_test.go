@@ -226,6 +226,7 @@ func TestResend_SaysThatItHasLeftADroppedStudy(t *testing.T) {
 			wantEqual(t, route+": status", w.Code, http.StatusOK)
 			wantEqual(t, route+": notes", strings.Join(response.Data.Notes, "|"), want)
 			wantEqual(t, route+": left_held", response.Data.LeftHeld, selected.LeftHeld)
+			wantEqual(t, route+": the advice names the undo", strings.HasSuffix(response.Data.Summary, "orthanc-oauth unsent drop --study STUDY --undo --server SERVER)"), true)
 		}
 	}
 }

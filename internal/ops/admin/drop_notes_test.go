@@ -3,11 +3,14 @@ package admin
 import (
 	"encoding/json"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"strings"
 	"testing"
 
 	"orthanc-oauth/internal/delivery/resend"
+	"orthanc-oauth/internal/testkit/logtest"
+	"orthanc-oauth/internal/util/hint"
 )
 
 func TestDrop_NamesTheServersThatStillListADroppedStudy(t *testing.T) {
@@ -106,23 +109,80 @@ func TestDrop_AtASidecarIsRefusedUnlessRecordedOrForced(t *testing.T) {
 
 func TestDrop_SaysWhatBecomesOfFurtherImages(t *testing.T) {
 	const study = "27f7126f-4f66fb14-03f4081b-f9341db2-53925988"
+	const inForce = ", and what has arrived stays in the archive; an earlier withholding and the server's rules stay in force, and "
 	one := []resend.StudyName{{Server: "pacs", Study: study}}
 	two := []resend.StudyName{one[0], {Server: "pacs", Study: "b"}}
 	for _, c := range []struct {
 		selected      resend.Selected
 		note, command string
 	}{
-		{resend.Selected{Names: one, Withheld: one}, "the study is withheld from pacs", study},
+		{resend.Selected{Names: one, Withheld: one}, "the study is withheld from pacs, but a user or a site's own script can still send it", study},
 		{resend.Selected{Names: one, Withheld: one, GivenUp: one}, "the study is withheld from pacs", study},
-		{resend.Selected{Names: one, GivenUp: one}, "only the rejected images were given up, so the other and later images are still sent", study},
-		{resend.Selected{Names: two, GivenUp: one}, "withholds no study from pacs, so later images are still sent", "STUDY"},
+		{resend.Selected{Names: one, GivenUp: one}, "only the rejected images were given up" + inForce + "the other and later images are sent unless", study},
+		{resend.Selected{Names: two, GivenUp: one}, "withholds no study from pacs" + inForce + "later images are sent unless", "STUDY"},
 	} {
 		c.selected.Studies = len(c.selected.Names)
 		result := dropWithResult(t, c.selected)
 		if len(result.Notes) != 1 || !strings.Contains(result.Notes[0], c.note) || !strings.Contains(result.Notes[0], "what has arrived stays in the archive") {
 			t.Fatalf("for %+v, the notes are %q", c.selected, result.Notes)
 		}
-		wantEqual(t, "the advice ends with the command", strings.HasSuffix(result.NoteAdvice[0], "orthanc-oauth unsent drop --study "+c.command+" --withhold"), true)
+		drop := "orthanc-oauth unsent drop --study " + c.command
+		wantEqual(t, "the advice ends with the commands", strings.HasSuffix(result.NoteAdvice[0], drop+" --withhold; if the drop was a mistake, run "+drop+" --undo --server pacs"), true)
+	}
+}
+
+func TestDrop_NamesTheUndoInItsNotesAndInOneLogLine(t *testing.T) {
+	const study = "27f7126f-4f66fb14-03f4081b-f9341db2-53925988"
+	const undo = "orthanc-oauth unsent drop --study " + study + " --undo"
+	const withheldLine, droppedLine = `msg="a study was withheld on request" study=`, `msg="unsent studies were dropped on request" studies=`
+	names := []resend.StudyName{{Server: "pacs", Study: study}, {Server: "offsite", Study: study}}
+	listed := resend.Selected{Studies: 2, Instances: 3, Names: names, Withheld: names}
+	for name, c := range map[string]struct {
+		fields   string
+		selected resend.Selected
+		line     string
+		commands []string
+	}{
+		"withheld without an entry": {`"withheld": true, "study": "` + study + `"`, resend.Selected{}, withheldLine + study + ` server="every server" instances=0`, []string{undo}},
+		"withheld while listed":     {`"withheld": true, "study": "` + study + `"`, listed, withheldLine + study + ` server="every server" instances=3`, []string{undo}},
+		"withheld from one server": {
+			`"withheld": true, "server": "pacs", "study": "` + study + `"`, resend.Selected{}, withheldLine + study + " server=pacs", []string{undo + " --server pacs"},
+		},
+		"withheld by a text that is no ID": {
+			`"withheld": true, "study": "Doe^Jane"`, resend.Selected{}, withheldLine + "STUDY", []string{"orthanc-oauth unsent drop --study STUDY --undo"},
+		},
+		"dropped for two servers": {
+			`"force": true, "study": "` + study + `"`, listed, droppedLine + `2 instances=3 study_ids="` + study + " for pacs, " + study + ` for offsite"`,
+			[]string{undo + " --server offsite", undo + " --server pacs"},
+		},
+		"nothing to drop": {fields: `"force": true, "all": true`},
+	} {
+		for isSidecar, flag := range map[bool]string{false: "", true: " --sidecar"} {
+			var log logtest.Buffer
+			h := newTestHandler(t, func(config *Config) {
+				config.Log = log.Logger(slog.LevelWarn)
+				config.Backlog = &fakeBacklog{capabilities: resend.Capabilities{Known: true, IsSidecar: isSidecar}, act: func(s resend.Selection) (resend.Selected, error) {
+					if c.selected.Studies == 0 && s.Study != "" {
+						return c.selected, resend.ErrNoMatch
+					}
+					return c.selected, nil
+				}}
+			})
+			var response struct{ Data UnsentResult }
+			w := serveRequest(t, h, http.MethodPost, routePrefix+"unsent/drop", "{"+c.fields+"}", "Content-Type", "application/json")
+			must(t, json.Unmarshal(w.Body.Bytes(), &response))
+			if c.line == "" {
+				wantEqual(t, name+": the log and the advice", log.String()+strings.Join(response.Data.NoteAdvice, ""), "")
+				continue
+			}
+			wantHint := "run " + strings.Join(c.commands, flag+" and ") + flag + "\"\n"
+			if got := log.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, c.line) || !strings.HasSuffix(got, wantHint) || strings.Contains(got, "Doe") {
+				t.Errorf("%s: the log is %q, want one line with %q and %q, and no patient's name", name, got, c.line, wantHint)
+			}
+			wantEqual(t, name+": the advice ends with the undo", strings.HasSuffix(response.Data.NoteAdvice[0], "run "+strings.Join(c.commands, " and ")), true)
+			wantEqual(t, name+": the undo is mentioned", strings.HasSuffix(hint.Join(response.Data.Mentions, "|"), strings.Join(c.commands, "|")), true)
+			wantEqual(t, name+": the note names the scripts", strings.Contains(response.Data.Notes[0], "a user or a site's own script can still send it"), true)
+		}
 	}
 }
 
