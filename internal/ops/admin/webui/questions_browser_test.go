@@ -87,7 +87,7 @@ func TestDrop_SaysOnlyWhatTheInstanceKnowsOfOtherArchives(t *testing.T) {
 	b.loadPage(at, desktop)
 	b.awaitStudyRows(2)
 	for button, want := range map[string]string{
-		"li": "Forward has queued this study for teleradiology. To keep it from being sent there, use the command unsent drop with --withhold. " +
+		"li": "Forward has queued this study for teleradiology. To withhold it from every server, run orthanc-oauth unsent drop --study " + heldStudy + " --withhold. " +
 			"This instance does not know whether the study has reached azure, second-opinion.",
 		"footer": "This drop does not stop Forward for azure, teleradiology. " +
 			"These studies are unsent for other servers too, and can still be sent there: 1 for offsite. " +

@@ -40,16 +40,19 @@ func TestRules_NoButtonSendsAStudyThatTheyHold(t *testing.T) {
 		b.awaitStudyRows(1)
 		action := eval[string](b, fmt.Sprintf("((button) => (button.click(), button.dataset.act || ''))(%s[%d])", buttons, i))
 		b.waitUntil("byId('confirm').open || !document.querySelector('[aria-busy]')")
-		if caution := b.visible("#caution"); action == "resend" && !strings.Contains(caution, "The server's rules keep back") {
-			t.Errorf("the question of button %d warns %q", i, caution)
-		}
 		if eval[bool](b, "byId('confirm').open") {
+			t.Errorf("button %d asks a question, although it can send nothing", i)
 			b.click("#confirmed")
 			b.awaitAction()
 		}
 		if action == "resend" {
 			resends++
-			b.wantResult("No study to resend. The server's rules keep back 1 study.", false)
+			if got := b.visible("#unsent-result"); !strings.HasPrefix(got, "Nothing was sent. The server's rules keep back ") {
+				t.Errorf("the result of button %d is %q", i, got)
+			}
+			if got := b.visible("#unsent-result code"); !strings.HasPrefix(got, "orthanc-oauth unsent resend --server azure --study ") {
+				t.Errorf("the result of button %d has the command %q", i, got)
+			}
 		}
 		if len(s.backlog.List(t.Context())) != 1 {
 			t.Fatalf("button %d has sent the study: %q", i, s.backlog.takeActions())

@@ -136,8 +136,8 @@ func (b *sceneBacklog) apply(action string, s resend.Selection) (resend.Selected
 		description += fmt.Sprintf(" also_for=%v", s.AlsoFor)
 	}
 	b.actions = append(b.actions, description)
-	var names, uploading []resend.StudyName
-	var leftToCommand int
+	var names, uploading, withheld []resend.StudyName
+	var leftToCommand, leftDropped int
 	b.entries = slices.DeleteFunc(b.entries, func(e resend.Entry) bool {
 		isCounted := s.Counted == nil || s.Counted[e.Fingerprint()]
 		isOfServer := (s.Server == "" || s.Server == e.Server) && (s.State == "" || s.State == e.State) && isCounted || slices.Contains(s.AlsoFor, e.Server)
@@ -147,8 +147,15 @@ func (b *sceneBacklog) apply(action string, s resend.Selection) (resend.Selected
 			leftToCommand++
 			return false
 		}
+		if matches && action == "resend" && e.WasDropped {
+			leftDropped++
+			return false
+		}
 		if matches {
 			names = append(names, resend.StudyName{Server: e.Server, Study: e.Study})
+		}
+		if matches && action == "drop" && s.DropOf(e.State, e.Hold).Withholds {
+			withheld = append(withheld, names[len(names)-1])
 		}
 		if matches && e.Sending {
 			uploading = append(uploading, names[len(names)-1])
@@ -158,7 +165,10 @@ func (b *sceneBacklog) apply(action string, s resend.Selection) (resend.Selected
 	if len(names) == 0 && s.Study != "" {
 		return resend.Selected{}, resend.ErrNoMatch
 	}
-	return resend.Selected{Studies: len(names), Instances: len(names), Names: names, Uploading: uploading, LeftToCommand: leftToCommand}, nil
+	return resend.Selected{
+		Studies: len(names), Instances: len(names), Names: names, Uploading: uploading, Withheld: withheld,
+		LeftToCommand: leftToCommand, LeftHeld: leftDropped, LeftDropped: leftDropped,
+	}, nil
 }
 
 func (b *sceneBacklog) changeEntry(study string, change func(*resend.Entry)) {
@@ -178,6 +188,13 @@ func (b *sceneBacklog) deliver(study string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.entries = slices.DeleteFunc(b.entries, func(e resend.Entry) bool { return e.Study == study })
+}
+
+// deliverTo is like deliver for only one of the study's archives.
+func (b *sceneBacklog) deliverTo(server, study string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.entries = slices.DeleteFunc(b.entries, func(e resend.Entry) bool { return e.Server == server && e.Study == study })
 }
 
 // takeActions returns the actions since the last call.

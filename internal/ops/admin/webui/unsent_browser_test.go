@@ -77,8 +77,10 @@ func TestUnsent_ActsOnSingleStudies(t *testing.T) {
 	b.click(panel(2, "li [data-act=drop]"))
 	b.answerDialog("Drop study 8a8cf898-ca27c490 for research?", "#confirmed")
 	b.awaitStudyRows(1)
-	b.wantText("#unsent-result", "This drop withholds no study from research, so later images are still sent unless the study was withheld before, "+
-		"and what has arrived stays in the archive. To withhold a study, run orthanc-oauth unsent drop --study "+heldStudy+" --withhold. Dropped 1 study (1 image): "+heldStudy+".")
+	b.wantText("#unsent-result", "This drop withholds no study from research, and what has arrived stays in the archive; "+
+		"an earlier withholding and the server's rules stay in force, and later images are sent unless those keep them back. "+
+		"To withhold a study, run orthanc-oauth unsent drop --study "+heldStudy+" --withhold; "+
+		"if the drop was a mistake, run orthanc-oauth unsent drop --study "+heldStudy+" --undo --server research. Dropped 1 study (1 image): "+heldStudy+".")
 	b.click("#unsent li [data-act=acknowledge]")
 	b.answerDialog("Acknowledge study b9c08539-26f93bde for azure?", "#confirmed")
 	wantActions(t, s, "drop server=research study="+heldStudy+" state=held", "acknowledge server=azure study="+lostStudy+" state=lost")

@@ -41,9 +41,9 @@ async function errorOf(response) {
   if (response.status === 401) return new AccessDenied();
   const {data, timestamp} = await response.json().catch(() => ({}));
   if (!data) return response.status === 403 ? new AccessDenied() : new GatewayError('The request failed with HTTP status ' + response.status + '.');
-  const advice = (data.archive || data).troubleshooting || [];
+  const {troubleshooting: advice, mentions} = data.archive || data;
   const message = data.details?.server ? describeTokenError(data, timestamp) : data.summary || data.message;
-  return new RouteError([message, advice[0]].filter(Boolean).map(asSentence).join(' '));
+  return Object.assign(new RouteError([message, advice?.[0]].filter(Boolean).map(asSentence).join(' ')), {mentions});
 }
 
 // describeTokenError describes a failed token request in the row of its server. The route's own

@@ -121,13 +121,14 @@ async function runAction(busyElement, resultElement, pendingText, action, {isErr
   busyElement.setAttribute('aria-busy', 'true');
   showResult(resultElement, pendingText, {isPending: true});
   try {
-    showResult(resultElement, asSentence(await action()), options);
+    const result = await action();
+    showResult(resultElement, Array.isArray(result) ? result : asSentence(result), options);
     recoveries++;
   } catch (error) {
     const recoveriesBefore = recoveries;
     const hasRecovered = () => !isRouteResponse(error) && recoveries > recoveriesBefore;
     const isOutdated = (data) => hasRecovered() || (isErrorOutdated ?? options.isOutdated)?.(data, error);
-    showResult(resultElement, describeError(error), {isError: true, isOutdated});
+    showResult(resultElement, setApart(describeError(error), error.mentions), {isError: true, isOutdated});
   }
   busyElement.removeAttribute('aria-busy');
   poll();
@@ -159,11 +160,18 @@ onButton(byId('confirm'), (button) => byId('confirm').close(button.id));
 const adviceShown = new Set();
 
 // adviceOf returns some advice with its commands, unless the page shows the same already.
-function adviceOf({do: advice, commands = []} = {}) {
+function adviceOf({do: advice, commands = [], mentions} = {}) {
   if (!advice || adviceShown.has(advice + commands)) return '';
   adviceShown.add(advice + commands);
-  if (commands.length === 0) return asSentence(advice);
-  return [capitalize(advice), commands.map((command, i) => [i === 0 ? ': ' : ', then ', forThisInstance(command)]), '.'];
+  if (commands.length === 0) return setApart(asSentence(advice), mentions);
+  return [setApart(capitalize(advice), mentions), commands.map((command, i) => [i === 0 ? ': ' : ', then ', forThisInstance(command)]), '.'];
+}
+
+// setApart returns a text for setText, in which the commands that it mentions appear in code type. It looks for the longest
+// command first, because one can be the beginning of another.
+function setApart(text, mentions = []) {
+  const [command, ...others] = Array.from(new Set(mentions)).sort((a, b) => b.length - a.length);
+  return command ? text.split(command).map((part, i) => [i > 0 && forThisInstance(command), setApart(part, others)]) : text;
 }
 
 // forThisInstance returns a command for setText. Without the flag, it would call Orthanc instead of a sidecar. The

@@ -175,7 +175,7 @@ function showPanelHead(element, {server: name, state, studies, total}, situation
     const action = button.dataset.act;
     button.hidden = !isOffered(action, state, studies) || action === 'drop' && hasQueued;
     const asksFirst = needsQuestion(action, {state});
-    const count = action === 'resend' ? total - studies.filter((entry) => entry.id).length : total;
+    const count = action === 'resend' ? total - studies.filter((entry) => !canResend(entry)).length : total;
     const isOptional = !asksFirst && !needsResend(studies);
     setText(button, isOptional ? 'Try now' : capitalize(action) + (action === 'acknowledge' ? '' : ' ' + countStudies(count)) + (asksFirst ? '\u2026' : ''));
     button.classList.toggle('primary', !asksFirst && !isOptional);
@@ -184,20 +184,35 @@ function showPanelHead(element, {server: name, state, studies, total}, situation
   footer.hidden = footer.querySelector('button').hidden && fieldOf(element, 'partial').textContent === '';
 }
 
-// needsCommand reports whether an action needs Orthanc's jobs or metadata, which this instance cannot reach.
-const needsCommand = (action, entries) => action === 'resend' ? entries.every((entry) => entry.id) : action === 'drop' && isSidecar;
+// canResend reports whether the button Resend can send an entry. Only a command sends an entry with an id, or overrides a drop.
+const canResend = (entry) => !entry.id && !entry.dropped && entry.hold !== 'server_removed';
 
-const isOffered = (action, state, entries) => (action === 'acknowledge') === ['lost', 'unchecked'].includes(state) && !needsCommand(action, entries);
+// isImpossible reports whether no button can perform an action. A sidecar cannot record a drop in Orthanc.
+const isImpossible = (action, entries) => action === 'resend' ? !entries.some(canResend) : action === 'drop' && isSidecar;
+
+const isOffered = (action, state, entries) => (action === 'acknowledge') === ['lost', 'unchecked'].includes(state) && !isImpossible(action, entries);
+
+// adviceOnDropped names the page's own button, which the instance's advice cannot. A placeholder stands for one of several studies.
+function adviceOnDropped([{server, study}, ...others]) {
+  const argument = study && others.length === 0 ? study : 'STUDY';
+  const command = (flag) => forThisInstance('orthanc-oauth unsent drop --study ' + argument + ' ' + flag + ' --server ' + serverArgument(server));
+  return [
+    'Somebody may have dropped the study to withhold it. If you know that it belongs in the archive, run ', command('--undo'), '. ',
+    isSidecar ? 'Otherwise run ' : 'Otherwise choose Drop, or run ', command('--withhold'), ' to skip its later images too.',
+  ];
+}
 
 // adviceForCause returns the fix for waiting studies, the decision that held ones need, or how to
 // identify lost ones. A cause that is over needs no fix.
-function adviceForCause({state, server, cause, do: advice, commands}, situation, failures) {
+function adviceForCause(entries, situation, failures) {
+  const [{state, server, cause, do: advice, mentions, commands, dropped}] = entries;
   if (state === 'unchecked') return ''; // The panel has the command.
-  if (commands) return situation.some((notice) => notice.kind === 'lost' && notice.commands) ? '' : advice; // The banner may have them.
-  if (state === 'held') return advice;
-  if (state === 'lost') return 'if Orthanc no longer has a study, compare the archive with your RIS or modalities for the time of the failure';
+  if (commands && situation.some((notice) => notice.kind === 'lost' && notice.commands)) return ''; // The banner has them.
+  if (dropped) return adviceOnDropped(entries);
+  if (commands || state === 'held') return adviceOf({do: advice, mentions});
+  if (state === 'lost') return adviceOf({do: 'if Orthanc no longer has a study, compare the archive with your RIS or modalities for the time of the failure'});
   if (isWorkingOffBacklog(situation) || isAdvisedInBanner(situation, cause) || situation.some((notice) => awaitsRetry(notice) && notice.no_action)) return '';
-  return failures.find((failure) => failure.server === server && failure.cause === cause && !failure.resolved)?.do;
+  return adviceOf(failures.find((failure) => failure.server === server && failure.cause === cause && !failure.resolved));
 }
 
 // describeCause says why the studies of a group are unsent. The cause of a waiting study may be over, and
@@ -219,14 +234,14 @@ function describeSender(entry) {
 function showCauses(element, panel, situation, failures, startsOpen) {
   const isMixed = panel.state === 'waiting' && panel.studies.some((entry) => entry.id) && panel.studies.some((entry) => !entry.id);
   const senderOf = (entry) => isMixed ? describeSender(entry) : '';
-  const groups = groupBy(panel.studies, (entry) => [entry.hold, describeCause(entry), senderOf(entry)]).sort((a, b) => b.length - a.length);
+  const groups = groupBy(panel.studies, (entry) => [entry.hold, entry.dropped, describeCause(entry), senderOf(entry)]).sort((a, b) => b.length - a.length);
   updateRows(fieldOf(element, 'causes'), 'cause', groups, (entries) => entries.key, (group, entries) => {
     if (group.rowLimit === undefined) group.open = startsOpen;
     fillRow(group, {
       count: entries[0].study ? countStudies(entries.length) : 'Unknown',
       cause: describeCause(entries[0]),
       sender: senderOf(entries[0]),
-      do: adviceOf({do: adviceForCause(entries[0], situation, failures)}),
+      do: adviceForCause(entries, situation, failures),
       period: describeEvent(entries[0]) + ' ' + describePeriod(entries.map((entry) => entry.since)),
     });
     showGroupRows(group, 'study', entries, (entry) => entry.study, showUnsentEntry);

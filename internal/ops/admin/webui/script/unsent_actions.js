@@ -21,29 +21,38 @@ function describeOtherArchives({server, study}, {also_unsent: alsoUnsent = {}, q
   const forwarding = namesOf((other) => other.forward && !hasPassed(other) && !isQueuing(other));
   const unknown = namesOf((other) => !isQueuing(other));
   const unsent = study ? [] : Object.entries(alsoUnsent).map(([name, count]) => formatCount(count) + ' for ' + name);
+  const withhold = forThisInstance('orthanc-oauth unsent drop --study ' + study + ' --withhold');
   return [
-    queuing && 'Forward has queued this study for ' + queuing + '. To keep it from being sent there, use the command unsent drop with --withhold.',
+    queuing && ['Forward has queued this study for ' + queuing + '. To withhold it from every server, run ', withhold, '.'],
     forwarding && 'This drop does not stop Forward for ' + forwarding + '.',
     unsent.length > 0 && 'These studies are unsent for other servers too, and can still be sent there: ' + listNames(unsent) + '.',
     unknown && 'This instance does not know whether ' + (study ? 'the study has' : 'the studies have') + ' reached ' + unknown + '.',
-  ].filter(Boolean).join(' ');
+  ].filter(Boolean).map((sentence, i) => [i > 0 && ' ', sentence]);
 }
 
 // describeLeftOut says how many studies of a resend the rules keep back.
-function describeLeftOut({study}, {left_out: leftOut = 0, more_may_be_left_out: mayBeMore}) {
+function describeLeftOut({server, study}, {left_out: leftOut = 0, more_may_be_left_out: mayBeMore}) {
   if (leftOut === 0) return mayBeMore ? 'The server\'s rules may keep some of these images back.' : '';
   const studies = study ? 'this study' : (mayBeMore ? 'at least ' : '') + countStudies(leftOut);
-  return ['The server\'s rules keep back ' + studies + '. To override them, run ', forThisInstance('orthanc-oauth unsent resend --server SERVER --study STUDY'), '.'];
+  const override = forThisInstance('orthanc-oauth unsent resend --server ' + serverArgument(server) + ' --study ' + (study || 'STUDY'));
+  return ['The server\'s rules keep back ' + studies + '. To override them, run ', override, '.'];
+}
+
+// describeDropped says how many studies of a resend an earlier drop keeps back.
+function describeDropped({studies}) {
+  const dropped = studies.filter((entry) => entry.dropped).length;
+  return dropped > 0 && 'An earlier drop keeps back images of ' + countStudies(dropped) + '. ';
 }
 
 // explainDrop says what a drop does. An upload can begin while the dialog is open, so it never promises that nothing arrives.
 function explainDrop(selection, studies) {
   return [
     studies.some((entry) => entry.sending) && 'Some of these images are being sent now, and may still arrive. ',
-    'No further upload of the missing images will begin, and this list will no longer show them. ',
-    studies.some((entry) => entry.hold === 'refused') && 'Rejected images are only given up, so the other images of their study can still be sent. ',
-    selection.study && selection.state === 'waiting' ? 'This withholds the whole study from that server, including later images. ' : 'This withholds no study from that server, so later images are still sent. ',
-    'A drop cannot stop an upload that has begun. Nothing is deleted from Orthanc.',
+    'This instance will begin no further upload of the missing images, and this list will no longer show them. ',
+    studies.some((entry) => entry.hold === 'refused') && 'Rejected images are only given up, so this does not keep back the other images of their study. ',
+    selection.study && selection.state === 'waiting' ? 'This withholds the whole study from that server, including later images. ' :
+      'This withholds no study from that server. An earlier withholding and the server\'s rules stay in force, and later images are sent unless those keep them back. ',
+    'A user or a site\'s own script can still send the study, and a drop cannot stop an upload that has begun. Nothing is deleted from Orthanc.',
   ];
 }
 
@@ -61,7 +70,7 @@ function confirmUnsentAction(action, selection, list) {
     caution: describeOtherArchives(selection, list.snapshot),
     title: 'The study is unsent for other servers too, and a drop withholds it where it is waiting. Also drop it for:',
     choices: selection.study ? Object.keys(list.snapshot.also_unsent || {}).sort() : [],
-  } : {caution: action === 'resend' && describeLeftOut(selection, list.snapshot)};
+  } : {caution: action === 'resend' && [describeDropped(list), describeLeftOut(selection, list.snapshot)]};
   return askToConfirm(capitalize(action) + ' ' + describeSelection(selection, list) + '?', explanation, capitalize(action), details);
 }
 
@@ -101,15 +110,17 @@ function describeBegunResend({studies, progress, left_held: leftHeld, left_to_co
   return 'the resend of ' + (leftToCommand ? 'the queue of Forward' : name) + ' has begun';
 }
 
-// describeUnsentResult describes the result of an action on the studies with the given name. The notes of
+// describeUnsentResult describes the result of an action on the studies of a list. The notes of
 // a drop come first, because they say which images can still be sent.
-function describeUnsentResult(result, name) {
-  const {status, summary, outcome, studies, left_queued: leftQueued, notes = [], notes_do: advice = []} = result;
+function describeUnsentResult(result, selection, list) {
+  const {status, summary, outcome, studies, left_queued: leftQueued = 0, left_uncounted: leftUncounted = 0, notes = [], notes_do: advice = [], mentions} = result;
   if (status === 'acknowledged') return summary;
-  if (status === 'resent') return [describeBegunResend(result, name), ...notes].map(asSentence).join(' ');
+  if (status === 'resent') return [describeBegunResend(result, describeSelection(selection, list)), ...notes].map(asSentence).join(' ');
   const text = [...notes.flatMap((note, i) => [note, advice[i]]), outcome].map(asSentence).join(' ');
   if (studies === 0 && !leftQueued) throw new RouteError(text + ' ' + adviceIfTooLate);
-  return text;
+  const counted = Math.min(list.snapshot.total, new Set(list.studies.map((entry) => entry.study)).size);
+  const haveSomeLeft = studies + leftQueued + leftUncounted < counted;
+  return [haveSomeLeft && 'Some studies left the list before the drop, and have probably been sent. Check the archive. ', setApart(text, mentions)];
 }
 
 async function actOnUnsent(action, selection) {
@@ -118,13 +129,14 @@ async function actOnUnsent(action, selection) {
   if (asksFirst) {
     const advice = action === 'acknowledge' ? '' : adviceIfTooLate;
     if (!list.snapshot) throw Object.assign(new RouteError('Nothing was done, because the list has changed. ' + advice), {status: 404});
+    if (action === 'resend' && list.snapshot.left_out === list.total) return ['Nothing was sent. ', describeLeftOut(selection, list.snapshot)];
     if (!await confirmUnsentAction(action, selection, list)) return '';
     selection.snapshot = list.snapshot.id;
   }
   if (action === 'drop' && selectedChoices().length > 0) selection.also_for = selectedChoices();
   const result = await postAction('unsent/' + action, selection);
   const isOneResend = action === 'resend' && result.studies === 1 && !result.left_uncounted && list.total === 1 && list.studies[0].study;
-  if (!isOneResend) return describeUnsentResult(result, describeSelection(selection, list));
+  if (!isOneResend) return describeUnsentResult(result, selection, list);
   followedResend = list.studies[0];
   return 'Resending ' + describeSelection(followedResend, list) + '\u2026';
 }
