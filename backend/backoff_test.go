@@ -96,11 +96,11 @@ func TestStore_OperatorObeysAProviderOrderedBackoffDuringAnOutage(t *testing.T) 
 			if r := s.Backoff(testKey); r == nil || r.RetryAfter != time.Minute {
 				t.Errorf("%v holds, want the longer one", r)
 			}
-			if r := s.Bars(testKey, Want{Insists: true}); r == nil || r.RetryAfter != 20*time.Second {
+			if r := s.BlockingBackoff(testKey, Want{Insists: true}); r == nil || r.RetryAfter != 20*time.Second {
 				t.Errorf("%v applies to an operator, want the backoff that the provider ordered", r)
 			}
 			time.Sleep(21 * time.Second)
-			if r := s.Bars(testKey, Want{Insists: true}); r != nil {
+			if r := s.BlockingBackoff(testKey, Want{Insists: true}); r != nil {
 				t.Errorf("%v still holds for an operator", r)
 			}
 		})

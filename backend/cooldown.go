@@ -10,54 +10,54 @@ import (
 // Limits of the replacement cooldown ("pace"), which is the minimum time between two token
 // replacements for the same archive (protocol.md, Rejected tokens).
 const (
-	// MinPace is the first cooldown. It doubles with each further replacement.
-	MinPace = 30 * time.Second
-	// maxPace is the longest cooldown after a plain 401.
-	maxPace = 10 * time.Minute
-	// PaceMargin is a tolerance for comparing the ages of tokens. A token is exempt from a cooldown
+	// MinCooldown is the first cooldown. It doubles with each further replacement.
+	MinCooldown = 30 * time.Second
+	// maxCooldown is the longest cooldown after a plain 401.
+	maxCooldown = 10 * time.Minute
+	// CooldownMargin is a tolerance for comparing the ages of tokens. A token is exempt from a cooldown
 	// if it is older than the replacement that started the cooldown. It counts as older only if it
-	// was requested more than PaceMargin earlier, because ages are rounded and clocks run at
+	// was requested more than CooldownMargin earlier, because ages are rounded and clocks run at
 	// slightly different rates.
-	PaceMargin = time.Second
+	CooldownMargin = time.Second
 	// maxCooldowns limits the number of cooldowns that are remembered per key.
 	maxCooldowns = 64
 )
 
-// PaceKey identifies a replacement cooldown. Each archive has its own cooldown. The zero Server
+// CooldownKey identifies a replacement cooldown. Each archive has its own cooldown. The zero Server
 // selects a shared cooldown, which applies to all archives that have not accepted a token recently.
-// Ambiguous rejections (Doubtful) have separate cooldowns, which can grow longer.
+// Ambiguous rejections (Ambiguous) have separate cooldowns, which can grow longer.
 //
-// PaceKey exists for backend implementations.
-type PaceKey struct {
-	Server   Server
-	Doubtful bool
+// CooldownKey exists for backend implementations.
+type CooldownKey struct {
+	Server    Server
+	Ambiguous bool
 }
 
-// PaceKeys returns the cooldowns that apply to the rejection. The archive's own cooldown always
+// CooldownKeys returns the cooldowns that apply to the rejection. The archive's own cooldown always
 // applies. The shared cooldown applies only if the archive was not accepting tokens before. So an
 // archive that rejects everything never delays a healthy one.
 //
-// PaceKeys exists for backend implementations.
-func (r Rejection) PaceKeys() []PaceKey {
-	own := PaceKey{r.Server, r.Doubtful}
+// CooldownKeys exists for backend implementations.
+func (r Rejection) CooldownKeys() []CooldownKey {
+	own := CooldownKey{r.Server, r.Ambiguous}
 	if r.Accepted {
-		return []PaceKey{own}
+		return []CooldownKey{own}
 	}
-	return []PaceKey{own, {Doubtful: r.Doubtful}}
+	return []CooldownKey{own, {Ambiguous: r.Ambiguous}}
 }
 
-// MaxPause returns the longest cooldown after the rejection of a token with the given lifetime.
+// MaxCooldown returns the longest cooldown after the rejection of a token with the given lifetime.
 //
 // For ambiguous rejections, the cooldown can grow to the whole lifetime. An archive that forbids
 // access to some studies causes such rejections again and again. With this limit, they cost no more
 // token requests than regular renewal does.
 //
-// MaxPause exists for backend implementations.
-func (r Rejection) MaxPause(life time.Duration) time.Duration {
-	if r.Doubtful {
-		return max(life, maxPace)
+// MaxCooldown exists for backend implementations.
+func (r Rejection) MaxCooldown(life time.Duration) time.Duration {
+	if r.Ambiguous {
+		return max(life, maxCooldown)
 	}
-	return maxPace
+	return maxCooldown
 }
 
 // cooldown is the wait that follows a successful replacement. It doubles with each replacement,
@@ -69,7 +69,7 @@ type cooldown struct {
 }
 
 // cooldownTable holds the cooldowns of one key. All times are readings of one Clock.
-type cooldownTable map[PaceKey]cooldown
+type cooldownTable map[CooldownKey]cooldown
 
 // remainingWait returns how long the replacement of a rejected token must still wait. The token was
 // requested at requestedAt.
@@ -81,8 +81,8 @@ func (ct cooldownTable) remainingWait(now time.Duration, rejection Rejection, re
 	if rejection.Due {
 		return 0
 	}
-	for _, k := range rejection.PaceKeys() {
-		if cd := ct[k]; requestedAt+PaceMargin >= cd.requestedAt {
+	for _, k := range rejection.CooldownKeys() {
+		if cd := ct[k]; requestedAt+CooldownMargin >= cd.requestedAt {
 			left = max(left, cd.requestedAt+cd.duration-now)
 		}
 	}
@@ -96,12 +96,12 @@ func (ct *cooldownTable) recordReplacement(rejection Rejection, requestedAt, lif
 	if *ct == nil {
 		*ct = make(cooldownTable)
 	}
-	for _, k := range rejection.PaceKeys() {
-		duration := min(max(2*(*ct)[k].duration, MinPace), rejection.MaxPause(life))
+	for _, k := range rejection.CooldownKeys() {
+		duration := min(max(2*(*ct)[k].duration, MinCooldown), rejection.MaxCooldown(life))
 		(*ct)[k] = cooldown{requestedAt: requestedAt, duration: duration, gen: gen}
 	}
 	for len(*ct) > maxCooldowns {
-		delete(*ct, slices.MinFunc(slices.Collect(maps.Keys(*ct)), func(a, b PaceKey) int { return cmp.Compare((*ct)[a].requestedAt, (*ct)[b].requestedAt) }))
+		delete(*ct, slices.MinFunc(slices.Collect(maps.Keys(*ct)), func(a, b CooldownKey) int { return cmp.Compare((*ct)[a].requestedAt, (*ct)[b].requestedAt) }))
 	}
 }
 
@@ -109,7 +109,7 @@ func (ct *cooldownTable) recordReplacement(rejection Rejection, requestedAt, lif
 // started them, or to a later token.
 func (ct cooldownTable) resetConfirmed(server Server, stamp Stamp) {
 	for _, doubtful := range []bool{false, true} {
-		if k := (PaceKey{server, doubtful}); stamp.Gen >= ct[k].gen {
+		if k := (CooldownKey{server, doubtful}); stamp.Gen >= ct[k].gen {
 			delete(ct, k)
 		}
 	}

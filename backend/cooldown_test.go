@@ -34,8 +34,8 @@ func TestCooldown_DoublesUntilItsServerConfirms(t *testing.T) {
 		s.mustHitCooldown(t, rejectedBy(held.Stamp, 'x'))
 		s.Confirm(testKey, held.Stamp, Server{'x'})
 		replace()
-		if p := s.mustHitCooldown(t, rejectedBy(held.Stamp, 'x')); p.Left != MinPace {
-			t.Errorf("the cooldown after a confirmation is %v, want %v", p.Left, MinPace)
+		if p := s.mustHitCooldown(t, rejectedBy(held.Stamp, 'x')); p.Left != MinCooldown {
+			t.Errorf("the cooldown after a confirmation is %v, want %v", p.Left, MinCooldown)
 		}
 	})
 }
@@ -46,7 +46,7 @@ func TestCooldown_NextRejectionRepeatsALostConfirmation(t *testing.T) {
 	second := s.mustAcquire(t, rejectedBy(first.Stamp, 'x'), 2)
 	want := rejectedBy(second.Stamp, 'x')
 	s.mustHitCooldown(t, want)
-	want.Refused.Confirmed = true
+	want.Rejection.Confirmed = true
 	s.mustAcquire(t, want, 3)
 }
 
@@ -70,7 +70,7 @@ func TestCooldown_IsSharedOnlyByServersThatAcceptedNoToken(t *testing.T) {
 	s := NewStore(NewClock(nil))
 	neverAccepted := func(stale Stamp, server byte) Want {
 		w := rejectedBy(stale, server)
-		w.Refused.Accepted = false
+		w.Rejection.Accepted = false
 		return w
 	}
 	e := s.mustAcquire(t, Want{}, 1)
@@ -89,7 +89,7 @@ func TestCooldown_IsSeparateForAmbiguousRejections(t *testing.T) {
 		s := NewStore(NewClock(nil))
 		doubtful := func(stale Stamp) Want {
 			w := rejectedBy(stale, 'x')
-			w.Refused.Doubtful = true
+			w.Rejection.Ambiguous = true
 			return w
 		}
 		e, id := s.mustAcquire(t, Want{}, 1), byte(1)
@@ -104,7 +104,7 @@ func TestCooldown_IsSeparateForAmbiguousRejections(t *testing.T) {
 			t.Errorf("the seventh cooldown is %v, want 32 min, which is above the limit for a 401", p.Left)
 		}
 		e = s.mustAcquire(t, rejectedBy(e.Stamp, 'x'), 9) // a plain 401 has its own cooldown
-		if p := s.mustHitCooldown(t, rejectedBy(e.Stamp, 'x')); p.Left != MinPace {
+		if p := s.mustHitCooldown(t, rejectedBy(e.Stamp, 'x')); p.Left != MinCooldown {
 			t.Errorf("its cooldown is %v", p.Left)
 		}
 		s.Confirm(testKey, e.Stamp, Server{'x'}) // resets both cooldowns
@@ -117,12 +117,12 @@ func TestCooldown_LimitIsTheTokenLifetimeForAmbiguousRejections(t *testing.T) {
 		doubtful   bool
 		life, want time.Duration
 	}{
-		{false, time.Hour, maxPace},
-		{false, time.Minute, maxPace},
+		{false, time.Hour, maxCooldown},
+		{false, time.Minute, maxCooldown},
 		{true, time.Hour, time.Hour},
-		{true, time.Minute, maxPace},
+		{true, time.Minute, maxCooldown},
 	} {
-		if got := (Rejection{Doubtful: c.doubtful}).MaxPause(c.life); got != c.want {
+		if got := (Rejection{Ambiguous: c.doubtful}).MaxCooldown(c.life); got != c.want {
 			t.Errorf("doubtful %v, life %v: %v", c.doubtful, c.life, got)
 		}
 	}
@@ -133,7 +133,7 @@ func TestCooldown_DoesNotApplyToATokenDueForRenewal(t *testing.T) {
 	e := s.mustAcquire(t, Want{}, 1)
 	e = s.mustAcquire(t, rejectedBy(e.Stamp, 'x'), 2)
 	want := rejectedBy(e.Stamp, 'x')
-	want.Refused.Due = true
+	want.Rejection.Due = true
 	s.mustAcquire(t, want, 3)
 }
 
@@ -152,11 +152,11 @@ func TestCooldown_DoesNotApplyToATokenOlderThanTheReplacement(t *testing.T) {
 			s.Merge(testKey, e)
 			return e
 		}
-		for name, age := range map[string]time.Duration{"of the same time": 0, "hardly older": PaceMargin} {
+		for name, age := range map[string]time.Duration{"of the same time": 0, "hardly older": CooldownMargin} {
 			t.Log(name)
 			s.mustHitCooldown(t, rejectedBy(mergeAged(age).Stamp, 'x'))
 		}
-		from := mergeAged(PaceMargin + time.Millisecond)
+		from := mergeAged(CooldownMargin + time.Millisecond)
 		s.mustAcquire(t, rejectedBy(from.Stamp, 'x'), 200)
 		// The store does not know the age of a token that it does not hold, so the cooldown
 		// applies.
@@ -178,10 +178,10 @@ func TestCooldown_RepeatedTokenCountsAndStaysInService(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewStore(NewClock(nil))
 		e := s.mustAcquire(t, Want{}, 1)
-		for _, pause := range []time.Duration{MinPace, 2 * MinPace, 4 * MinPace} {
+		for _, pause := range []time.Duration{MinCooldown, 2 * MinCooldown, 4 * MinCooldown} {
 			want := rejectedBy(e.Stamp, 'x')
 			got, err := s.Acquire(t.Context(), testKey, want, fillWithID(1, time.Hour))
-			if p, ok := errors.AsType[*CooldownError](err); !ok || p.Left != pause || p.By != *want.Refused {
+			if p, ok := errors.AsType[*CooldownError](err); !ok || p.Left != pause || p.By != *want.Rejection {
 				t.Fatalf("got %v and %v, want a cooldown of %v", got.Stamp, err, pause)
 			}
 			held, ok := s.Get(testKey)
@@ -224,10 +224,10 @@ func TestCooldown_TableIsBoundedAndEvictsTheOldest(t *testing.T) {
 	if len(p) != maxCooldowns {
 		t.Errorf("%d cooldowns, want %d", len(p), maxCooldowns)
 	}
-	if _, ok := p[PaceKey{Server: Server{9, 1}}]; ok {
+	if _, ok := p[CooldownKey{Server: Server{9, 1}}]; ok {
 		t.Error("the oldest cooldown was not evicted")
 	}
-	if _, ok := p[PaceKey{Server: Server{10, 1}}]; !ok {
+	if _, ok := p[CooldownKey{Server: Server{10, 1}}]; !ok {
 		t.Error("a newer cooldown was evicted")
 	}
 }

@@ -46,10 +46,6 @@
 //   - A digest is an anti-entropy summary: a gossip message that lists a node's
 //     stamps and floors, without tokens, so that peers can fetch what they lack.
 //
-// Some exported names use older words. A "pace" is the cooldown between two
-// replacements of a rejected token, and a "way" is a node's ability to reach
-// the provider.
-//
 // # Implementing a backend
 //
 // Build on [Store], [Flights] and the other declarations that are

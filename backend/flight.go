@@ -131,7 +131,7 @@ type waiter struct {
 //   - the first refusal or timeout of a joined flight, which may predate the call.
 func (w *waiter) acceptsResult(e Entry, err error, own bool) bool {
 	if err == nil {
-		return w.want.Takes(e) && e.Gen > w.store.Floor(w.key).Gen
+		return w.want.Accepts(e) && e.Gen > w.store.Floor(w.key).Gen
 	}
 	if errors.Is(err, ErrAlone) {
 		return w.want.Patient
@@ -154,7 +154,7 @@ func (w *waiter) acceptsResult(e Entry, err error, own bool) bool {
 // reportsRejection reports whether the caller needs a new token because of r. A cooldown for r says
 // nothing about a renewal or about another rejection.
 func (w *waiter) reportsRejection(r Rejection) bool {
-	return w.want.Refused != nil && *w.want.Refused == r
+	return w.want.Rejection != nil && *w.want.Rejection == r
 }
 
 // Close cancels all flights and waits for them, until ctx ends. Afterwards Do fails with ErrClosed.

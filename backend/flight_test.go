@@ -21,7 +21,7 @@ func fillWithID(id byte, ttl time.Duration) FillFunc {
 // rejectedBy returns the Want of a caller whose token was rejected by an archive that accepted it
 // before.
 func rejectedBy(stale Stamp, server byte) Want {
-	return Want{Stale: stale, Refused: &Rejection{Server: Server{server}, Accepted: true}}
+	return Want{Stale: stale, Rejection: &Rejection{Server: Server{server}, Accepted: true}}
 }
 
 func (s *Store) mustAcquire(t *testing.T, want Want, id byte) Entry {
@@ -37,7 +37,7 @@ func (s *Store) mustHitCooldown(t *testing.T, want Want) *CooldownError {
 	t.Helper()
 	_, err := s.Acquire(t.Context(), testKey, want, fillWithID(99, time.Hour))
 	p, ok := errors.AsType[*CooldownError](err)
-	if !ok || p.By != *want.Refused {
+	if !ok || p.By != *want.Rejection {
 		t.Fatalf("acquire for %+v: %v, want CooldownError", want, err)
 	}
 	return p
@@ -216,11 +216,11 @@ func TestWant_RejectionNeedsADifferentToken(t *testing.T) {
 	} {
 		e := Entry{Stamp: c.stamp}
 		for want, takes := range map[*Want]bool{
-			{}:                                   c.cold,
-			{Stale: held}:                        c.refresh,
-			{Stale: held, Refused: &Rejection{}}: c.rejection,
+			{}:                                     c.cold,
+			{Stale: held}:                          c.refresh,
+			{Stale: held, Rejection: &Rejection{}}: c.rejection,
 		} {
-			if want.Takes(e) != takes {
+			if want.Accepts(e) != takes {
 				t.Errorf("%+v takes %v: %v", *want, c.stamp, !takes)
 			}
 		}
@@ -231,7 +231,7 @@ func TestWaiter_RetriesIfTheJoinedFlightServedAnotherWant(t *testing.T) {
 	s := NewStore(NewClock(nil))
 	s.Raise(testKey, Floor{Gen: 3, TTL: time.Hour})
 	mine := rejectedBy(Stamp{Gen: 5, ID: ID{5}}, 'x')
-	ownCooldown, other := &CooldownError{By: *mine.Refused, Left: 1}, &CooldownError{By: Rejection{Server: Server{'y'}}, Left: 1}
+	ownCooldown, other := &CooldownError{By: *mine.Rejection, Left: 1}, &CooldownError{By: Rejection{Server: Server{'y'}}, Left: 1}
 	for _, c := range []struct {
 		name string
 		want Want

@@ -262,11 +262,11 @@ func TestWatch_ReportsRefusalsOfOtherNodes(t *testing.T) {
 		t.Errorf("reported %+v", changes)
 	}
 	s.AdoptRefusal(testKey, &Refusal{Code: "AUTH-003", RetryAfter: time.Minute})
-	if changes := h.takeChanges(); len(changes) != 1 || !changes[0].Refused || changes[0].Floor != 0 || !changes[0].Entry.IsZero() {
+	if changes := h.takeChanges(); len(changes) != 1 || !changes[0].ReplacementEnded || changes[0].Floor != 0 || !changes[0].Entry.IsZero() {
 		t.Errorf("reported %+v", changes)
 	}
 	want := rejectedBy(Stamp{Gen: 1, ID: ID{1}}, 'x')
-	s.Tell(testKey, Change{Replacing: want})
+	s.Notify(testKey, Change{Replacing: want})
 	if changes := h.takeChanges(); len(changes) != 1 || changes[0].Replacing != want {
 		t.Errorf("reported %+v", changes)
 	}

@@ -124,7 +124,7 @@ func TestFallback_NewTokenIsReplacedIfStillRejectedAfterTheWindow(t *testing.T) 
 		x.checkSent(x.get(), "tok-2 tok-1")
 		time.Sleep(fallbackWindow)
 		x.checkSent(x.get(), "tok-2 tok-3")
-		if wants := proc.backend.drainWants(); len(wants) != 1 || wants[0].Refused == nil || !wants[0].Refused.Accepted || wants[0].Refused.Doubtful {
+		if wants := proc.backend.drainWants(); len(wants) != 1 || wants[0].Rejection == nil || !wants[0].Rejection.Accepted || wants[0].Rejection.Ambiguous {
 			t.Errorf("asked %+v", wants)
 		}
 	})
@@ -189,7 +189,7 @@ func TestFallback_NeverUsesAnInvalidPreviousToken(t *testing.T) {
 		}, "tok-1"},
 		"rejected on another node before the new token arrived": {func(proc *testProcess, x *fakeServer) {
 			held, c := x.Held().g, x.cred.Load()
-			proc.manager.applyChange(c.key, backend.Change{Replacing: backend.Want{Stale: held.stamp, Refused: &backend.Rejection{Server: c.serverID}}})
+			proc.manager.applyChange(c.key, backend.Change{Replacing: backend.Want{Stale: held.stamp, Rejection: &backend.Rejection{Server: c.serverID}}})
 			proc.renewTo("tok-2")
 		}, "tok-1"},
 		"rejected after the new token arrived": {func(proc *testProcess, x *fakeServer) {
@@ -266,7 +266,7 @@ func TestFallback_RejectionOfBothTokensRequestsAReplacement(t *testing.T) {
 		x.acceptOnly("tok-3")
 		x.checkSent(x.get(), "tok-2 tok-1 tok-3")
 		wants := proc.backend.drainWants()
-		if len(wants) != 1 || wants[0].Refused == nil || wants[0].Stale.Gen != 2 || len(proc.backend.confirms) != 1 {
+		if len(wants) != 1 || wants[0].Rejection == nil || wants[0].Stale.Gen != 2 || len(proc.backend.confirms) != 1 {
 			t.Errorf("asked %+v, %d confirmations", wants, len(proc.backend.confirms))
 		}
 	})

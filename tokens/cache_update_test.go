@@ -394,7 +394,7 @@ func TestClear_DropsAllTokens(t *testing.T) {
 // server s rejected.
 func (p *testProcess) announcePeerReplacement(s *fakeServer, id backend.ID) {
 	p.manager.applyChange(s.Key(), backend.Change{Replacing: backend.Want{
-		Stale: backend.Stamp{Gen: 1, ID: id}, Refused: &backend.Rejection{Server: s.cred.Load().serverID},
+		Stale: backend.Stamp{Gen: 1, ID: id}, Rejection: &backend.Rejection{Server: s.cred.Load().serverID},
 	}})
 }
 
@@ -459,8 +459,10 @@ func TestPeerReplacement_UploadsToTheSameServerWait(t *testing.T) {
 			token string
 		}{
 			"until the newer token is there": {func(proc *testProcess) { proc.renewTo("tok-2") }, time.Second, "tok-2"},
-			"until the provider refuses":     {func(proc *testProcess) { proc.manager.applyChange(proc.source.Key(), backend.Change{Refused: true}) }, time.Second, "tok-1"},
-			"for no longer than a flight":    {func(*testProcess) {}, replacementWaitTimeout, "tok-1"},
+			"until the provider refuses": {func(proc *testProcess) {
+				proc.manager.applyChange(proc.source.Key(), backend.Change{ReplacementEnded: true})
+			}, time.Second, "tok-1"},
+			"for no longer than a flight": {func(*testProcess) {}, replacementWaitTimeout, "tok-1"},
 			"however often it is announced": {func(proc *testProcess) {
 				time.Sleep(time.Second)
 				s, _ := proc.manager.Source("x")

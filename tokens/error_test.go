@@ -37,7 +37,7 @@ func TestNewError_SetsCodeAndRetryAfter(t *testing.T) {
 	if !errors.Is(e, cause) || e.Error() != `server "pacs": cause` {
 		t.Errorf("got %v", e)
 	}
-	if e := newError("pacs", &backend.CooldownError{}); !errors.Is(e, ErrPaced) || !errors.As(e, new(*backend.CooldownError)) {
+	if e := newError("pacs", &backend.CooldownError{}); !errors.Is(e, ErrCooldown) || !errors.As(e, new(*backend.CooldownError)) {
 		t.Errorf("cooldown: %v", e)
 	}
 }

@@ -74,7 +74,7 @@ func (s *Source) beginReplacement(rejected *grantedToken, ambiguous bool) (*back
 	return &backend.Rejection{
 		Server:    rejected.cred.serverID,
 		Accepted:  a.mark.acceptedBefore,
-		Doubtful:  ambiguous,
+		Ambiguous: ambiguous,
 		Due:       now >= rejected.refreshAt,
 		Confirmed: a.cooldown.confirmedGen.Load() == rejected.stamp.Gen,
 	}, nil
@@ -86,7 +86,7 @@ func (s *Source) obtainReplacement(ctx context.Context, rejected *grantedToken, 
 	if delay > 0 && taskgroup.Sleep(ctx, delay) && !rejected.acceptance.mark.active.Load() {
 		return rejected, nil // the token was accepted or replaced during the delay
 	}
-	g, err := s.obtainToken(ctx, rejected, backend.Want{Refused: report})
+	g, err := s.obtainToken(ctx, rejected, backend.Want{Rejection: report})
 	if err == nil && g.stamp.ID == rejected.stamp.ID {
 		err = &backend.CooldownError{By: *report, Left: refreshRetryDelay} // a local acquisition returned the same token
 	}
@@ -114,7 +114,7 @@ func (s *Source) endReplacement(ctx context.Context, rejected *grantedToken, err
 	if e == nil {
 		return nil
 	}
-	if errors.Is(e, ErrPaced) {
+	if errors.Is(e, ErrCooldown) {
 		a.cooldown.err, a.cooldown.errUntil = e, now+min(e.RetryAfter, maxCooldownCacheTime)
 	}
 	return e

@@ -20,7 +20,7 @@ import (
 func (r exchangeResult) requireCooldown(t *testing.T) time.Duration {
 	t.Helper()
 	e, ok := errors.AsType[*Error](r.Cause)
-	if !ok || !r.Refused || !errors.Is(e, ErrPaced) || e.Code != provider.CodeValidation {
+	if !ok || !r.Refused || !errors.Is(e, ErrCooldown) || e.Code != provider.CodeValidation {
 		t.Fatalf("status %d, cause %v, %v, want a cooldown", r.status, r.Cause, r.err)
 	}
 	return e.RetryAfter
@@ -130,7 +130,7 @@ func TestRejection_OtherServersKeepWorkingWhileProviderRepeatsToken(t *testing.T
 		for range 6 * 60 {
 			left := a.get().requireCooldown(t)
 			if left > last {
-				if pause = max(2*pause, backend.MinPace); left != pause {
+				if pause = max(2*pause, backend.MinCooldown); left != pause {
 					t.Fatalf("cooldown of %v, want %v", left, pause)
 				}
 			}
@@ -223,7 +223,7 @@ func TestRejection_ServerThatRejectsEverythingDelaysNoOtherServer(t *testing.T) 
 			t.Errorf("%d acquisitions", p.requestCount())
 		}
 		p.latency = 0
-		if r := x.get(); r.status != http.StatusUnauthorized || !errors.Is(r.Cause, ErrPaced) {
+		if r := x.get(); r.status != http.StatusUnauthorized || !errors.Is(r.Cause, ErrCooldown) {
 			t.Errorf("X: status %d, cause %v", r.status, r.Cause)
 		}
 		y.expectSuccess("tok-8")
@@ -285,8 +285,8 @@ func TestRejection_ReportDescribesTheServersHistory(t *testing.T) {
 		serverID := x.cred.Load().serverID
 		checkReport := func(what string, want backend.Rejection) {
 			t.Helper()
-			wants := slices.DeleteFunc(proc.backend.drainWants(), func(w backend.Want) bool { return w.Refused == nil })
-			if len(wants) != 1 || wants[0].Refused == nil || *wants[0].Refused != want || wants[0].Stale != stamp {
+			wants := slices.DeleteFunc(proc.backend.drainWants(), func(w backend.Want) bool { return w.Rejection == nil })
+			if len(wants) != 1 || wants[0].Rejection == nil || *wants[0].Rejection != want || wants[0].Stale != stamp {
 				t.Fatalf("%s: asked %+v, want %+v about %v", what, wants, want, stamp)
 			}
 			stamp = proc.mustToken().g.stamp
@@ -305,11 +305,11 @@ func TestRejection_ReportDescribesTheServersHistory(t *testing.T) {
 		time.Sleep(newTokenAge)
 		x.rejectWith(http.StatusForbidden, "tok-4")
 		x.get() // x has not seen this token yet
-		checkReport("a 403", backend.Rejection{Server: serverID, Accepted: true, Doubtful: true})
+		checkReport("a 403", backend.Rejection{Server: serverID, Accepted: true, Ambiguous: true})
 		x.rejectWith(http.StatusUnauthorized, "tok-5")
 		time.Sleep(57 * time.Minute)
 		proc.backend.fill = func(ctx context.Context, key string, want backend.Want, fill backend.FillFunc) (backend.Entry, error) {
-			if want.Refused == nil { // a background refresh
+			if want.Rejection == nil { // a background refresh
 				return backend.Entry{}, &backend.Refusal{Code: "AUTH-003", RetryAfter: time.Minute}
 			}
 			return proc.backend.Backend.Fill(ctx, key, want, fill)
@@ -342,15 +342,15 @@ func TestRejection_ReportSaysAcceptedUntilTheNextTokenIsRejected(t *testing.T) {
 		}
 		p.respond = good
 		x.get() // the token is replaced, and the replacement is rejected too
-		time.Sleep(backend.MinPace)
+		time.Sleep(backend.MinCooldown)
 		x.get()
 		wants := proc.backend.drainWants()
 		if len(wants) != 7 {
 			t.Fatalf("asked %d times", len(wants))
 		}
 		for i, want := range wants {
-			if accepted := i < 6; want.Refused == nil || want.Refused.Accepted != accepted {
-				t.Errorf("rejection report %d: %+v", i, want.Refused)
+			if accepted := i < 6; want.Rejection == nil || want.Rejection.Accepted != accepted {
+				t.Errorf("rejection report %d: %+v", i, want.Rejection)
 			}
 		}
 	})
@@ -369,7 +369,7 @@ func TestRejectedMark_IsPerServerAndToken(t *testing.T) {
 			t.Fatal("the mark is not on the server that rejected the token")
 		}
 		p.respond = func(int) (provider.Response, error) { return grantResponse("other", time.Hour) }
-		time.Sleep(backend.MinPace)
+		time.Sleep(backend.MinCooldown)
 		x.acceptOnly("other")
 		x.expectSuccess("other")
 		if x.isMarkedRejected() {
@@ -396,7 +396,7 @@ func TestRejectedMark_IsClearedByAcceptance(t *testing.T) {
 		x.rejectWith(http.StatusUnauthorized)
 		x.get().requireCooldown(t)
 		wants := proc.backend.drainWants()
-		if len(wants) != 1 || !wants[0].Refused.Accepted {
+		if len(wants) != 1 || !wants[0].Rejection.Accepted {
 			t.Errorf("the next rejection report: %+v", wants)
 		}
 	})
@@ -737,7 +737,7 @@ func TestRejection_OfAnOldCredentialsTokenRequestsAnyToken(t *testing.T) {
 			t.Errorf("status %d, cause %v, after %d requests", r.status, r.Cause, q.requestCount())
 		}
 		for _, want := range proc.backend.drainWants() {
-			if want.Refused != nil || !want.Stale.IsZero() {
+			if want.Rejection != nil || !want.Stale.IsZero() {
 				t.Errorf("asked %+v", want)
 			}
 		}

@@ -98,7 +98,7 @@ func TestRenewalWait_CountsTowardsTheWaitForAReplacement(t *testing.T) {
 		expectAfter(t, s.get, 0, "tok-1")
 		time.AfterFunc(time.Second, func() {
 			held := s.cached.Load()
-			report := backend.Want{Stale: held.stamp, Refused: &backend.Rejection{Server: held.cred.serverID}}
+			report := backend.Want{Stale: held.stamp, Rejection: &backend.Rejection{Server: held.cred.serverID}}
 			s.applyChange(held.cred, backend.Change{Replacing: report})
 		})
 		expectAfter(t, s.upload, replacementWaitTimeout, "tok-1")

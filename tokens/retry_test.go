@@ -152,7 +152,7 @@ func TestNewToken_RejectedUploadReportsAmbiguity(t *testing.T) {
 			x.rejectWith(status)
 			x.upload()
 			wants := proc.backend.drainWants()
-			if last := wants[len(wants)-1]; last.Refused == nil || last.Refused.Doubtful != (status == http.StatusForbidden) {
+			if last := wants[len(wants)-1]; last.Rejection == nil || last.Rejection.Ambiguous != (status == http.StatusForbidden) {
 				t.Errorf("%d: %+v", status, last)
 			}
 		}
@@ -374,7 +374,7 @@ func TestUpload_DoesNotWaitForAFailedReplacement(t *testing.T) {
 		x.get() // the token is replaced, and the replacement is rejected too
 		x.get().requireCooldown(t)
 		start := time.Now()
-		if r := x.upload(); !errors.Is(r.Cause, ErrPaced) || time.Since(start) > newTokenRetryDelay {
+		if r := x.upload(); !errors.Is(r.Cause, ErrCooldown) || time.Since(start) > newTokenRetryDelay {
 			t.Errorf("cause %v after %v", r.Cause, time.Since(start))
 		}
 	})
@@ -528,7 +528,7 @@ func TestLoginPage_ReplacesAnAcceptedTokenAtOnce(t *testing.T) {
 				if r := x.queryJSON(http.MethodGet); r.status != http.StatusOK || r.Refused || r.Replays != 1 {
 					t.Errorf("status %d, %+v", r.status, r.Outcome)
 				}
-				if wants := proc.backend.drainWants(); !wants[len(wants)-1].Refused.Doubtful {
+				if wants := proc.backend.drainWants(); !wants[len(wants)-1].Rejection.Ambiguous {
 					t.Error("the rejection was not reported as ambiguous")
 				}
 			})
@@ -563,7 +563,7 @@ func TestAmbiguousRejection_ThirdInARowReplacesAnAcceptedToken(t *testing.T) {
 				t.Errorf("rejection %d in a row: %+v", n+1, r.Outcome)
 			}
 		}
-		if wants := proc.backend.drainWants(); len(wants) != 1 || wants[0].Refused == nil || !wants[0].Refused.Doubtful || p.requestCount() != 2 {
+		if wants := proc.backend.drainWants(); len(wants) != 1 || wants[0].Rejection == nil || !wants[0].Rejection.Ambiguous || p.requestCount() != 2 {
 			t.Errorf("asked %+v, %d acquisitions", wants, p.requestCount())
 		}
 		x.status = nil

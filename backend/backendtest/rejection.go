@@ -40,7 +40,7 @@ var serverX, serverY = backend.Server{'x'}, backend.Server{'y'}
 // rejectedBy returns the Want of a caller whose token was rejected by an archive that accepted it
 // before.
 func rejectedBy(stale backend.Stamp, server backend.Server) backend.Want {
-	return backend.Want{Stale: stale, Refused: &backend.Rejection{Server: server, Accepted: true}}
+	return backend.Want{Stale: stale, Rejection: &backend.Rejection{Server: server, Accepted: true}}
 }
 
 func (f testFleet) fillWant(t testing.TB, member int, want backend.Want) (backend.Entry, error) {
@@ -55,7 +55,7 @@ func (f testFleet) mustReplace(t testing.TB, member int, want backend.Want) back
 	if err != nil {
 		t.Fatalf("rejection on member %d: %v", member, err)
 	}
-	if !want.Takes(e) {
+	if !want.Accepts(e) {
 		t.Fatalf("rejection of %v got %v", want.Stale, e.Stamp)
 	}
 	return e
@@ -66,7 +66,7 @@ func (f testFleet) mustHitCooldown(t testing.TB, member int, want backend.Want) 
 	t.Helper()
 	e, err := f.fillWant(t, member, want)
 	p, ok := errors.AsType[*backend.CooldownError](err)
-	if !ok || p.Left <= 0 || p.By != *want.Refused {
+	if !ok || p.Left <= 0 || p.By != *want.Rejection {
 		t.Fatalf("rejection on member %d: %v and %v, want CooldownError", member, e.Stamp, err)
 	}
 }
@@ -167,7 +167,7 @@ func rejectionCarriesConfirmation(t *testing.T, h Harness) {
 	first := f.mustFill(t, 0, backend.Stamp{})
 	second := f.mustReplace(t, 0, rejectedBy(first.Stamp, serverX))
 	want := rejectedBy(second.Stamp, serverX)
-	want.Refused.Confirmed = true
+	want.Rejection.Confirmed = true
 	f.mustReplace(t, 0, want)
 	f.wantCalls(t, 3)
 }
@@ -190,7 +190,7 @@ func staleConfirmationKeepsCooldown(t *testing.T, h Harness) {
 func acceptingServerSkipsSharedCooldown(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	neverAccepted := func(stale backend.Stamp, server backend.Server) backend.Want {
-		return backend.Want{Stale: stale, Refused: &backend.Rejection{Server: server}}
+		return backend.Want{Stale: stale, Rejection: &backend.Rejection{Server: server}}
 	}
 	first := f.mustFill(t, 0, backend.Stamp{})
 	second := f.mustReplace(t, 0, neverAccepted(first.Stamp, serverX))
@@ -206,7 +206,7 @@ func dueTokenSkipsCooldown(t *testing.T, h Harness) {
 	first := f.mustFill(t, 0, backend.Stamp{})
 	second := f.mustReplace(t, 0, rejectedBy(first.Stamp, serverX))
 	want := rejectedBy(second.Stamp, serverX)
-	want.Refused.Due = true
+	want.Rejection.Due = true
 	f.mustReplace(t, 0, want)
 	f.wantCalls(t, 3)
 }
@@ -246,7 +246,7 @@ func joinedRefreshStartsNoCooldown(t *testing.T, h Harness) {
 		refreshed <- e
 	}()
 	<-entered
-	sleep(2 * backend.PaceMargin)
+	sleep(2 * backend.CooldownMargin)
 	replaced := make(chan backend.Entry, 1)
 	go func() { replaced <- f.mustReplace(t, 0, rejectedBy(first.Stamp, serverX)) }()
 	sleep(pollInterval)
@@ -323,7 +323,7 @@ func cooldownDoubles(t *testing.T, h Harness) {
 	f := h.newFleet(t, 1)
 	e := f.mustFill(t, 0, backend.Stamp{})
 	e = f.mustReplace(t, 0, rejectedBy(e.Stamp, serverX))
-	for _, waited := range []time.Duration{backend.MinPace, 2 * backend.MinPace, 4 * backend.MinPace} {
+	for _, waited := range []time.Duration{backend.MinCooldown, 2 * backend.MinCooldown, 4 * backend.MinCooldown} {
 		sleep(waited - time.Second)
 		f.mustHitCooldown(t, 0, rejectedBy(e.Stamp, serverX))
 		sleep(2 * time.Second)
@@ -339,7 +339,7 @@ func ambiguousCooldownGrows(t *testing.T, h Harness) {
 	e := f.mustFill(t, 0, backend.Stamp{})
 	for range 4 * 60 {
 		want := rejectedBy(e.Stamp, serverX)
-		want.Refused.Doubtful = true
+		want.Rejection.Ambiguous = true
 		if next, err := f.fillWant(t, 0, want); err == nil {
 			e = next
 			replacements++

@@ -21,7 +21,7 @@ func (f *testFleet) mustHitCooldown(n *testNode, want backend.Want) *backend.Coo
 	f.t.Helper()
 	e, err := n.fillWant(f.t.Context(), want)
 	p, ok := errors.AsType[*backend.CooldownError](err)
-	if !ok || p.Left <= 0 || p.By != *want.Refused {
+	if !ok || p.Left <= 0 || p.By != *want.Rejection {
 		f.t.Fatalf("rejection of %v: %v, %v, want CooldownError", want.Stale, e.Stamp, err)
 	}
 	return p
@@ -31,7 +31,7 @@ func (f *testFleet) mustHitCooldown(n *testNode, want backend.Want) *backend.Coo
 func (f *testFleet) mustReplace(n *testNode, want backend.Want) backend.Entry {
 	f.t.Helper()
 	e, err := n.fillWant(f.t.Context(), want)
-	if err != nil || !want.Takes(e) {
+	if err != nil || !want.Accepts(e) {
 		f.t.Fatalf("rejection of %v: %v, %v", want.Stale, e.Stamp, err)
 	}
 	return e
@@ -95,7 +95,7 @@ func TestRejection_ManyAtOnceCostOneAcquisition(t *testing.T) {
 			want := rejectedBy(bad.Stamp, backend.Server{byte(i / 2)})
 			for range 2 {
 				all.Go(func() {
-					if e, err := n.fillWant(t.Context(), want); err != nil || !want.Takes(e) {
+					if e, err := n.fillWant(t.Context(), want); err != nil || !want.Accepts(e) {
 						t.Errorf("after the refusal: %v, %v", e.Stamp, err)
 					}
 				})
@@ -146,7 +146,7 @@ func TestRejection_TokenStaysInServiceForOtherCallers(t *testing.T) {
 				e, err := requester.fillWant(t.Context(), want)
 				stop()
 				if outcome == nil {
-					if err != nil || !want.Takes(e) {
+					if err != nil || !want.Accepts(e) {
 						t.Fatalf("the rejection report got %v, %v", e.Stamp, err)
 					}
 					return
@@ -238,10 +238,10 @@ func (f *testFleet) recordHints() *hintRecorder {
 		n.gossip.Watch(func(_ string, c backend.Change) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			if c.Replacing.Refused != nil {
+			if c.Replacing.Rejection != nil {
 				s.replacing[i][c.Replacing.Stale] = time.Now()
 			}
-			if c.Refused {
+			if c.ReplacementEnded {
 				s.refused[i] = time.Now()
 			}
 		})
@@ -432,7 +432,7 @@ func TestRejection_NextReportRepeatsALostConfirmation(t *testing.T) {
 		}
 		want := rejectedBy(second.Stamp, serverX)
 		f.mustHitCooldown(requester, want)
-		want.Refused.Confirmed = true
+		want.Rejection.Confirmed = true
 		f.mustReplace(requester, want)
 		f.wantCalls(3)
 	})
@@ -465,7 +465,7 @@ func TestRejection_CooldownErrorReachesNoOtherCaller(t *testing.T) {
 						}
 					case 2:
 						want := rejectedBy(second.Stamp, serverY)
-						if e, err := n.fillWant(t.Context(), want); err != nil || !want.Takes(e) {
+						if e, err := n.fillWant(t.Context(), want); err != nil || !want.Accepts(e) {
 							t.Errorf("another server's: %v, %v", e.Stamp, err)
 						}
 					}
@@ -506,7 +506,7 @@ func TestRejection_TwoLeadersAcquireOnce(t *testing.T) {
 						time.Sleep(time.Duration(i) * c.apart)
 						want := rejectedBy(bad.Stamp, c.servers[i])
 						e, err := order[4+i].gossip.requestLead(t.Context(), leader.cluster.Self(), leadRequest{key: testKey, want: want})
-						if err != nil || !want.Takes(e) {
+						if err != nil || !want.Accepts(e) {
 							t.Errorf("leader %d: %v, %v", i, e.Stamp, err)
 						}
 						got[i] = e
@@ -532,7 +532,7 @@ func TestRejection_LeaderKilledMidReplacement_NextTakesOver(t *testing.T) {
 		want := rejectedBy(bad.Stamp, serverX)
 		go func() {
 			e, err := order[4].fillWant(t.Context(), want)
-			if err == nil && !want.Takes(e) {
+			if err == nil && !want.Accepts(e) {
 				err = fmt.Errorf("got %v", e.Stamp)
 			}
 			done <- err
@@ -652,7 +652,7 @@ func TestRejection_TokenOfTheOtherPartitionSkipsTheCooldown(t *testing.T) {
 		next := f.mustReplace(order[4], rejectedBy(other.Stamp, serverX))
 		f.wantCalls(5)
 		f.mustHitCooldown(order[4], rejectedBy(next.Stamp, serverX))
-		time.Sleep(2 * backend.MinPace)
+		time.Sleep(2 * backend.MinCooldown)
 		f.mustReplace(order[3], rejectedBy(next.Stamp, serverX))
 	})
 }

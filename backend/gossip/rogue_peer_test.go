@@ -267,7 +267,7 @@ func (f *testFleet) runMinuteOfLoad(attack func()) (stats workloadStats) {
 	var mu sync.Mutex
 	for _, n := range f.liveNodes() {
 		n.gossip.Watch(func(_ string, c backend.Change) {
-			if c.Replacing.Refused != nil {
+			if c.Replacing.Rejection != nil {
 				mu.Lock()
 				stats.heldBack++
 				mu.Unlock()

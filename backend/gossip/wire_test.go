@@ -70,7 +70,7 @@ func TestWire_RejectsMalformedFields(t *testing.T) {
 	server := strings.Repeat("0", 16)
 	for _, c := range []string{server, "0:", ":a", server + "00:a", server[:15] + ":a", server[:15] + "g:a", server[:14] + "é:a"} {
 		if w, err := readWant(http.Header{hRejection: {c}}); !errors.Is(err, errMalformed) {
-			t.Errorf("rejection %q: %+v, %v", c, w.Refused, err)
+			t.Errorf("rejection %q: %+v, %v", c, w.Rejection, err)
 		}
 	}
 	for _, text := range []string{"1", "1:", ":1", "-1:1", "1:-1", "x:1", "1099511627777:1", "1:86400001", "1:1:1"} {
@@ -98,22 +98,22 @@ func TestWire_WantComesBackAsSent(t *testing.T) {
 		{},
 		{Server: server, Accepted: true},
 		{Server: server, Confirmed: true},
-		{Server: server, Doubtful: true},
+		{Server: server, Ambiguous: true},
 		{Server: server, Due: true},
-		{Server: server, Accepted: true, Confirmed: true, Doubtful: true, Due: true},
+		{Server: server, Accepted: true, Confirmed: true, Ambiguous: true, Due: true},
 	} {
-		in := backend.Want{Stale: backend.Stamp{Gen: 7, ID: backend.NewID()}, Refused: &c}
+		in := backend.Want{Stale: backend.Stamp{Gen: 7, ID: backend.NewID()}, Rejection: &c}
 		out, err := readWant(wantHeader(in))
-		if err != nil || out.Stale != in.Stale || out.Refused == nil || *out.Refused != c {
+		if err != nil || out.Stale != in.Stale || out.Rejection == nil || *out.Rejection != c {
 			t.Errorf("%+v of %v came as %+v, %v", c, in.Stale, out, err)
 		}
 	}
-	if out, err := readWant(wantHeader(backend.Want{})); err != nil || !out.Stale.IsZero() || out.Refused != nil {
+	if out, err := readWant(wantHeader(backend.Want{})); err != nil || !out.Stale.IsZero() || out.Rejection != nil {
 		t.Errorf("the zero Want came back as %+v, %v", out, err)
 	}
 	later := http.Header{hRejection: {server.String() + ":aZ9"}} // as a later build might send it
-	if out, err := readWant(later); err != nil || *out.Refused != (backend.Rejection{Server: server, Accepted: true}) {
-		t.Errorf("letters that are not known: %+v, %v", out.Refused, err)
+	if out, err := readWant(later); err != nil || *out.Rejection != (backend.Rejection{Server: server, Accepted: true}) {
+		t.Errorf("letters that are not known: %+v, %v", out.Rejection, err)
 	}
 }
 
@@ -130,7 +130,7 @@ func TestWire_FloorAndCooldownComeBackAsSent(t *testing.T) {
 	want := rejectedBy(backend.Stamp{Gen: 1}, backend.Server{1})
 	setCooldown(h, &backend.CooldownError{By: backend.Rejection{Server: backend.Server{2}}, Left: time.Minute})
 	p, ok := errors.AsType[*backend.CooldownError](readCooldown(h, want))
-	if !ok || p.Left != time.Minute || p.By != *want.Refused {
+	if !ok || p.Left != time.Minute || p.By != *want.Rejection {
 		t.Errorf("cooldown: %+v", p)
 	}
 	// A caller that reported no rejection never gets a cooldown error, whatever a peer sends.
@@ -214,11 +214,11 @@ func FuzzMessageFields(f *testing.F) {
 			t.Fatalf("accepted %+v", f)
 		}
 		want, err := readWant(http.Header{hStale: {stamp}, hRejection: {refused}})
-		if err != nil || want.Refused == nil {
+		if err != nil || want.Rejection == nil {
 			return
 		}
-		if again, err := readWant(wantHeader(want)); err != nil || again.Stale != want.Stale || *again.Refused != *want.Refused {
-			t.Fatalf("%+v of %+v became %+v (%v)", *want.Refused, want.Stale, again, err)
+		if again, err := readWant(wantHeader(want)); err != nil || again.Stale != want.Stale || *again.Rejection != *want.Rejection {
+			t.Fatalf("%+v of %+v became %+v (%v)", *want.Rejection, want.Stale, again, err)
 		}
 	})
 }

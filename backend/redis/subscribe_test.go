@@ -61,11 +61,11 @@ func TestHandleMessage_PassesHintsOn(t *testing.T) {
 	r.SetKeys([]string{testKey})
 	var hints []backend.Want
 	r.Watch(func(key string, c backend.Change) {
-		if c.Replacing.Refused != nil {
+		if c.Replacing.Rejection != nil {
 			hints = append(hints, c.Replacing)
 		}
 	})
-	w := backend.Want{Stale: backend.Stamp{Gen: 7, ID: backend.ID{1}}, Refused: &backend.Rejection{Server: backend.Server{9}}}
+	w := backend.Want{Stale: backend.Stamp{Gen: 7, ID: backend.ID{1}}, Rejection: &backend.Rejection{Server: backend.Server{9}}}
 	hintFrom := func(from, key string) string { return (&Redis{selfID: from}).rejectionHint(key, w) }
 	for _, message := range []string{
 		hintFrom(r.selfID, testKey),
@@ -76,7 +76,7 @@ func TestHandleMessage_PassesHintsOn(t *testing.T) {
 	} {
 		r.handleMessage(&goredis.Message{Payload: message})
 	}
-	if len(hints) != 1 || hints[0].Stale != w.Stale || *hints[0].Refused != *w.Refused {
+	if len(hints) != 1 || hints[0].Stale != w.Stale || *hints[0].Rejection != *w.Rejection {
 		t.Errorf("reported %+v", hints)
 	}
 	r.local.Merge(testKey, backend.Entry{Gen: 8, ID: backend.ID{2}, Value: []byte("x"), TTL: 1e9})

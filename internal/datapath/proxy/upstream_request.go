@@ -178,7 +178,7 @@ func (u *upstreamRequest) explainOutcome(ctx context.Context, f *problem.Problem
 		} else {
 			f.Message += "; too much of the upload had been sent to retry it, and the next upload will use another token"
 		}
-	case errors.Is(out.Cause, tokens.ErrPaced), errors.Is(out.Cause, tokens.ErrAccepted):
+	case errors.Is(out.Cause, tokens.ErrCooldown), errors.Is(out.Cause, tokens.ErrAccepted):
 		u.transfer.countReplay("kept")
 	case out.Cause != nil:
 		return tokenProblem(ctx, u.up.Name, out.Cause)
