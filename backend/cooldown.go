@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Limits of the replacement cooldown ("pace"), which is the minimum time between two token
+// Limits of the replacement cooldown, which is the minimum time between two token
 // replacements for the same archive (protocol.md, Rejected tokens).
 const (
 	// MinCooldown is the first cooldown. It doubles with each further replacement.
@@ -25,7 +25,7 @@ const (
 
 // CooldownKey identifies a replacement cooldown. Each archive has its own cooldown. The zero Server
 // selects a shared cooldown, which applies to all archives that have not accepted a token recently.
-// Ambiguous rejections (Ambiguous) have separate cooldowns, which can grow longer.
+// Ambiguous rejections have separate cooldowns, which can grow longer.
 //
 // CooldownKey exists for backend implementations.
 type CooldownKey struct {
@@ -108,8 +108,8 @@ func (ct *cooldownTable) recordReplacement(rejection Rejection, requestedAt, lif
 // resetConfirmed removes the cooldowns of an archive if stamp belongs to the replacement that
 // started them, or to a later token.
 func (ct cooldownTable) resetConfirmed(server Server, stamp Stamp) {
-	for _, doubtful := range []bool{false, true} {
-		if k := (CooldownKey{server, doubtful}); stamp.Gen >= ct[k].gen {
+	for _, ambiguous := range []bool{false, true} {
+		if k := (CooldownKey{server, ambiguous}); stamp.Gen >= ct[k].gen {
 			delete(ct, k)
 		}
 	}

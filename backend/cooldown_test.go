@@ -87,7 +87,7 @@ func TestCooldown_IsSharedOnlyByServersThatAcceptedNoToken(t *testing.T) {
 func TestCooldown_IsSeparateForAmbiguousRejections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewStore(NewClock(nil))
-		doubtful := func(stale Stamp) Want {
+		ambiguous := func(stale Stamp) Want {
 			w := rejectedBy(stale, 'x')
 			w.Rejection.Ambiguous = true
 			return w
@@ -95,12 +95,12 @@ func TestCooldown_IsSeparateForAmbiguousRejections(t *testing.T) {
 		e, id := s.mustAcquire(t, Want{}, 1), byte(1)
 		for range 7 {
 			id++
-			e = s.mustAcquire(t, doubtful(e.Stamp), id)
+			e = s.mustAcquire(t, ambiguous(e.Stamp), id)
 			if id < 8 {
-				time.Sleep(s.mustHitCooldown(t, doubtful(e.Stamp)).Left)
+				time.Sleep(s.mustHitCooldown(t, ambiguous(e.Stamp)).Left)
 			}
 		}
-		if p := s.mustHitCooldown(t, doubtful(e.Stamp)); p.Left != 32*time.Minute {
+		if p := s.mustHitCooldown(t, ambiguous(e.Stamp)); p.Left != 32*time.Minute {
 			t.Errorf("the seventh cooldown is %v, want 32 min, which is above the limit for a 401", p.Left)
 		}
 		e = s.mustAcquire(t, rejectedBy(e.Stamp, 'x'), 9) // a plain 401 has its own cooldown
@@ -108,13 +108,13 @@ func TestCooldown_IsSeparateForAmbiguousRejections(t *testing.T) {
 			t.Errorf("its cooldown is %v", p.Left)
 		}
 		s.Confirm(testKey, e.Stamp, Server{'x'}) // resets both cooldowns
-		s.mustAcquire(t, doubtful(e.Stamp), 10)
+		s.mustAcquire(t, ambiguous(e.Stamp), 10)
 	})
 }
 
 func TestCooldown_LimitIsTheTokenLifetimeForAmbiguousRejections(t *testing.T) {
 	for _, c := range []struct {
-		doubtful   bool
+		ambiguous  bool
 		life, want time.Duration
 	}{
 		{false, time.Hour, maxCooldown},
@@ -122,8 +122,8 @@ func TestCooldown_LimitIsTheTokenLifetimeForAmbiguousRejections(t *testing.T) {
 		{true, time.Hour, time.Hour},
 		{true, time.Minute, maxCooldown},
 	} {
-		if got := (Rejection{Ambiguous: c.doubtful}).MaxCooldown(c.life); got != c.want {
-			t.Errorf("doubtful %v, life %v: %v", c.doubtful, c.life, got)
+		if got := (Rejection{Ambiguous: c.ambiguous}).MaxCooldown(c.life); got != c.want {
+			t.Errorf("ambiguous %v, life %v: %v", c.ambiguous, c.life, got)
 		}
 	}
 }

@@ -57,7 +57,7 @@ func TestAcquire_ReturnsAnEntryThatArrivedMeanwhile(t *testing.T) {
 			t.Errorf("%s: asked the provider", name)
 			return nil, ErrClosed
 		})
-		if err != nil || e.Stamp != second.Stamp || s.Paced(testKey, want) != nil {
+		if err != nil || e.Stamp != second.Stamp || s.runningCooldown(testKey, want) != nil {
 			t.Errorf("%s: %v, %v", name, e.Stamp, err)
 		}
 	}
@@ -102,7 +102,7 @@ func TestPropose_IsInvisibleUntilAdmitted(t *testing.T) {
 			t.Fatalf("proposed %+v", e)
 		}
 	}
-	if e, _ := s.Get(testKey); e.Stamp != first.Stamp || len(h.takeChanges()) != 0 || s.Paced(testKey, want) != nil {
+	if e, _ := s.Get(testKey); e.Stamp != first.Stamp || len(h.takeChanges()) != 0 || s.runningCooldown(testKey, want) != nil {
 		t.Errorf("holds %v; the proposal was stored, reported or counted for the cooldown", e.Stamp)
 	}
 	s.Saw(testKey, 40) // other nodes have moved on
@@ -215,13 +215,13 @@ func TestWant_RejectionNeedsADifferentToken(t *testing.T) {
 		{Stamp{Gen: 6, ID: ID{1}}, true, true, true},
 	} {
 		e := Entry{Stamp: c.stamp}
-		for want, takes := range map[*Want]bool{
+		for want, accepts := range map[*Want]bool{
 			{}:                                     c.cold,
 			{Stale: held}:                          c.refresh,
 			{Stale: held, Rejection: &Rejection{}}: c.rejection,
 		} {
-			if want.Accepts(e) != takes {
-				t.Errorf("%+v takes %v: %v", *want, c.stamp, !takes)
+			if want.Accepts(e) != accepts {
+				t.Errorf("%+v accepts %v: %v", *want, c.stamp, !accepts)
 			}
 		}
 	}

@@ -341,7 +341,7 @@ func TestWatch_ReportsNewerEntriesAndHigherFloors(t *testing.T) {
 		{"the same floor", func() { s.Raise(testKey, Floor{Gen: 4, TTL: 2 * time.Hour}) }, 0, 0, 99},
 		{"a deletion", func() { s.Delete(testKey) }, 0, 0, 5},
 		{"an entry below the floor", func() { s.Merge(testKey, makeEntry(5, 200, time.Hour)) }, 0, 0, 99},
-		{"reads", func() { s.Get(testKey); s.Backoff(testKey); s.Paced(testKey, Want{}); s.Saw(testKey, 9) }, 0, 0, 99},
+		{"reads", func() { s.Get(testKey); s.Backoff(testKey); s.runningCooldown(testKey, Want{}); s.Saw(testKey, 9) }, 0, 0, 99},
 		{"the next one", func() { s.Merge(testKey, makeEntry(10, 10, time.Hour)) }, 10, 10, 5},
 	} {
 		c.do()
@@ -366,8 +366,8 @@ func TestWatch_ReportsNewerEntriesAndHigherFloors(t *testing.T) {
 	}
 }
 
-// Paced returns the cooldown that the rejection in want has to wait for, or nil.
-func (s *Store) Paced(key string, want Want) *CooldownError {
+// runningCooldown returns the cooldown that the rejection in want has to wait for, or nil.
+func (s *Store) runningCooldown(key string, want Want) *CooldownError {
 	_, err := s.Decide(key, want)
 	p, _ := errors.AsType[*CooldownError](err)
 	return p

@@ -123,7 +123,7 @@ func describeTransfers(run report.Run) string {
 	add(run.Excused[history.Excused]+run.Excused[history.Unanswered], "while their Orthanc was down or restarting")
 	add(run.Excused[history.Unreached], "during a network fault")
 	add(run.Excused[history.Unlendable], "while the identity provider issued no token")
-	add(run.Excused[history.Recovering]+run.Excused[history.Paced], "during the wait before the next token request")
+	add(run.Excused[history.Recovering]+run.Excused[history.InCooldown], "during the wait before the next token request")
 	return fmt.Sprintf("%s %s failed: %s. None is unexplained, so the product was not at fault.",
 		totals, countOf(failed, "transfer"), strings.Join(causes, ", "))
 }

@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// MinPace and MaxPace bound the cooldown between two replacements of valid tokens that one server
+// MinCooldown and MaxCooldown bound the cooldown between two replacements of valid tokens that one server
 // rejected.
 const (
-	MinPace = 30 * time.Second
-	MaxPace = 10 * time.Minute
+	MinCooldown = 30 * time.Second
+	MaxCooldown = 10 * time.Minute
 	// cooldownSlack is the time that may pass between a rejection report and the resulting call to
 	// the provider.
 	cooldownSlack = 3 * time.Second
@@ -28,14 +28,14 @@ type cooldownState struct {
 // rather than the token, so the product tracks it separately.
 type cooldownTable [10]cooldownState
 
-// Unpaced returns the violations of the replacement cooldown. If a server rejects a token that is
+// CooldownViolations returns the replacements that came too early. If a server rejects a token that is
 // valid at the provider, the token is replaced at once the first time. After that, the cooldown
 // doubles from 30 s to 10 min, until the server accepts a retried request. Each server has its own
 // cooldown, and tokens that a server never accepted share an additional one.
 //
 // The record does not show which rejection caused an acquisition, so only an acquisition that no
 // rejection can explain is a violation. A fault resets all cooldowns, because leaders may change.
-func (t *Trail) Unpaced(reach Reach) (out []Breach) {
+func (t *Trail) CooldownViolations(reach Reach) (out []Breach) {
 	checker := cooldownChecker{trail: t, reach: reach, possible: map[cooldownTable]bool{{}: true}}
 	checker.sends = t.sendRecords()
 	for _, s := range t.sendRecords() {
@@ -61,7 +61,7 @@ func (t *Trail) Unpaced(reach Reach) (out []Breach) {
 // the first attempt.
 func (t *Trail) acceptedRetries() (out []sendRecord) {
 	for _, r := range t.Requests {
-		if n := len(r.Sent); n > 1 && r.Sent[0].Refused && !r.Sent[n-1].Refused {
+		if n := len(r.Sent); n > 1 && r.Sent[0].Rejected && !r.Sent[n-1].Rejected {
 			out = append(out, sendRecord{r.Sent[n-1], r.holder(), r.Server})
 		}
 	}
@@ -138,7 +138,7 @@ func (c *cooldownChecker) checkGrantAgainstCooldown(g Given) (b Breach, violated
 }
 
 func (c cooldownTable) withReplacement(i int, at time.Duration) cooldownTable {
-	c[i] = cooldownState{interval: min(max(2*c[i].interval, MinPace), MaxPace), replacedAt: at}
+	c[i] = cooldownState{interval: min(max(2*c[i].interval, MinCooldown), MaxCooldown), replacedAt: at}
 	return c
 }
 
@@ -160,13 +160,13 @@ func (c *cooldownChecker) candidateSlots(held Stamp, at time.Duration, inCompone
 			continue
 		}
 		pair := meeting{s.who, s.server}
-		accepted[pair] = accepted[pair] || !s.Refused
-		if !s.Refused || !inComponent(s.who) {
+		accepted[pair] = accepted[pair] || !s.Rejected
+		if !s.Rejected || !inComponent(s.who) {
 			continue
 		}
-		slots = append(slots, c.slotIndex(s.server, s.Doubts))
+		slots = append(slots, c.slotIndex(s.server, s.Ambiguous))
 		if !accepted[pair] {
-			slots = append(slots, c.slotIndex("", s.Doubts))
+			slots = append(slots, c.slotIndex("", s.Ambiguous))
 		}
 	}
 	slices.Sort(slots)

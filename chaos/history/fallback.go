@@ -70,12 +70,12 @@ func (t *Trail) responsesTo(who Holder, server, name string, from, before time.D
 			if s.Stamp.Name != name || s.At < from || s.At >= before {
 				continue
 			}
-			if s.Refused && !s.Doubts && (!summary.rejected || s.At < summary.firstRejectedAt) {
+			if s.Rejected && !s.Ambiguous && (!summary.rejected || s.At < summary.firstRejectedAt) {
 				summary.rejected, summary.firstRejectedAt = true, s.At
 			}
-			summary.accepted = summary.accepted || !s.Refused
+			summary.accepted = summary.accepted || !s.Rejected
 			if s.At >= last {
-				last, summary.lastWasRejection = s.At, s.Refused
+				last, summary.lastWasRejection = s.At, s.Rejected
 			}
 		}
 	}

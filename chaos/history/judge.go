@@ -95,7 +95,7 @@ const (
 	Unanswered Verdict = "excused: no node answered the balancer"
 	Unreached  Verdict = "excused: archive out of reach"
 	Denied     Verdict = "excused: its server refuses by itself"
-	Paced      Verdict = "excused: its server did not take the last replacement"
+	InCooldown Verdict = "excused: its server did not accept the last replacement"
 	Unlendable Verdict = "excused: no provider, no token"
 	Recovering Verdict = "waiting to retry" // A source has been back for less than 10 s, or a documented backoff runs.
 	Broken     Verdict = "FAILED"
@@ -141,7 +141,7 @@ func (j *Judge) judgeFailure(o Op) Verdict {
 	case !provider, j.Book.isWithinRetryAfter(o.Key, o.Over):
 		return Unlendable
 	case j.Book.rejectedDuringCooldown(o):
-		return Paced
+		return InCooldown
 	}
 	provider = provider && !j.mayWaitToRetry(o, o.Over)
 	for at := o.Over; at >= max(0, o.Over-AvailableBound); at -= Pace {

@@ -224,9 +224,9 @@ func TestJudge_ExcusesRejectionsDuringTheCooldown(t *testing.T) {
 		get   Op
 		want  Verdict
 	}{
-		"the replacement was rejected":         {once, get("x", rejectedCode, 39*second), Paced},
+		"the replacement was rejected":         {once, get("x", rejectedCode, 39*second), InCooldown},
 		"the cooldown is over":                 {once, get("x", rejectedCode, 44*second), Broken},
-		"the second cooldown is twice as long": {twice, get("x", rejectedCode, 99*second), Paced},
+		"the second cooldown is twice as long": {twice, get("x", rejectedCode, 99*second), InCooldown},
 		"the second cooldown is over":          {twice, get("x", rejectedCode, 104*second), Broken},
 		"another server":                       {once, get("y", rejectedCode, 39*second), Broken},
 		"another failure":                      {once, get("x", "TOK-001", 39*second), Broken},

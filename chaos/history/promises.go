@@ -39,7 +39,7 @@ func (t *Trail) Unharmed(reach Reach) (out []Breach) {
 		if had.Gen == 0 || t.isDeleted(had, r.Over) || !t.Tokens[had.Name].validUntil(r.Over) || !t.Tokens[has.Name].validUntil(r.Over) || t.failedWithFallback(r) {
 			continue
 		}
-		out = append(out, newBreach(r.Over, "node %d (life %d) held generation %d, which %s takes, and the request of %v took %v: %.200s",
+		out = append(out, newBreach(r.Over, "node %d (life %d) held generation %d, which %s accepts, and the request of %v took %v: %.200s",
 			r.Node, r.Life, had.Gen, r.Server, r.Begun, r.Took(), r.Failed))
 	}
 	return append(out, t.repeatedUploadLosses(reach)...)
@@ -116,7 +116,7 @@ func (t *Trail) Replaced(reach Reach) (out []Breach) {
 				out = append(out, newBreach(s.At, "node %d (life %d) sends generation %d to %s, refused at %v: %s", s.who.Node, s.who.Life, s.Stamp.Gen, s.server, at, reason))
 			}
 		}
-		if s.Refused && !before && s.Stamp.Gen > 0 {
+		if s.Rejected && !before && s.Stamp.Gen > 0 {
 			rejectedAt[s.Stamp] = s.At
 		}
 	}

@@ -39,7 +39,7 @@ func (b *Book) Answered(server string, node int, key, token string, accepted boo
 // recordGrant starts a cooldown if a rejection by this server may have caused the grant.
 func (c *serverCooldown) recordGrant(g *Grant) {
 	if c.key == g.Key && c.rejectionPending {
-		c.rejectionPending, c.interval = false, min(max(2*c.interval, MinPace), MaxPace)
+		c.rejectionPending, c.interval = false, min(max(2*c.interval, MinCooldown), MaxCooldown)
 		c.spans = append(c.spans, Denial{From: g.Served, To: g.Arrived + c.interval + cooldownSlack})
 	}
 }

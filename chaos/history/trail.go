@@ -79,11 +79,11 @@ type Request struct {
 // Send is one attempt to send a request. Stamp.Gen is the highest generation in which the token had
 // reached the node, or 0 if it never had.
 type Send struct {
-	At      time.Duration
-	Stamp   Stamp
-	Refused bool
-	Own     bool // the server rejected a token that was valid at the provider
-	Doubts  bool // the rejection was ambiguous, not a plain 401
+	At        time.Duration
+	Stamp     Stamp
+	Rejected  bool
+	Own       bool // the server rejected a token that was valid at the provider
+	Ambiguous bool // the rejection was ambiguous, not a plain 401
 }
 
 // Denial is a period in which a server rejects tokens that are valid at the provider. To is 0 while
@@ -133,7 +133,7 @@ func (r Request) deniedByServer() bool {
 
 // Lost reports whether r is a non-replayable upload that failed because its token was rejected.
 func (r Request) Lost() bool {
-	return r.Once && r.Failed != "" && !r.Excused && len(r.Sent) > 0 && r.Sent[len(r.Sent)-1].Refused
+	return r.Once && r.Failed != "" && !r.Excused && len(r.Sent) > 0 && r.Sent[len(r.Sent)-1].Rejected
 }
 
 // Lost returns the uploads that were rejected and could not be replayed, except those whose token

@@ -52,7 +52,7 @@ func (tt *testTrail) revokeToken(name string, at time.Duration, supplanted bool)
 // was accepted.
 func (tt *testTrail) addRequest(n int, server string, at time.Duration, sent ...Send) *Request {
 	r := Request{Node: n, Server: server, Begun: at, Over: at, Life: 1, Sent: sent}
-	if len(sent) == 0 || sent[len(sent)-1].Refused {
+	if len(sent) == 0 || sent[len(sent)-1].Rejected {
 		r.Failed = "refused"
 	}
 	tt.Requests = append(tt.Requests, r)
@@ -68,12 +68,12 @@ func acceptedSend(at time.Duration, gen uint64, name string) Send {
 }
 
 func rejectedSend(at time.Duration, gen uint64, name string) Send {
-	return Send{At: at, Stamp: newStamp(gen, name), Refused: true}
+	return Send{At: at, Stamp: newStamp(gen, name), Rejected: true}
 }
 
 // deniedSend returns an attempt that the server rejected although the token was valid.
 func deniedSend(at time.Duration, gen uint64, name string) Send {
-	return Send{At: at, Stamp: newStamp(gen, name), Refused: true, Own: true}
+	return Send{At: at, Stamp: newStamp(gen, name), Rejected: true, Own: true}
 }
 
 // breachCases are named scenarios, each with its expected number of breaches.
@@ -282,7 +282,7 @@ func TestTrail_MayGoBackIfTheNewTokenIsRejected(t *testing.T) {
 		"rejected for too long": {func(tt *testTrail) { tt.addRequest(1, "x", second, rejectedSend(second, 2, "b")) }, false},
 		"rejected ambiguously": {func(tt *testTrail) {
 			no := rejectedSend(10*second, 2, "b")
-			no.Doubts = true
+			no.Ambiguous = true
 			tt.addRequest(1, "x", 10*second, no)
 		}, false},
 		"rejected by another server": {func(tt *testTrail) { tt.addRequest(1, "y", 10*second, rejectedSend(10*second, 2, "b")) }, false},
@@ -368,7 +368,7 @@ func TestTrail_DeletedFindsTokensSentAfterAKnownDelete(t *testing.T) {
 	}.run(t, func(tt *testTrail) []Breach { return tt.Deleted(tt) })
 }
 
-func TestTrail_UnpacedFindsReplacementsDuringTheCooldown(t *testing.T) {
+func TestTrail_CooldownViolationsFindsReplacementsDuringTheCooldown(t *testing.T) {
 	// Servers x and y have accepted the token. Server x rejects it at 9 s, and it is replaced.
 	acceptedThen := func(then func(tt *testTrail)) func(tt *testTrail) {
 		return func(tt *testTrail) {
@@ -442,5 +442,5 @@ func TestTrail_UnpacedFindsReplacementsDuringTheCooldown(t *testing.T) {
 			tt.addRequest(3, "x", 20*second, deniedSend(20*second, 2, "b"))
 			tt.addGrant(20*second, 3, "c", 1)
 		}), 0},
-	}.run(t, func(tt *testTrail) []Breach { return tt.Unpaced(tt) })
+	}.run(t, func(tt *testTrail) []Breach { return tt.CooldownViolations(tt) })
 }

@@ -87,7 +87,7 @@ func (r *suiteRunner) reportRequests(j *history.Judge) {
 	}
 	r.logTable(func(w *tabwriter.Writer) {
 		fmt.Fprintf(w, "gets\t%d\n", r.load.total)
-		for _, v := range []history.Verdict{history.Broken, history.Slow, history.Recovering, history.Unlendable, history.Paced, history.Unreached, history.Denied, history.Excused} {
+		for _, v := range []history.Verdict{history.Broken, history.Slow, history.Recovering, history.Unlendable, history.InCooldown, history.Unreached, history.Denied, history.Excused} {
 			fmt.Fprintf(w, "  %s\t%d\n", v, verdicts[v])
 		}
 		fmt.Fprintf(w, "slowest get that succeeded\t%v (node %d at %v)\n", slowest.Took().Round(time.Millisecond), slowest.Node, slowest.Begun.Round(time.Millisecond))

@@ -106,7 +106,7 @@ func (r finishedRequest) historyRequest() history.Request {
 		out.Failed = r.err.Error()
 	}
 	for _, s := range r.attempts {
-		out.Sent = append(out.Sent, history.Send{At: s.at, Stamp: history.Stamp{Gen: s.gen, Name: s.g.name()}, Refused: s.rejected, Own: s.denied, Doubts: s.ambiguous})
+		out.Sent = append(out.Sent, history.Send{At: s.at, Stamp: history.Stamp{Gen: s.gen, Name: s.g.name()}, Rejected: s.rejected, Own: s.denied, Ambiguous: s.ambiguous})
 	}
 	return out
 }
@@ -172,7 +172,7 @@ func (h *topologyHistory) Calm(from, to time.Duration) bool {
 func (w *simWorld) trailBreaches(key int) map[invariantName][]history.Breach {
 	t := w.records[key].buildTrail(key)
 	return map[invariantName][]history.Breach{
-		unharmed: t.Unharmed(&w.topology), replaced: t.Replaced(&w.topology), deleted: t.Deleted(&w.topology), unpaced: t.Unpaced(&w.topology),
+		unharmed: t.Unharmed(&w.topology), replaced: t.Replaced(&w.topology), deleted: t.Deleted(&w.topology), cooldown: t.CooldownViolations(&w.topology),
 	}
 }
 

@@ -194,7 +194,7 @@ const maxLostUploads = 10
 func expectMaxCalls(limit int) func(w *simWorld) {
 	return func(w *simWorld) {
 		if w.idp.calls > limit {
-			w.judge.addViolation(unpaced, "%d token requests, want at most %d", w.idp.calls, limit)
+			w.judge.addViolation(cooldown, "%d token requests, want at most %d", w.idp.calls, limit)
 		}
 	}
 }

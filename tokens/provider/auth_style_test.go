@@ -90,21 +90,21 @@ func TestFetch_AutoFindsTheAcceptedStyle(t *testing.T) {
 		{"Okta's error format", `{"errorCode":"invalid_client","errorSummary":"Invalid value for 'client_id' parameter."}`, 401},
 		{"an API gateway", `{"message":"Forbidden"}`, 403},
 	} {
-		for takes, want := range map[AuthStyle][]AuthStyle{
+		for accepted, want := range map[AuthStyle][]AuthStyle{
 			AuthBasic:    {AuthBasic, AuthBasic},
 			AuthPost:     {AuthBasic, AuthPost, AuthPost},
 			AuthBasicRaw: {AuthBasic, AuthPost, AuthBasicRaw, AuthBasicRaw},
 		} {
-			p := &singleStyleProvider{accepts: takes, refuses: refuseAllWith(refused.status, refused.body)}
+			p := &singleStyleProvider{accepts: accepted, refuses: refuseAllWith(refused.status, refused.body)}
 			c := p.newClient(t, AuthAuto, specialSecret)
 			for n := range 2 {
 				r, err := c.Fetch(t.Context())
 				if requests := 1 + (1-n)*(len(want)-2); err != nil || r.Requests != requests {
-					t.Errorf("%s, %s: request %d: %d requests, want %d, %v", refused.name, takes, n, r.Requests, requests, err)
+					t.Errorf("%s, %s: request %d: %d requests, want %d, %v", refused.name, accepted, n, r.Requests, requests, err)
 				}
 			}
 			if !slices.Equal(p.received, want) {
-				t.Errorf("%s, %s: styles %v, want %v", refused.name, takes, p.received, want)
+				t.Errorf("%s, %s: styles %v, want %v", refused.name, accepted, p.received, want)
 			}
 		}
 	}
