@@ -56,3 +56,40 @@ func TestParseExclusion_AcceptsOrdinaryTextWithTheSameCharacters(t *testing.T) {
 		}
 	}
 }
+
+func TestParseExclusion_AdvisesTwoPatternsForALiteralFullStop(t *testing.T) {
+	for _, text := range []string{"PatientName=Dr.*", "PatientName=Prof. Dr.*", "StudyDescription=Abd.*Pelvis", `PatientID=QA*\RES.*`} {
+		_, err := ParseExclusion(text)
+		if err == nil || !strings.Contains(err.Error(), "Dr. and Dr.?* instead of Dr.*") || strings.Contains(err.Error(), "write ?") {
+			t.Errorf("%s: the error is %v, want the two patterns, and no advice to write ?", text, err)
+		}
+	}
+}
+
+func TestParseExclusion_TheTwoAdvisedPatternsEqualTheLiteralOne(t *testing.T) {
+	matches := func(parse func(string) (Pattern, error), text, name string) bool {
+		pattern, err := parse("PatientName=" + text)
+		if err != nil {
+			t.Fatalf("%s is refused: %v", text, err)
+		}
+		return pattern.alternatives[0].test(name)
+	}
+	for _, name := range []string{"Dr.", "Dr.X", "Dr. Test^Phantom", "Dr", "Drake", "Dr Test", "Prof. Dr. Test"} {
+		want := matches(ParseMatch, "Dr.*", name)
+		if got := matches(ParseExclusion, "Dr.", name) || matches(ParseExclusion, "Dr.?*", name); got != want {
+			t.Errorf("the advised patterns exclude %s: %t, want %t", name, got, want)
+		}
+	}
+}
+
+func TestParseExclusion_SaysThatAnAdvisedQuestionMarkMatchesMore(t *testing.T) {
+	for _, text := range []string{
+		"StudyDescription=*Thorax | Abdomen*", "StudyDescription=TRIAL%", "PatientName=^Anonymous", "StudyDescription=Abd.+", `StudyDescription=RES\d+`,
+		"PatientID=A[1]", `PatientName="DOE"`, "PatientName=Fant\xf4me",
+	} {
+		_, err := ParseExclusion(text)
+		if err == nil || !strings.Contains(err.Error(), "write ?") || !strings.Contains(err.Error(), "? matches any character, so check the effect with send --dry-run") {
+			t.Errorf("%q: the error is %v, want the advice to write ? with its effect", text, err)
+		}
+	}
+}

@@ -31,7 +31,7 @@ var (
 	// ErrTooManyValues is the error for more than MaxValues.
 	ErrTooManyValues = fmt.Errorf("the patterns have more than %d values in all; use wildcards, or give verify and send a list with --from", MaxValues)
 	// ErrNotUTF8 is the error for a pattern whose intended letters are lost.
-	ErrNotUTF8 = errors.New("the pattern is not valid UTF-8; save its file as UTF-8, or write ? for each special character")
+	ErrNotUTF8 = errors.New("the pattern is not valid UTF-8; save its file as UTF-8, or write ? for each special character; " + questionMarkCaveat)
 )
 
 // tag is an attribute by which studies can be selected.
@@ -112,7 +112,7 @@ func parsePattern(text string, isExclusion bool) (Pattern, error) {
 		return Pattern{}, fmt.Errorf("%s cannot exclude studies, because Orthanc forgets it when a study is modified; match the titles that belong in the archive instead", p.tag.name)
 	}
 	if strings.Trim(p.text, quotes+"=") != p.text {
-		return Pattern{}, errors.New("the pattern begins or ends with a quotation mark or an equals sign; remove it, or write ? in its place")
+		return Pattern{}, errors.New("the pattern begins or ends with a quotation mark or an equals sign; remove it, or write ? in its place; " + questionMarkCaveat)
 	}
 	if slices.ContainsFunc(tags[:], func(t tag) bool { return t.isAssignedIn(p.text) }) {
 		return Pattern{}, errors.New("the pattern contains a second TAG=PATTERN; give each one a string or a flag of its own")
@@ -298,7 +298,8 @@ func cleanName(name string) string {
 // parseIdentifier refuses the syntax of lists, SQL and regular expressions, which would match nothing.
 func parseIdentifier(text string, ignoresCase bool) (func(string) bool, error) {
 	if strings.ContainsAny(text, ",;|%[]{}") || strings.HasPrefix(text, "^") || strings.HasSuffix(text, "$") {
-		return nil, errors.New("the only wildcards are * and ?; give each further value a pattern of its own, and write ? for any of , ; | % [ ] { } ^ $")
+		return nil, errors.New("the only wildcards are * and ?; give each further value a pattern of its own, and write ? for any of , ; | % [ ] { } ^ $. " +
+			"A " + questionMarkCaveat)
 	}
 	return parseWildcards(text, ignoresCase)
 }
