@@ -43,9 +43,9 @@ func warnIgnoredSettings(c *checker, at keyPath, s *Server) {
 		warn("RoleArn", account.AWS.RoleARN != "" && hasKeys,
 			"requests are signed with the keys of AccessKeyId or Profile, and no role is assumed; give the permissions to the owner of those keys, and remove RoleArn")
 	case ProviderGoogle:
-		hasCredentials, isUser := inspectGoogleCredentials(c, account)
+		hasCredentials := account.File != "" || account.User.IsSet()
 		warn("ServiceAccount", account.Email != "" && hasCredentials, "the credentials in the other settings select the account; remove it, or remove those to use an account of the machine")
-		warn("Scope", s.Scope != "" && isUser, "a user's tokens have the scopes that were granted at the login; remove it")
+		warn("Scope", s.Scope != "" && isGoogleUser(c, account), "a user's tokens have the scopes that were granted at the login; remove it")
 	}
 }
 
@@ -73,11 +73,10 @@ func (c *checker) discardSecret(e jsonObject, key, reason string) {
 	}
 }
 
-// inspectGoogleCredentials reports whether an account has credentials, which an empty file has not, and
-// whether they are those of a user who does not impersonate a service account.
-func inspectGoogleCredentials(c *checker, account Account) (hasCredentials, isUser bool) {
+// isGoogleUser reports whether an account has the credentials of a user who does not impersonate a service account.
+func isGoogleUser(c *checker, account Account) bool {
 	if account.File == "" {
-		return account.User.IsSet(), account.User.IsSet()
+		return account.User.IsSet()
 	}
 	content, _ := c.opts.Files.Read(account.File, maxSecretBytes) // readGoogle has reported any error.
 	var file struct {
@@ -85,7 +84,7 @@ func inspectGoogleCredentials(c *checker, account Account) (hasCredentials, isUs
 		ImpersonationURL string `json:"service_account_impersonation_url"`
 	}
 	_ = json.Unmarshal(textfile.Decode(content), &file) // The provider reports a malformed file.
-	return len(content) > 0, file.RefreshToken != "" && file.ImpersonationURL == ""
+	return file.RefreshToken != "" && file.ImpersonationURL == ""
 }
 
 // warnIgnoredAuthority warns if AuthorityHost names another host than TokenEndpoint, which takes precedence.

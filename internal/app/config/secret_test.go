@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -317,5 +318,26 @@ func TestSecretRef_StripsAByteOrderMark(t *testing.T) {
 	secret, err := SecretRef{file: writeFile(t, "secret", "\xef\xbb\xbfhush\r\n")}.Load()
 	if err != nil || secret.Reveal() != "hush" {
 		t.Errorf("read as %q, %v", secret.Reveal(), err)
+	}
+}
+
+// If one of these were tolerated, it could select another way to log in without a word.
+func TestParse_RejectsEmptyCredentialFiles(t *testing.T) {
+	t.Parallel()
+	const client = `"TokenEndpoint": "https://b.example/token", "ClientId": "c", `
+	namesCause := regexp.MustCompile(`is empty|nothing\.key`)
+	const aws = `"ProviderType": "aws", "AccessKeyId": "AKIAIOSFODNN7EXAMPLE", `
+	for _, settings := range []string{
+		client + `"ClientSecretFile"`,
+		client + `"PrivateKeyFile"`,
+		client + `"AssertionFile"`,
+		client + `"ClientSecret": "s", "CertificateFile"`,
+		aws + `"SecretAccessKeyFile"`,
+		aws + `"SecretAccessKey": "s", "SessionTokenFile"`,
+	} {
+		server := fmt.Sprintf(`{"Url": "https://a.example/", %s: %q}`, settings, writeFile(t, "nothing.key", ""))
+		if _, err := Parse([]byte(withSection(`"Servers": {"a": `+server+`}`)), Options{}); err == nil || !namesCause.MatchString(err.Error()) {
+			t.Errorf("%s: %v", settings, err)
+		}
 	}
 }
