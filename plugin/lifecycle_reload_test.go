@@ -105,6 +105,22 @@ func TestReload_AnIdlePluginNeedsARestart(t *testing.T) {
 	}
 }
 
+func TestLoad_RefusesASecondExcludeThatOrthancHasDropped(t *testing.T) {
+	withKeys := func(keys string) string {
+		return strings.Replace(nodeConfig("https://pacs.example", ""), `"ClientId"`, keys+`"ClientId"`, 1)
+	}
+	file := filepath.Join(t.TempDir(), "orthanc.json")
+	if err := os.WriteFile(file, []byte(withKeys(`"Exclude": ["PatientID=RES-*"], "Exclude": [], `)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	o := newFakeOrthanc()
+	o.conf = withKeys(`"Exclude": [], `)
+	o.args = []string{file}
+	if _, err := loadPlugin(o, newNode); err == nil || !strings.Contains(err.Error(), `key "Exclude" appears twice`) {
+		t.Errorf("the error is %v, want one about the repeated key", err)
+	}
+}
+
 func TestLoad_RefusesARuleThatIsNotUTF8InItsFile(t *testing.T) {
 	withRule := func(name string) string {
 		return strings.Replace(nodeConfig("https://pacs.example", ""), `"ClientId"`, `"Exclude": ["PatientName=`+name+`"], "ClientId"`, 1)

@@ -24,11 +24,12 @@ func largeFiles(size int) map[string][]byte {
 		return []byte(`{"DicomWebOAuth": {}, ` + before + strings.Repeat(repeated, (size-64)/len(repeated)) + after + `}`)
 	}
 	return map[string][]byte{
-		"numbers":        fill(`"A": [`, `1,`, `1]`),
-		"duplicate keys": fill(``, `"A":1,`, `"A":1`),
-		"strings":        fill(`"A": [`, `"a",`, `1]`),
-		"comments":       fill(``, `/**/`, `"A":1`),
-		"huge numbers":   fill(`"A": [`, `1e999,`, `1]`),
+		"numbers":          fill(`"A": [`, `1,`, `1]`),
+		"duplicate keys":   fill(``, `"A":1,`, `"A":1`),
+		"repeated servers": fill(`"DicomWeb": {"OAuth": {"Enabled": false, "Servers": {`, `"a":{"Url":"https://archive.example/dicom-web/"},`, `"a":{}}}},"DicomWeb":{}`),
+		"strings":          fill(`"A": [`, `"a",`, `1]`),
+		"comments":         fill(``, `/**/`, `"A":1`),
+		"huge numbers":     fill(`"A": [`, `1e999,`, `1]`),
 	}
 }
 
