@@ -9,11 +9,12 @@
 //	...
 //	signer, err := aws.NewTransport(aws.TransportConfig{Region: "eu-west-1"})
 //	...
-//	source, err := manager.Set(tokens.SourceConfig{
-//		Name: "archive", URL: datastoreURL, Provider: sessions, Credential: credential,
-//	})
+//	source, err := manager.SetServer(tokens.Server{Name: "archive", URL: datastoreURL, Account: sessions})
 //	...
 //	client := &http.Client{Transport: source.Transport(signer)}
+//
+// To share the session between processes, also set that server's EncryptionKey, and its
+// Client.ClientID to [Source.Principal]. A session without a principal cannot be shared.
 //
 // A session is a set of AWS credentials: an access key, its secret and usually a session token. A
 // Source obtains sessions from static keys, a profile, STS, or the credential service of ECS, EKS
