@@ -155,7 +155,7 @@ func TestDrop_WithholdCoversALaterServerUnlessItNamesOne(t *testing.T) {
 	var results []action.Result
 	got := l.operate("unsent drop --json --withhold --server archive --study " + ids[1])
 	l.must(json.Unmarshal([]byte(got.out), &results))
-	if r := results[0]; r.Summary != "withheld study "+ids[1]+" from archive" || len(r.Notes) != 1 || !strings.Contains(r.Notes[0], "later images") {
+	if r := results[0]; r.Summary != "withheld study "+ids[1]+" from archive" || len(r.Notes) != 2 || !strings.Contains(r.Notes[0], "later images") || !strings.HasSuffix(r.Notes[1], "--undo --server archive") {
 		t.Errorf("the result is %s", got.out)
 	}
 	l.expectSend("--all --yes", exitOK, 3, "2 studies, withheld")

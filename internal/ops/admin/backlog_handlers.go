@@ -379,6 +379,7 @@ func (a *adminHandler) dropStudies(ctx context.Context, selection resend.Selecti
 	}
 	result.noteIncompleteList(selected)
 	result.noteUnfinishedJobs(selection, assessment, hint.Do(AdviceOnJobsAfterDrop))
+	result.noteUndo(selection, selected)
 	return result, err
 }
 

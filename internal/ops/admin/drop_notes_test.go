@@ -34,7 +34,7 @@ func TestDrop_NamesTheServersThatStillListADroppedStudy(t *testing.T) {
 		w := serveRequest(t, h, http.MethodPost, routePrefix+"unsent/drop", `{"server": "pacs", "state": "waiting"}`, "Content-Type", "application/json")
 		must(t, json.Unmarshal(w.Body.Bytes(), &response))
 		result := response.Data
-		wantEqual(t, "the notes", strings.Join(result.Notes[:len(result.Notes)-1], "|"), want)
+		wantEqual(t, "the notes", strings.Join(result.Notes[:len(result.Notes)-2], "|"), want)
 		wantEqual(t, "the advice", len(result.NoteAdvice), len(result.Notes))
 		wantEqual(t, "the summary has the note", strings.Contains(result.Summary, want), true)
 		wantEqual(t, "the outcome", result.Outcome, "dropped 2 studies (2 images): a, b")
@@ -123,11 +123,12 @@ func TestDrop_SaysWhatBecomesOfFurtherImages(t *testing.T) {
 	} {
 		c.selected.Studies = len(c.selected.Names)
 		result := dropWithResult(t, c.selected)
-		if len(result.Notes) != 1 || !strings.Contains(result.Notes[0], c.note) || !strings.Contains(result.Notes[0], "what has arrived stays in the archive") {
+		if len(result.Notes) != 2 || !strings.Contains(result.Notes[0], c.note) || !strings.Contains(result.Notes[0], "what has arrived stays in the archive") {
 			t.Fatalf("for %+v, the notes are %q", c.selected, result.Notes)
 		}
 		drop := "orthanc-oauth unsent drop --study " + c.command
-		wantEqual(t, "the advice ends with the commands", strings.HasSuffix(result.NoteAdvice[0], drop+" --withhold; if the drop was a mistake, run "+drop+" --undo --server pacs"), true)
+		wantEqual(t, "the advice ends with the command", strings.HasSuffix(result.NoteAdvice[0], drop+" --withhold"), true)
+		wantEqual(t, "the way back", result.Notes[1]+"; "+result.NoteAdvice[1], "the drop for pacs can be undone; if it was a mistake, run "+drop+" --undo --server pacs")
 	}
 }
 
@@ -179,7 +180,8 @@ func TestDrop_NamesTheUndoInItsNotesAndInOneLogLine(t *testing.T) {
 			if got := log.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, c.line) || !strings.HasSuffix(got, wantHint) || strings.Contains(got, "Doe") {
 				t.Errorf("%s: the log is %q, want one line with %q and %q, and no patient's name", name, got, c.line, wantHint)
 			}
-			wantEqual(t, name+": the advice ends with the undo", strings.HasSuffix(response.Data.NoteAdvice[0], "run "+strings.Join(c.commands, " and ")), true)
+			const undoAdvice = "if it was a mistake, run "
+			wantEqual(t, name+": the further advice", strings.Join(response.Data.NoteAdvice[1:], "|"), undoAdvice+strings.Join(c.commands, "|"+undoAdvice))
 			wantEqual(t, name+": the undo is mentioned", strings.HasSuffix(hint.Join(response.Data.Mentions, "|"), strings.Join(c.commands, "|")), true)
 			wantEqual(t, name+": the note names the scripts", strings.Contains(response.Data.Notes[0], "a user or a site's own script can still send it"), true)
 		}
