@@ -68,3 +68,10 @@ func TestUnsent_OffersToDropOnlyTheRejectedImagesOfAStudy(t *testing.T) {
 		}
 	}
 }
+
+func TestUnsent_OffersNoResendThatLeavesAStudyWithheld(t *testing.T) {
+	study := diagnosis.UnsentStudyOf(resend.Entry{Server: "pacs", Study: "s", State: resend.StateHeld, Hold: resend.HoldCancelled, WasDropped: true}, diagnosis.ListState{})
+	if advice := adviceWithCommand(study).Advice; strings.Contains(advice, "unsent resend") || !strings.Contains(advice, "--study s --undo --server pacs") {
+		t.Errorf("the advice is %q, want the undo and no resend", advice)
+	}
+}
