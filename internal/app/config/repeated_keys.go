@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/json/jsontext"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 )
@@ -18,14 +17,10 @@ const (
 		"merge the two into one list or object, give a copied server its own name, or remove the one that you do not want"
 )
 
-var (
-	// routeKeys are the settings that hold routes. DicomWebRoot is the old name of Url. The list is read-only.
-	routeKeys = []string{"Url", "DicomWebRoot", "Match", "Exclude"}
-	// serverSettingPointer matches the JSON pointer of a server's setting, and captures that of its section.
-	serverSettingPointer = regexp.MustCompile(`(?i)^(/DicomWeb/?OAuth|)/Servers/[^/]*/[^/]*$`)
-)
+// routeKeys are the settings that hold routes. DicomWebRoot is the old name of Url. The list is read-only.
+var routeKeys = []string{"Url", "DicomWebRoot", "Match", "Exclude"}
 
-// route is a server's Url, or one pattern of its Match or Exclude.
+// route is a server's Url, or one pattern of its Match or Exclude. Its section is a JSON pointer in lower case.
 type route struct{ section, server, setting, text string }
 
 // writtenRoute is one occurrence of a route in a file.
@@ -48,13 +43,14 @@ func (r *treeReader) addRoutes(d *jsontext.Decoder, key string, value any) {
 	if !slices.Contains(routeKeys, setting) {
 		return
 	}
-	parts := serverSettingPointer.FindStringSubmatch(string(d.StackPointer()))
+	section, isInServer := strings.CutSuffix(strings.ToLower(string(d.StackPointer().Parent().Parent())), "/servers")
+	isInSection := section == "/dicomweboauth" || section == "/dicomweb/oauth" || section == ""
 	if setting == "DicomWebRoot" {
 		setting = "Url"
 	}
 	for _, text := range stringsOf(value) {
-		if text = stripUnsetVariables(text); parts != nil && text != "" {
-			r.routes = append(r.routes, &writtenRoute{section: strings.ToLower(parts[1]), setting: setting, text: text})
+		if text = stripUnsetVariables(text); isInServer && isInSection && text != "" {
+			r.routes = append(r.routes, &writtenRoute{section: section, setting: setting, text: text})
 		}
 	}
 }
