@@ -79,18 +79,15 @@ func (r *treeReader) findLostRoutes(tree any) (messages []string) {
 			w.isHidden = true
 		}
 	}
-	kept, disabledServers := map[route]bool{}, map[string]bool{}
+	kept := map[route]bool{}
 	for _, w := range r.routes {
-		if !w.isHidden {
-			kept[w.route] = true
-			disabledServers[w.server] = w.isDisabled
-		}
+		kept[w.route] = kept[w.route] || !w.isHidden
 	}
 	doc, err := findSection(objectAt(tree))
 	isOnlySection := err == nil && doc.root == nil
 	isLost := func(w *writtenRoute) bool {
 		isInSection := w.section != "" || isOnlySection
-		return isInSection && !kept[w.route] && !w.isDisabled && !disabledServers[w.server]
+		return isInSection && !kept[w.route] && !w.isDisabled
 	}
 	for _, repeat := range r.repeats {
 		if i := slices.IndexFunc(repeat.routes, isLost); i < 0 {
