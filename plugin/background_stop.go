@@ -18,9 +18,9 @@ const quickStopTimeout = 250 * time.Millisecond
 //
 // Orthanc ends Lua, calls the plugins' stop callbacks, and closes its ports only when those have
 // returned. A Lua script therefore misses every image that arrives while our callback runs. So the
-// callback returns early, submits an empty job, and the next change callback waits for the stop. From
-// 1.12.2 on, Orthanc reports the job from another thread, closes its ports meanwhile, and waits for that
-// thread before it ends its jobs and closes its database.
+// callback returns early, submits an empty job of the type DicomWebOAuthStop, and the next change callback
+// waits for the stop. From 1.12.2 on, Orthanc reports the job from another thread, closes its ports meanwhile,
+// and waits for that thread before it ends its jobs and closes its database.
 type backgroundStop struct {
 	log          *slog.Logger
 	capabilities func() resend.Capabilities // They are known only after Orthanc has started.
@@ -30,6 +30,7 @@ type backgroundStop struct {
 // newBackgroundStop returns nil if the stop must stay inside Orthanc's stop callback. Only a site's own
 // Lua script gains from leaving it, because Forward and forward.lua catch up after the start. A Python
 // script rules it out, because the Python plugin can abort at the exit if an event follows its own stop.
+// Only a file in LuaScripts counts, so neither a handler in forward.lua nor an uploaded script does.
 func newBackgroundStop(conf *config.Config, capabilities func() resend.Capabilities, log *slog.Logger) *backgroundStop {
 	if conf.Orthanc.PythonScript != "" || !conf.HasCustomLuaScript() {
 		return nil

@@ -62,7 +62,7 @@ func TestHeadline_AgreesWithTheTables(t *testing.T) {
 		headline += fmt.Sprintf("| [%s](#%s) | %s |\n", name, anchor, result)
 	}
 	addRow("Queries per second through Orthanc, to an https archive on the same machine", "query-an-archive-through-orthanc",
-		fmt.Sprintf("at least %.1f times as many as without the plugin, because it reuses connections. The ratio depends on what a TLS connection costs on the machine",
+		fmt.Sprintf("at least %.1f times as many as without the plugin, because it reuses connections",
 			math.Floor(10*slices.Min(orthanc.ratios(rate, "Orthanc without the plugin")))/10))
 	addRow("Throughput of a sidecar for large studies, within one machine", "transfer-large-studies-through-a-proxy",
 		formatRange("%.2f", transfers.ratios(throughput, nginx))+" times that of nginx with large buffers")
