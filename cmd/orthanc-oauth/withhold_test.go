@@ -18,7 +18,6 @@ import (
 	"orthanc-oauth/cmd/orthanc-oauth/internal/action"
 	"orthanc-oauth/internal/delivery/droprecord"
 	"orthanc-oauth/internal/ops/admin"
-	"orthanc-oauth/internal/testkit/compattest"
 	"orthanc-oauth/internal/testkit/fleettest"
 	"orthanc-oauth/internal/testkit/proctest"
 	"orthanc-oauth/internal/testkit/waitfor"
@@ -323,33 +322,6 @@ func TestDrop_WithholdsAStudyByItsUIDAlthoughAnotherInstanceIsDown(t *testing.T)
 	wantTexts(t, l.operate("unsent drop --study "+images[0].Study+" "+stopped), exitFailed, "nothing was changed")
 	wantTexts(t, l.operate("unsent drop --withhold --study 1.2.9 "+stopped), exitFailed, "cannot be looked up")
 	wantTexts(t, l.operate("unsent drop --withhold --study "+images[0].Study+" "+stopped), exitFailed, "withheld study "+study, "was not withheld")
-}
-
-func TestPromise_WithholdFailsAtAnOlderInstance(t *testing.T) {
-	const releaseBeforeWithhold = "73f4925a"
-	t.Parallel()
-	t.Run("plugin", func(t *testing.T) {
-		t.Parallel()
-		tools := fleettest.RequireOrthanc(t)
-		l := startSendLabWith(t, true, map[string]any{"Plugins": []string{tools.DicomWeb, compattest.ReleasesSince(t, releaseBeforeWithhold)[0].Plugin}})
-		wantTexts(t, l.operate("unsent drop --withhold --study "+l.storeStudies(1)[0]), exitFailed, "can still be sent", "upgrade it first")
-	})
-	t.Run("sidecar", func(t *testing.T) {
-		t.Parallel()
-		l := startSidecarLab(t)
-		release := compattest.ReleasesSince(t, releaseBeforeWithhold)[0]
-		l.config.Binary = release.Binary
-		l.restart(func(page string) string { return page })
-		study := l.store(l.orthanc, proctest.SyntheticStudy(1, 2))
-		l.run("unsent drop --withhold --study "+study, exitFailed, 0, "can still be sent", "upgrade it first")
-
-		// The released program knows only today's names and images in the record.
-		l.must(l.orthanc.AwaitStable(t.Context(), study))
-		l.expectImages("the released send", 0, func() {
-			out, _ := exec.CommandContext(t.Context(), release.Binary, "send", "cloud", "--all", "--yes", l.orthanc.Base, "--user", "alice", "--password-file", l.passwordFile).CombinedOutput()
-			wantTexts(t, commandResult{out: string(out)}, exitOK, "1 study, with images that were dropped")
-		})
-	})
 }
 
 func TestDrop_RecordsAWithheldStudyWhileTheSidecarIsDown(t *testing.T) {

@@ -6,7 +6,7 @@
 #
 # With --profile monitoring, Compose also starts a Prometheus for the fleet.
 x-orthanc: &orthanc
-  image: orthanc-oauth:1.13.0
+  image: orthanc-oauth:1.14.0
   # "up --build" uses the latest Orthanc. To pin it, build the image as that page describes.
   build: {context: ../.., dockerfile: deploy/image/orthanc/Dockerfile}
   restart: unless-stopped

@@ -17,7 +17,7 @@ serviceAccount: {name: "", annotations: {}}
 orthanc:
   enabled: true
   replicas: 3
-  image: orthanc-oauth:1.13.0
+  image: orthanc-oauth:1.14.0
   config: {}
   storage: 100Gi
   storageClass: ""
@@ -30,7 +30,7 @@ orthanc:
 sidecar:
   enabled: false
   replicas: 2
-  image: orthanc-oauth-sidecar:1.13.0
+  image: orthanc-oauth-sidecar:1.14.0
   tlsSecret: ""
   storage: 1Gi
   storageClass: ""

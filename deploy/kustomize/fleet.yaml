@@ -119,7 +119,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: orthanc
-          image: orthanc-oauth:1.13.0
+          image: orthanc-oauth:1.14.0
           env:
             - {name: DICOM_WEB_PLUGIN_ENABLED, value: "true"}
           ports:

@@ -9,4 +9,4 @@ secretGenerator:
     files: [orthanc.json]
 images:
   - name: orthanc-oauth # deploy/image/orthanc builds it
-    newTag: 1.13.0
+    newTag: 1.14.0

@@ -1,7 +1,7 @@
 # Adds this plugin to an Orthanc image, by default the Orthanc team's. Name your own image and its
 # version, so that upgrading the plugin does not also upgrade Orthanc:
 #
-#   docker build -f deploy/image/orthanc/Dockerfile --build-arg ORTHANC=jodogne/orthanc-plugins:1.12.3 -t orthanc-oauth:1.13.0 .
+#   docker build -f deploy/image/orthanc/Dockerfile --build-arg ORTHANC=jodogne/orthanc-plugins:1.12.3 -t orthanc-oauth:1.14.0 .
 #
 # Both images load every plugin in /usr/share/orthanc/plugins. The start-up program of the Orthanc
 # team's image also reads the table in /startup, which maps environment variables to settings.

@@ -1,7 +1,7 @@
 # The sidecar: one static binary and the public CA certificates. It writes only to its volumes, so it can
 # run with a read-only root file system. To build it:
 #
-#   docker build -f deploy/image/sidecar/Dockerfile -t orthanc-oauth-sidecar:1.13.0 .
+#   docker build -f deploy/image/sidecar/Dockerfile -t orthanc-oauth-sidecar:1.14.0 .
 #
 # docs/install/docker.md, Sidecar image, shows how to start it. Pass --stop-timeout 90, because
 # Docker otherwise gives running transfers only 10 seconds to finish.

@@ -332,7 +332,7 @@ func (m MemberStatus) mayBeGoProgram() bool {
 
 // PreviousRelease is the oldest version that works in one fleet with this build. A test of package
 // compattest requires it to be the latest release before the version in VERSION.
-const PreviousRelease = "1.12.0"
+const PreviousRelease = "1.13.0"
 
 // isTooOld reports whether a member is an instance whose version precedes PreviousRelease. A development
 // build, whose version is not a number, counts as new.
