@@ -128,7 +128,7 @@ func TestDrop_SaysWhatBecomesOfFurtherImages(t *testing.T) {
 		}
 		drop := "orthanc-oauth unsent drop --study " + c.command
 		wantEqual(t, "the advice ends with the command", strings.HasSuffix(result.NoteAdvice[0], drop+" --withhold"), true)
-		wantEqual(t, "the way back", result.Notes[1]+"; "+result.NoteAdvice[1], "the drop for pacs can be undone; if it was a mistake, run "+drop+" --undo --server pacs")
+		wantEqual(t, "the way back", result.Notes[1]+"; "+result.NoteAdvice[1], "an undo removes this drop, and also any earlier drop or withholding; only if the study belongs in pacs, run "+drop+" --undo --server pacs")
 	}
 }
 
@@ -158,7 +158,7 @@ func TestDrop_NamesTheUndoInItsNotesAndInOneLogLine(t *testing.T) {
 		},
 		"nothing to drop": {fields: `"force": true, "all": true`},
 	} {
-		for isSidecar, flag := range map[bool]string{false: "", true: " --sidecar"} {
+		for _, isSidecar := range []bool{false, true} {
 			var log logtest.Buffer
 			h := newTestHandler(t, func(config *Config) {
 				config.Log = log.Logger(slog.LevelWarn)
@@ -176,12 +176,16 @@ func TestDrop_NamesTheUndoInItsNotesAndInOneLogLine(t *testing.T) {
 				wantEqual(t, name+": the log and the advice", log.String()+strings.Join(response.Data.NoteAdvice, ""), "")
 				continue
 			}
-			wantHint := "run " + strings.Join(c.commands, flag+" and ") + flag + "\"\n"
-			if got := log.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, c.line) || !strings.HasSuffix(got, wantHint) || strings.Contains(got, "Doe") {
+			const wantHint = "unsent drop --study STUDY --undo --server SERVER"
+			if got := log.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, c.line) || !strings.Contains(got, wantHint) || strings.Contains(got, "Doe") {
 				t.Errorf("%s: the log is %q, want one line with %q and %q, and no patient's name", name, got, c.line, wantHint)
 			}
-			const undoAdvice = "if it was a mistake, run "
-			wantEqual(t, name+": the further advice", strings.Join(response.Data.NoteAdvice[1:], "|"), undoAdvice+strings.Join(c.commands, "|"+undoAdvice))
+			var advised []string
+			for _, advice := range response.Data.NoteAdvice[1:] {
+				_, command, _ := strings.Cut(advice, ", run ")
+				advised = append(advised, command)
+			}
+			wantEqual(t, name+": the further advice", strings.Join(advised, "|"), strings.Join(c.commands, "|"))
 			wantEqual(t, name+": the undo is mentioned", strings.HasSuffix(hint.Join(response.Data.Mentions, "|"), strings.Join(c.commands, "|")), true)
 			wantEqual(t, name+": the note names the scripts", strings.Contains(response.Data.Notes[0], "a user or a site's own script can still send it"), true)
 		}

@@ -80,7 +80,7 @@ func TestUnsent_ActsOnSingleStudies(t *testing.T) {
 	b.wantText("#unsent-result", "This drop withholds no study from research, and what has arrived stays in the archive; "+
 		"an earlier withholding and the server's rules stay in force, and later images are sent unless those keep them back. "+
 		"To withhold a study, run orthanc-oauth unsent drop --study "+heldStudy+" --withhold. "+
-		"The drop for research can be undone. If it was a mistake, run orthanc-oauth unsent drop --study "+heldStudy+" --undo --server research. Dropped 1 study (1 image): "+heldStudy+".")
+		"An undo removes this drop, and also any earlier drop or withholding. Only if the study belongs in research, run orthanc-oauth unsent drop --study "+heldStudy+" --undo --server research. Dropped 1 study (1 image): "+heldStudy+".")
 	b.click("#unsent li [data-act=acknowledge]")
 	b.answerDialog("Acknowledge study b9c08539-26f93bde for azure?", "#confirmed")
 	wantActions(t, s, "drop server=research study="+heldStudy+" state=held", "acknowledge server=azure study="+lostStudy+" state=lost")

@@ -195,10 +195,11 @@ const isOffered = (action, state, entries) => (action === 'acknowledge') === ['l
 // adviceOnDropped names the page's own button, which the instance's advice cannot. A placeholder stands for one of several studies.
 function adviceOnDropped([{server, study}, ...others]) {
   const argument = study && others.length === 0 ? study : 'STUDY';
-  const command = (flag) => forThisInstance('orthanc-oauth unsent drop --study ' + argument + ' ' + flag + ' --server ' + serverArgument(server));
+  const undo = forThisInstance('orthanc-oauth unsent drop --study ' + argument + ' --undo --server ' + serverArgument(server));
+  const withhold = forThisInstance('orthanc-oauth unsent drop --study ' + argument + ' --withhold --server ' + serverArgument(server));
   return [
-    'Somebody may have dropped the study to withhold it. If you know that it belongs in the archive, run ', command('--undo'), '. ',
-    isSidecar ? 'Otherwise run ' : 'Otherwise choose Drop, or run ', command('--withhold'), ' to skip its later images too.',
+    'Somebody may have dropped the study to withhold it. If you know that it belongs in the archive, run ', undo, ' and then the commands that it prints. ',
+    isSidecar ? 'Otherwise run ' : 'Otherwise choose Drop, or run ', withhold, ' to skip its later images too.',
   ];
 }
 
