@@ -109,6 +109,14 @@ func TestDrop_ByMistakeIsReportedAndUndoneWithTheScript(t *testing.T) {
 	l.awaitArchive(map[string]int{study: 4})
 }
 
+// addPlainServer gives Orthanc a DICOMweb server without OAuth.
+func (l *sendLab) addPlainServer(name string) {
+	l.t.Helper()
+	entry := `{"Url": "` + l.archive.Base + `/dicom-web/"}`
+	_, err := l.orthanc.Do(l.t.Context(), http.MethodPut, "/dicom-web/servers/"+name, "application/json", strings.NewReader(entry))
+	l.must(err)
+}
+
 func TestDrop_UndoReleasesAStudyOnlyToTheServersThatItNames(t *testing.T) {
 	t.Parallel()
 	l := startSendLab(t, true)
@@ -133,6 +141,11 @@ func TestDrop_UndoReleasesAStudyOnlyToTheServersThatItNames(t *testing.T) {
 		wantTexts(t, runInShell(t, findCommand(t, refusal, "--undo")), exitOK)
 		l.expect("research --study "+study, exitFailed, "1 missing")
 	}
+	l.addPlainServer("plain")
+	wantTexts(t, l.operate("unsent drop --withhold --study "+ids[1]), exitOK)
+	advice := strings.Replace(findCommand(t, l.expect("plain --study "+ids[1], exitOK, "1 dropped"), "--undo --server plain"), "STUDY", ids[1], 1)
+	wantTexts(t, runInShell(t, advice), exitFailed, "withheld from every server")
+
 	for _, args := range []string{"--study " + exampleStudy, "--server typo --study " + ids[0]} {
 		wantTexts(t, l.operate("unsent drop --undo "+args), exitFailed, "nothing was undone")
 	}

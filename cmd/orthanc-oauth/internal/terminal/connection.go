@@ -172,7 +172,7 @@ func (c *connection) reach(target *cobra.Command, namesSidecar bool, instances [
 			flags = []string{"--orthanc", instances[0]}
 		}
 		if callsBoth {
-			copyFlags("", "", "user", "password-file")
+			copyFlags("", "", "user", "password-file", "ca-file")
 			copyFlags("", "orthanc-", "token-file", "token-header")
 		}
 		return flags, nil

@@ -57,12 +57,13 @@ func (m metadata) isAnonymizedCopy() bool {
 
 // server is a DICOMweb server of Orthanc.
 type server struct {
-	name       string // This is the name under which the plugin records its holds and drops.
-	url        string // It has no credentials.
-	hasForward bool
-	isPlugins  bool
-	rules      rules.Set
-	rulesErr   error // The server is the plugin's, but its rules are not known.
+	name          string // This is the name under which the plugin records its holds and drops.
+	url           string // It has no credentials.
+	hasForward    bool
+	isPlugins     bool
+	mayBeSidecars bool // Orthanc has no server of the plugin.
+	rules         rules.Set
+	rulesErr      error // The server is the plugin's, but its rules are not known.
 }
 
 // Image identifies a DICOM instance in Orthanc and in the archive.
@@ -115,7 +116,7 @@ func (o orthancReader) servers(ctx context.Context, dicomWebRoot string) (map[st
 	}
 	servers := map[string]server{}
 	for name, s := range registered {
-		unknown := server{name: name, url: withoutCredentials(s.URL)}
+		unknown := server{name: name, url: withoutCredentials(s.URL), mayBeSidecars: len(plugin.Data.Servers) == 0}
 		if strings.HasPrefix(s.Username, pluginUserPrefix) {
 			unknown.rulesErr = cmp.Or(err, errors.New("the plugin does not list the server"))
 		}
