@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"orthanc-oauth/cmd/orthanc-oauth/internal/send"
@@ -22,16 +23,16 @@ func oneWorker() map[string]any { return map[string]any{"ConcurrentJobs": 1} }
 // argument for each upload.
 func (l *verifyLab) occupyWorker(server, study string, hang func(wait func())) (release func()) {
 	l.t.Helper()
-	hasBegun := make(chan struct{})
+	var hasBegun atomic.Bool
 	mayEnd := make(chan struct{})
 	hang(sync.OnceFunc(func() {
-		close(hasBegun)
+		hasBegun.Store(true)
 		<-mayEnd
 	}))
 	release = sync.OnceFunc(func() { close(mayEnd) })
 	l.t.Cleanup(release)
 	l.must(l.orthanc.Post(l.t.Context(), "/dicom-web/servers/"+server+"/stow", map[string]any{"Resources": []string{study}, "Synchronous": false}, nil))
-	<-hasBegun
+	l.awaitJob("hanging", func(orthanc.Job) bool { return hasBegun.Load() })
 	return release
 }
 
