@@ -75,7 +75,7 @@ func (s *selectionFlags) add(cmd *cobra.Command, defaultPeriod string, timeout t
 	f.StringVar(&s.since, "since", defaultPeriod, "select studies that changed in this period (72h, 7d) or since this date (2027-01-31)")
 	f.BoolVar(&s.all, "all", false, "select studies of any age")
 	f.StringArrayVar(&s.files, "from", nil, "select the studies in `FILE`, a list or CSV file of UIDs, accession numbers or Orthanc IDs")
-	f.StringArrayVar(&s.studies, "study", nil, "select one `STUDY` by its UID, accession number or Orthanc ID")
+	f.StringArrayVar(&s.studies, "study", nil, "select the `STUDY` with this UID or Orthanc ID, or the studies with this accession number")
 	f.StringVar(&s.column, "column", "", "the `heading` of the column with the studies, if the file has several columns")
 	f.StringArrayVar(&s.labels, "label", nil, "select only studies with this `label`")
 	f.StringArrayVar(&s.match, "match", nil, "select only studies that match `TAG=PATTERN`; can be repeated")
