@@ -63,7 +63,8 @@ func TestDrop_ByMistakeIsReportedAndUndoneWithForward(t *testing.T) {
 		wantTexts(t, l.operate("unsent drop --study "+study), exitOK)
 	}
 	l.intercept.Store(nil)
-	l.expect("archive --study "+mistaken, exitOK, "1 dropped", "--study STUDY --undo --server archive")
+	l.expect("archive --study "+mistaken, exitOK, "1 dropped", "--study "+mistaken+" --undo --server archive")
+	l.expect("archive --all", exitFailed, "2 dropped", "--study STUDY --undo --server archive")
 	wantTexts(t, l.operate("resend"), exitOK)
 
 	l.storeAndSettle(1, 2, 3)
@@ -77,7 +78,7 @@ func TestDrop_ByMistakeIsReportedAndUndoneWithForward(t *testing.T) {
 	l.expect("archive --study "+mistaken, exitInconclusive, "1 unchecked")
 
 	steps := runInShell(t, findCommand(t, advice, mistaken, "--undo --server archive"))
-	wantTexts(t, steps, exitOK, "nothing was sent", "first correct or delete")
+	wantTexts(t, steps, exitOK, "is no longer dropped", "nothing was sent", "first correct or delete")
 	l.awaitArchive(map[string]int{})
 	wantTexts(t, runInShell(t, findCommand(t, steps, "unsent resend --server archive --study "+mistaken+" --wait")), exitOK)
 	wantTexts(t, runInShell(t, findCommand(t, steps, "send archive --study "+mistaken)+" --yes"), exitOK, "1 arrived")
@@ -129,6 +130,7 @@ func TestDrop_UndoReleasesAStudyOnlyToTheServersThatItNames(t *testing.T) {
 	if wantTexts(t, got, exitOK, "send archive --study"); strings.Contains(got.out, "research") || strings.Contains(got.out, "unsent resend") {
 		t.Errorf("the advice names another server, or held images:\n%s", got.out)
 	}
+	wantTexts(t, l.operate("unsent drop --undo --server archive --study "+ids[0]), exitOK, "had no drop to undo for archive", "send archive --study")
 	l.expect("archive --study "+ids[0], exitFailed, "1 missing")
 	l.expect("research --study "+ids[0], exitOK, "1 dropped")
 
@@ -143,7 +145,7 @@ func TestDrop_UndoReleasesAStudyOnlyToTheServersThatItNames(t *testing.T) {
 	}
 	l.addPlainServer("plain")
 	wantTexts(t, l.operate("unsent drop --withhold --study "+ids[1]), exitOK)
-	advice := strings.Replace(findCommand(t, l.expect("plain --study "+ids[1], exitOK, "1 dropped"), "--undo --server plain"), "STUDY", ids[1], 1)
+	advice := findCommand(t, l.expect("plain --study "+ids[1], exitOK, "1 dropped"), "--undo --server plain")
 	wantTexts(t, runInShell(t, advice), exitFailed, "withheld from every server")
 
 	for _, args := range []string{"--study " + exampleStudy, "--server typo --study " + ids[0]} {

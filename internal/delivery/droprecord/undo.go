@@ -2,7 +2,6 @@ package droprecord
 
 import (
 	"errors"
-	"maps"
 	"slices"
 	"strings"
 
@@ -14,23 +13,25 @@ var ErrEveryServer = errors.New("the study is withheld from every server")
 
 // Undo removes the drops for some servers from the record of a study. With EveryServer, it removes all, even if the record
 // is damaged. It leaves an empty object, because deleting the record would need a further permission.
-func Undo(client orthanc.Client, study string, servers []string) error {
+func Undo(client orthanc.Client, study string, servers []string) (hadDrop bool, err error) {
 	isForAll := slices.Contains(servers, EveryServer)
-	return rewrite(client, study, func(r *Record, damage error) (hasChanged bool, err error) {
+	err = rewrite(client, study, func(r *Record, damage error) (hasChanged bool, err error) {
 		switch {
 		case !isForAll && damage != nil:
 			return false, damage
 		case !isForAll && r.Withholds(EveryServer):
 			return false, ErrEveryServer
-		case damage != nil:
-			r.ids = map[string][]string{} // A nil map would be written as null, which forward.lua calls damaged.
-			return true, nil
 		}
-		before := len(r.ids)
-		maps.DeleteFunc(r.ids, func(key string, _ []string) bool {
-			server, _, _ := strings.Cut(key, "/")
-			return isForAll || slices.Contains(servers, server)
-		})
-		return len(r.ids) < before, nil
+		kept := map[string][]string{} // A nil map would be written as null, which forward.lua calls damaged.
+		for key, list := range r.ids {
+			if server, _, _ := strings.Cut(key, "/"); !isForAll && !slices.Contains(servers, server) {
+				kept[key] = list
+			}
+		}
+		hasChanged = damage != nil || len(kept) < len(r.ids)
+		hadDrop = hadDrop || hasChanged
+		r.ids = kept
+		return hasChanged, nil
 	})
+	return hadDrop, err
 }

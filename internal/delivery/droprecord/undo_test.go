@@ -32,9 +32,10 @@ func TestUndo_RemovesOnlyTheDropsOfItsServers(t *testing.T) {
 		if c.stored != "" {
 			study.store(c.stored)
 		}
-		for range 2 {
-			if err := Undo(orthanc.Client{Transport: study}, "study", c.servers); !errors.Is(err, c.wantErr) || study.text != c.want {
-				t.Errorf("%s: the record is %s, and the error %v; want %s and %v", name, study.text, err, c.want, c.wantErr)
+		for _, wantDrop := range []bool{c.want != c.stored, false} {
+			hadDrop, err := Undo(orthanc.Client{Transport: study}, "study", c.servers)
+			if !errors.Is(err, c.wantErr) || study.text != c.want || hadDrop != wantDrop {
+				t.Errorf("%s: the record is %s, after %t and %v; want %s, %t and %v", name, study.text, hadDrop, err, c.want, wantDrop, c.wantErr)
 			}
 		}
 		if study.writes > 1 {
@@ -50,7 +51,7 @@ func TestUndo_KeepsTheDropOfAConcurrentWriter(t *testing.T) {
 		study.beforeWrite = nil
 		study.store(`{"a":["1"],"b/last_change":["7"]}`)
 	}
-	if err := Undo(orthanc.Client{Transport: study}, "study", []string{"a"}); err != nil || study.text != `{"b/last_change":["7"]}` {
+	if _, err := Undo(orthanc.Client{Transport: study}, "study", []string{"a"}); err != nil || study.text != `{"b/last_change":["7"]}` {
 		t.Errorf("the record is %s, and the error %v; want only the drop for b", study.text, err)
 	}
 }

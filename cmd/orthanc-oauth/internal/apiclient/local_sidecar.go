@@ -71,7 +71,7 @@ func (o Options) resolveLocalSidecar(configFile string) (_ Options, instances []
 	file, err := configfile.Read(configFile)
 	switch {
 	case errors.Is(err, os.ErrNotExist):
-		return o, nil, fmt.Errorf("%w, or give the URL of an instance", machine.NoSidecarError(configFile))
+		return o, nil, fmt.Errorf("%w, name another file with --sidecar=FILE, or give the URL of an instance", machine.NoSidecarError(configFile))
 	case errors.Is(err, os.ErrPermission):
 		return o, nil, fmt.Errorf("you may not read the sidecar's configuration %s; run this command as %s", configFile, machine.Superuser())
 	case err != nil:
