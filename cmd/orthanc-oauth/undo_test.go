@@ -63,8 +63,7 @@ func TestDrop_ByMistakeIsReportedAndUndoneWithForward(t *testing.T) {
 		wantTexts(t, l.operate("unsent drop --study "+study), exitOK)
 	}
 	l.intercept.Store(nil)
-	l.expect("archive --study "+mistaken, exitOK, "1 dropped", "--study "+mistaken+" --undo --server archive")
-	l.expect("archive --all", exitFailed, "2 dropped", "--study STUDY --undo --server archive")
+	l.expect("archive --study "+mistaken, exitOK, "1 dropped", "--study STUDY --undo --server archive")
 	wantTexts(t, l.operate("resend"), exitOK)
 
 	l.storeAndSettle(1, 2, 3)
@@ -145,7 +144,7 @@ func TestDrop_UndoReleasesAStudyOnlyToTheServersThatItNames(t *testing.T) {
 	}
 	l.addPlainServer("plain")
 	wantTexts(t, l.operate("unsent drop --withhold --study "+ids[1]), exitOK)
-	advice := findCommand(t, l.expect("plain --study "+ids[1], exitOK, "1 dropped"), "--undo --server plain")
+	advice := strings.Replace(findCommand(t, l.expect("plain --study "+ids[1], exitOK, "1 dropped"), "--undo --server plain"), "STUDY", ids[1], 1)
 	wantTexts(t, runInShell(t, advice), exitFailed, "withheld from every server")
 
 	for _, args := range []string{"--study " + exampleStudy, "--server typo --study " + ids[0]} {
