@@ -90,10 +90,8 @@ func (l *forwardingLab) restartAndSweep(checked, sent int) {
 	if !l.canSweep() {
 		testenv.NeedsNewerOrthanc(l.t, "this one cannot sort studies")
 	}
-	l.awaitScriptLog("the sweep has finished")
-	if want := fmt.Sprintf("studies checked: %d, submitted: %d\n", checked, sent); !strings.Contains(l.logText(), want) {
-		l.t.Fatalf("the log lacks %q", want)
-	}
+	// Orthanc's log can have a line before its line feed, so the test waits for the whole of it.
+	l.awaitScriptLog(fmt.Sprintf("the sweep has finished; studies checked: %d, submitted: %d\n", checked, sent))
 }
 
 func (l *forwardingLab) awaitScriptLog(text string) {
