@@ -175,11 +175,11 @@ func TestDrop_ChangesARecordThroughAReverseProxy(t *testing.T) {
 	orthanc, err := url.Parse(l.orthanc.Base)
 	l.must(err)
 	compressing := startFakeServer(t, func(w http.ResponseWriter, r *http.Request) {
-		asksForGzip := strings.Contains(r.Header.Get("Accept-Encoding"), "gzip")
+		mayCompress := r.Header.Get("Accept-Encoding") != "identity"
 		r.Header.Set("Accept-Encoding", "identity")
 		response := httptest.NewRecorder()
 		newOrthancGateway(orthanc).ServeHTTP(response, r)
-		if etag := response.Header().Get("ETag"); etag != "" && asksForGzip { // Apache marks the ETag of what it compresses.
+		if etag := response.Header().Get("ETag"); etag != "" && mayCompress { // Apache marks the ETag of what it compresses.
 			w.Header().Set("ETag", strings.TrimSuffix(etag, `"`)+`-gzip"`)
 		} else {
 			w.Header().Set("ETag", etag)
