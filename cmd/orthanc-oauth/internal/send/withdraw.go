@@ -24,8 +24,8 @@ func IsWithdrawn(j orthanc.Job) bool {
 	return j.Priority <= firstPriority && j.IsCancelled() && j.EffectiveRuntime == 0
 }
 
-// recordWatch reads the records of drops for all jobs of one round. It runs beside them, because a job that is not polled
-// during a long reading can leave Orthanc's history unseen.
+// recordWatch reads the records of drops for all jobs of one round. It has its own goroutine, because a job that is not
+// polled during a long reading can leave Orthanc's history unseen.
 type recordWatch struct {
 	waiting  chan struct{} // It has no buffer, so a reading begins only right after a job was seen to wait.
 	withheld sync.Map      // Its keys are the withheld studies.
