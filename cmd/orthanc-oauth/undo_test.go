@@ -109,6 +109,19 @@ func TestDrop_ByMistakeIsReportedAndUndoneWithTheScript(t *testing.T) {
 	l.awaitArchive(map[string]int{study: 4})
 }
 
+// The Urls of Orthanc's servers "cloud" and "pacs" have the same path, but different hosts.
+func TestDrop_UndoReleasesNoStudyToAnotherSidecarsServerOfTheSameName(t *testing.T) {
+	t.Parallel()
+	l := startSidecarLab(t)
+	study := l.storeAndSettle(1, 0, 2)
+	l.run("unsent drop --withhold --server pacs --study "+study, exitOK, 0)
+	refusal := runCommand(t, "", l.commandLine("unsent drop --undo --server pacs --study "+study)...)
+	wantTexts(t, refusal, exitFailed, "nothing was undone", "at several addresses", "only if every archive may have the study")
+	l.expect("cloud", exitOK, "1 dropped")
+	wantTexts(t, runInShell(t, findCommand(t, refusal, "--undo")), exitOK)
+	l.expect("cloud", exitFailed, "1 missing")
+}
+
 // addPlainServer gives Orthanc a DICOMweb server without OAuth.
 func (l *sendLab) addPlainServer(name string) {
 	l.t.Helper()

@@ -11,6 +11,9 @@ import (
 // ErrEveryServer says that a study cannot be released to only some servers.
 var ErrEveryServer = errors.New("the study is withheld from every server")
 
+// HasDropFor reports whether any drop was recorded under a server's name.
+func (r Record) HasDropFor(server string) bool { return len(r.ids[server]) > 0 }
+
 // Undo removes the drops for some servers from the record of a study. With EveryServer, it removes all, even if the record
 // is damaged. It leaves an empty object, because deleting the record would need a further permission.
 func Undo(client orthanc.Client, study string, servers []string) (hadDrop bool, err error) {
