@@ -22,8 +22,12 @@ func TestSetting_SendLeavesTheBacklogToThePlugin(t *testing.T) {
 	m.Start()
 	archive.SetMode(t, stow.Down)
 	images := studies(studyCount, size)
-	store(t, m, images)
+	stored := store(t, m, images)
 	m.awaitListed(studyCount)
+	// The plugin measures StableAge itself, and can list a study that send would still call arriving.
+	for _, image := range stored {
+		must(t, m.AwaitStable(t.Context(), image.ParentStudy))
+	}
 
 	archive.SetTimePerImage(200 * time.Millisecond)
 	archive.SetMode(t, stow.Healthy)
