@@ -53,6 +53,8 @@ func (e *initEnv) startSidecar() {
 	p := &sidecarProcess{t: e.t, logs: &logtest.Buffer{}, cmd: programCommand(e.t, "serve", e.outputPath())}
 	p.cmd.Stderr = p.logs
 	p.start()
+	// The sidecar is degraded until it has read its list, and this command waits for that.
+	wantTexts(e.t, runCommand(e.t, "", "unsent", "--sidecar="+e.outputPath()), exitOK)
 }
 
 // printedJSON returns the JSON document at the end of the output of init.
